@@ -117,6 +117,7 @@ def pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     return start
 
 
+@pytest.mark.long
 def test_the_first_kubernetes_pods_create_one_cluster(pod: Any) -> None:
     first = [pod(number) for number in range(3)]
 
@@ -125,6 +126,7 @@ def test_the_first_kubernetes_pods_create_one_cluster(pod: Any) -> None:
     assert len({config.member_id for config in first}) == 3
 
 
+@pytest.mark.long
 def test_a_later_pod_joins_under_its_own_host_name(pod: Any) -> None:
     config = pod(3)
 
@@ -132,6 +134,7 @@ def test_a_later_pod_joins_under_its_own_host_name(pod: Any) -> None:
     assert not config.initial_cluster
 
 
+@pytest.mark.long
 def test_pods_advertise_names_that_other_namespaces_can_resolve(pod):
     assert pod(1).client_urls == ("http://raftkv-1.raftkv-peers.shop.svc:2379",)
 
@@ -160,6 +163,7 @@ def test_containers_drop_unneeded_privileges() -> None:
     assert re.search(r"^USER 10001", (CLUSTER / "container/Dockerfile").read_text(), re.MULTILINE)
 
 
+@pytest.mark.long
 def test_the_help_of_local_clusters_shows_one_example_per_line() -> None:
     done = subprocess.run(
         [sys.executable, str(CLUSTER / "local.py"), "--help"], capture_output=True, text=True, timeout=60

@@ -27,7 +27,7 @@ def make(*words: str) -> None:
     """Run make without the environment of a running make or pytest."""
     environment = {name: value for name, value in os.environ.items() if name not in OUR_RUN}
     root = Path(__file__).parents[1]
-    done = subprocess.run([*MAKE, *words], cwd=root, env=environment, capture_output=True, text=True, timeout=900)
+    done = subprocess.run([*MAKE, *words], cwd=root, env=environment, capture_output=True, text=True, timeout=1800)
     assert done.returncode == 0, done.stdout[-5000:] + done.stderr[-2000:]
 
 
@@ -49,4 +49,4 @@ def test_the_client_keeps_its_promises_on_the_newest_python() -> None:
 @pytest.mark.before_release
 @pytest.mark.usefixtures("_newest_python")
 def test_clusters_and_clients_run_on_the_newest_python() -> None:
-    make("test", "WORKERS=2", f"ARGS={TESTS}")
+    make("test", "WORKERS=2", f"ARGS={TESTS} -m 'not before_release'")

@@ -11,6 +11,8 @@ import raftkv
 from raftkv.adapters.django.cache import RaftkvCache
 from tests.support import wait_for
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def cache(kv: raftkv.Client) -> RaftkvCache:
@@ -30,7 +32,6 @@ def test_an_entry_expires_at_its_time_although_its_key_still_exists(
     assert cache.add("b", 3)
 
 
-@pytest.mark.long
 def test_the_keys_of_expired_entries_are_deleted(cache: RaftkvCache, kv: raftkv.Client) -> None:
     cache.set("set", 1, 0)
     cache.add("added", 1, 0.1)

@@ -49,6 +49,7 @@ def test_a_wrong_option_is_named(options: dict[str, Any], complaint: str) -> Non
         _ = Store(options, prefix="a/").kv
 
 
+@pytest.mark.long
 def test_adapters_with_the_same_arguments_share_one_client(node: str) -> None:
     first, second = (Store({"endpoints": [node]}, prefix=prefix) for prefix in ("a/", "b/"))
 

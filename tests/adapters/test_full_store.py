@@ -25,6 +25,8 @@ from raftkv.state.mvcc.evictable import Written
 from tests.adapters import shop
 from tests.support import WAIT_S, wait_for
 
+pytestmark = pytest.mark.long
+
 QUOTA = 16 << 20
 PAGE = "x" * 150_000
 PAGES = QUOTA // len(PAGE)
@@ -159,7 +161,6 @@ def test_no_mix_of_evictable_writes_stops_or_deletes_other_data(seed: int) -> No
         assert sum(map(len, found.values())) > QUOTA / 4
 
 
-@pytest.mark.long
 def test_the_results_of_a_worker_that_keeps_up_never_fill_the_store() -> None:
     with small_store() as kv:
         backend = RaftkvBackend("default", {"OPTIONS": {"client": kv, "ttl": 600}})
@@ -171,7 +172,6 @@ def test_the_results_of_a_worker_that_keeps_up_never_fill_the_store() -> None:
             assert backend.get_result(result.id).return_value == PAGE
 
 
-@pytest.mark.long
 def test_a_full_store_keeps_its_history_until_a_worker_needs_the_space() -> None:
     with small_store() as kv:
         queue, first = kv.queue("jobs", ttl=600), kv.put("own", "old").revision
@@ -188,7 +188,6 @@ def test_a_full_store_keeps_its_history_until_a_worker_needs_the_space() -> None
         wait_for(lambda: is_accepted(partial(queue.put, PAGE)), "space")
 
 
-@pytest.mark.long
 def test_a_flood_of_pages_evicts_the_oldest_and_stops_no_session() -> None:
     with small_store() as kv:
         cache, sessions = cache_of(kv), cache_of(kv, prefix="django/sessions/")
@@ -204,7 +203,6 @@ def test_a_flood_of_pages_evicts_the_oldest_and_stops_no_session() -> None:
         assert kv.exists("django/cache")
 
 
-@pytest.mark.long
 def test_an_idle_cache_gives_way_to_other_keys_but_not_to_history() -> None:
     with small_store() as kv:
         cache_of(kv).set_many({str(number): PAGE for number in range(PAGES // 3)})
@@ -222,7 +220,6 @@ def test_an_idle_cache_gives_way_to_other_keys_but_not_to_history() -> None:
             revoke(kv, unused)
 
 
-@pytest.mark.long
 def test_a_new_worker_empties_a_queue_that_has_filled_the_store() -> None:
     with small_store() as kv:
         backend = RaftkvBackend("default", {"OPTIONS": {"client": kv}})
@@ -259,7 +256,6 @@ def test_a_store_that_must_keep_its_history_fills_up_and_has_a_limited_reserve(f
         assert 0 < fill(of_worker.commit) < 3 * PAGES
 
 
-@pytest.mark.long
 def test_whatever_frees_space_works_as_the_first_call_to_a_full_store():
     def hold(block):
         with block:
@@ -288,7 +284,6 @@ def test_whatever_frees_space_works_as_the_first_call_to_a_full_store():
             wait_for(lambda: not kv.maintenance.alarms(), "the end of the alarm")
 
 
-@pytest.mark.long
 def test_a_flood_of_small_entries_waits_for_the_eviction_and_stops_no_other_write():
     def flood(name):
         for step in range(150):

@@ -21,6 +21,8 @@ from raftkv.adapters.rate_limits import RaftkvStorage
 from tests.adapters import shop
 from tests.support import WAIT_S, free_port, wait_for
 
+pytestmark = pytest.mark.long
+
 NOT_SENT = "not sent during an outage"
 
 
@@ -101,7 +103,6 @@ def test_one_slow_call_is_no_outage(kv: raftkv.Client, monkeypatch: pytest.Monke
     assert cache.get("a", "missing") == "missing"
 
 
-@pytest.mark.long
 def test_calls_wait_through_a_failover_and_work_again_after_a_lost_quorum() -> None:
     with raftkv.testing.cluster(3, links=False) as cluster, cluster.connect(timeout=WAIT_S) as patient:
         cluster.kill(leader := cluster.leader)

@@ -14,7 +14,7 @@ from limits.strategies import STRATEGIES, RateLimiter
 import raftkv
 from raftkv.lab.cluster.ports import hold_ports, port_of
 
-pytestmark = pytest.mark.usefixtures("pass_time")
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("pass_time")]
 
 TEN = parse("10/hour")
 

@@ -28,6 +28,8 @@ from tests.adapters import shop
 from tests.server.process import servers_in
 from tests.support import PROGRAM_S, WAIT_S, wait_for
 
+pytestmark = pytest.mark.long
+
 Configure = Callable[..., RaftkvBackend]
 
 
@@ -198,7 +200,6 @@ def test_receivers_learn_of_a_task_whose_last_worker_has_died(
     assert (reported.id, reported.status) == (result.id, "FAILED")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("attempt", "status"), [(1, "SUCCESSFUL"), (2, "FAILED")])
 def test_a_task_keeps_its_outcome_through_an_outage_that_outlasts_its_lease(
     configure: Configure, reports: queue.Queue[Any], tmp_path: Path, attempt: int, status: str
@@ -269,7 +270,6 @@ def test_the_worker_names_a_wrong_argument(configure: Configure, argument: str, 
         call_command("raftkv_worker", argument)
 
 
-@pytest.mark.long
 def test_the_worker_finishes_its_task_after_sigterm(configure: Configure, node: str) -> None:
     configure()
     result = shop.stop_worker.enqueue()
@@ -279,7 +279,6 @@ def test_the_worker_finishes_its_task_after_sigterm(configure: Configure, node: 
     assert shop.stop_worker.get_result(result.id).return_value == "finished"
 
 
-@pytest.mark.long
 def test_sigterm_ends_a_worker_whose_task_hangs_beyond_its_time_limit(configure: Configure, node: str) -> None:
     configure()
     result = shop.hang.using(queue_name="mails").enqueue()
@@ -290,7 +289,6 @@ def test_sigterm_ends_a_worker_whose_task_hangs_beyond_its_time_limit(configure:
     assert shop.hang.get_result(result.id).status == "FAILED"
 
 
-@pytest.mark.long
 def test_the_children_of_a_task_end_as_outside_a_worker(configure: Configure, node: str) -> None:
     backend = configure()
     results = [shop.fork_children.using(queue_name="mails").enqueue() for _ in range(5)]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftkv.backup.bases import ImportWatch
 
 MB = 10**6
@@ -19,6 +21,7 @@ def test_an_import_ends_ten_seconds_after_its_last_write():
     assert seconds_of_import(lambda second: 20 * MB * min(second, 30)) == list(range(2, 41))
 
 
+@pytest.mark.long
 def test_a_lasting_load_delays_a_base_only_for_ten_minutes():
     assert seconds_of_import(lambda second: 20 * MB * second) == list(range(2, 601))
 

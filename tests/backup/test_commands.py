@@ -25,6 +25,8 @@ from tests.backup.make_archive import KEY
 from tests.backup.world import EVERYTHING, FORMAT_1, at, backing_up, caller_at, put, raftkv, wait_restored
 from tests.support import wait_for
 
+pytestmark = pytest.mark.long
+
 
 def values(caller: Caller, prefix: bytes) -> dict[bytes, bytes]:
     return {kv.key: kv.value for kv in caller.call(paths.RANGE, key=prefix, range_end=prefix_end(prefix)).kvs}
@@ -180,7 +182,6 @@ def test_a_take_over_is_repeated_after_a_failure(caller: Caller, archive: Archiv
         assert machine.range(EVERYTHING).kvs == caller.call(paths.RANGE, EVERYTHING).kvs
 
 
-@pytest.mark.long
 def test_lost_lists_the_writes_after_the_restored_revision_and_says_what_it_lacks(
     archive: Archive, tmp_path: Path
 ) -> None:

@@ -25,6 +25,8 @@ from raftkv.storage import DataDir
 from tests.backup.world import backing_up, caller_at, keys_at, put, raftkv, wait_problem, wait_restored
 from tests.support import PROGRAM_S, wait_for
 
+pytestmark = pytest.mark.long
+
 
 def test_an_orderly_end_stores_a_first_base_and_the_last_write(
     caller: Caller, archive: Archive, tmp_path: Path, caplog: pytest.LogCaptureFixture
@@ -84,7 +86,6 @@ def test_a_refused_read_names_the_role(tmp_path: Path, monkeypatch: pytest.Monke
                 read()
 
 
-@pytest.mark.long
 def test_a_short_program_is_backed_up_and_is_warned_after_a_restore(
     archive: Archive, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -102,7 +103,6 @@ def test_a_short_program_is_backed_up_and_is_warned_after_a_restore(
     assert "make this cluster the latest backup with raftkv backup new-timeline" in caplog.text
 
 
-@pytest.mark.long
 def test_the_variable_for_the_key_file_encrypts_the_backup_of_an_application(
     archive: Archive, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -115,7 +115,6 @@ def test_the_variable_for_the_key_file_encrypts_the_backup_of_an_application(
     assert "is encrypted" in str(raftkv("backup", "status", archive))
 
 
-@pytest.mark.long
 def test_an_application_is_warned_of_a_backup_that_cannot_start(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -127,7 +126,6 @@ def test_an_application_is_warned_of_a_backup_that_cannot_start(
     assert "has a problem: cannot read the key file" in caplog.text
 
 
-@pytest.mark.long
 def test_the_last_writes_are_stored_if_the_member_ends_before_the_backup_is_started_again(
     archive: Archive, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -141,7 +139,6 @@ def test_the_last_writes_are_stored_if_the_member_ends_before_the_backup_is_star
     assert Archive.at(str(archive), key_file=str(tmp_path / "key")).span(1).last_revision == revision
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_failing", [True, False], ids=["after a problem", "at the start"])
 async def test_a_member_reads_from_the_log_of_its_backup_that_it_works(
     caller: Caller, tmp_path: Path, is_failing: bool
@@ -163,7 +160,6 @@ async def test_a_member_reads_from_the_log_of_its_backup_that_it_works(
         await asyncio.wait([backup])
 
 
-@pytest.mark.long
 def test_an_orderly_end_finishes_the_work_that_is_overdue(caller, archive, tmp_path):
     for _ in range(3):
         began = time.time()

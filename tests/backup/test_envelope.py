@@ -30,6 +30,7 @@ def test_an_old_key_stays_readable_after_a_new_one_was_put_first() -> None:
     assert unwrap("a", wrap("a", b"content", [OLD]), [NEW, OLD]) == b"content"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("written", "read", "why"), [([OLD], [], "no key"), ([OLD], [NEW], "wrong key"), ([], [OLD], "not encrypted")]
 )
@@ -47,6 +48,7 @@ def test_an_encrypted_object_cannot_be_moved_to_another_name() -> None:
         unwrap("b", moved, [OLD])
 
 
+@pytest.mark.long
 def test_a_newer_format_asks_for_an_upgrade() -> None:
     with pytest.raises(BackupError, match=r"format 2.*upgrade"):
         unwrap("a", with_digest("a", b"RKVARCH\x02" + bytes(20)))

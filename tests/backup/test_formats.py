@@ -19,6 +19,8 @@ from raftkv.state.machine import StateMachine
 from tests.backup.make_archive import KEY
 from tests.backup.world import EVERYTHING, FORMAT_1, Result, keys_at, raftkv
 
+pytestmark = pytest.mark.long
+
 OBJECTS = sorted(str(path.relative_to(FORMAT_1)) for path in FORMAT_1.rglob("*") if path.is_file())
 MANY = [b"many/%02d" % number for number in range(20)]
 

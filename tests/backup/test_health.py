@@ -15,6 +15,8 @@ from raftkv.pb.backup_pb2 import Status
 from tests.backup.world import at, backing_up, keys_at, put, raftkv, wait_restored
 from tests.support import WAIT_S, wait_for
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(params=["read", "listed"])
 def _size(request, monkeypatch):
@@ -72,7 +74,6 @@ def test_a_process_withdraws_its_proof_if_the_base_is_broken(own, monkeypatch, f
     assert name in status.problems[0]
 
 
-@pytest.mark.long
 def test_a_process_that_starts_replaces_a_base_that_is_gone(caller, archive, tmp_path):
     with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
         wait_restored(board, revision := put(caller, "kept"))

@@ -49,6 +49,7 @@ def taken_over(archive: Archive, work: WorkDirectory, *flags: str) -> Result:
     return raftkv("backup", "take-over", archive, *places, *fixed, *flags)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_empty", [True, False], ids=["empty", "of another cluster"])
 def test_the_process_refuses_an_archive_that_the_standby_is_not_from(
     other: Archive, work: WorkDirectory, tmp_path: Path, is_empty: bool
@@ -60,6 +61,7 @@ def test_the_process_refuses_an_archive_that_the_standby_is_not_from(
         Shipper(other, source.Source(caller), work, Board(), Options()).run()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_related", [True, False])
 def test_an_expired_timeline_counts_only_in_an_archive_with_the_same_origin(
     own: Archive, other: Archive, is_related: bool
@@ -71,6 +73,7 @@ def test_an_expired_timeline_counts_only_in_an_archive_with_the_same_origin(
     assert other.has_had(first) == is_related
 
 
+@pytest.mark.long
 def test_a_late_first_base_that_is_old_causes_no_deletion_that_looks_like_damage(own: Archive) -> None:
     span = own.span(1)
     late = copy_of(span.bases[0])
@@ -84,6 +87,7 @@ def test_a_late_first_base_that_is_old_causes_no_deletion_that_looks_like_damage
     assert verifying.verify(own, own.spans(), no_progress) == []
 
 
+@pytest.mark.long
 def test_a_take_over_with_the_wrong_archive_keeps_the_standby(own: Archive, work: WorkDirectory) -> None:
     note = work.note()
     note.timeline.id += 1
@@ -95,6 +99,7 @@ def test_a_take_over_with_the_wrong_archive_keeps_the_standby(own: Archive, work
     assert "--without-archive" in result.err
 
 
+@pytest.mark.long
 def test_a_standby_keeps_its_data_after_the_archive_was_given_to_another_cluster(own, work, tmp_path):
     note, base = work.note(), own.span(1).bases[0]
     part, staging = own.content(part_name(1, base, 0)), own.begin_timeline(Timeline(cluster_id=7, founder=7), 1)
@@ -112,6 +117,7 @@ def test_a_standby_keeps_its_data_after_the_archive_was_given_to_another_cluster
     assert work.note() == note
 
 
+@pytest.mark.long
 def test_a_take_over_does_not_go_back_to_an_earlier_timeline(own: Archive, work: WorkDirectory) -> None:
     note = work.note()
     note.timeline.CopyFrom(own.begin_timeline(note.timeline, 1))
@@ -121,6 +127,7 @@ def test_a_take_over_does_not_go_back_to_an_earlier_timeline(own: Archive, work:
     assert work.note() == note
 
 
+@pytest.mark.long
 def test_a_take_over_checks_an_old_standby_and_replaces_it_only_from_the_archive(
     own: Archive, work: WorkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -135,6 +142,7 @@ def test_a_take_over_checks_an_old_standby_and_replaces_it_only_from_the_archive
     assert json.loads(taken_over(own, work).out)["restored_revision"] == 25
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fate", ["missing", "damaged", "retired key"])
 def test_a_restore_does_not_need_the_object_of_the_timeline(own: Archive, tmp_path: Path, fate: str) -> None:
     name, timeline = timeline_name(1), copy_of(own.timeline(1))
@@ -183,6 +191,7 @@ def test_a_failing_base_is_not_downloaded_again_at_once(
     assert len(calls) == downloads
 
 
+@pytest.mark.long
 def test_the_spool_is_not_compressed(tmp_path):
     work = WorkDirectory(tmp_path)
 

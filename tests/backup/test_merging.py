@@ -10,6 +10,8 @@ from raftkv.backup.merging import Merger
 from raftkv.pb.backup_pb2 import Base, Position, Segment, Stamp, Timeline
 from tests.backup.world import Memory
 
+pytestmark = pytest.mark.long
+
 COUNT = 650
 
 

@@ -44,6 +44,7 @@ def test_a_server_that_fails_the_handshake_is_alive(answer, is_alive):
     assert bool(ownership.sign_of_life(answer)) == is_alive
 
 
+@pytest.mark.long
 def test_a_take_over_with_wrong_endpoints_learns_from_the_backup_process(caller, archive, tmp_path, monkeypatch):
     work, init = tmp_path / "work", ownership.ContactWatch.__init__
 
@@ -64,6 +65,7 @@ def test_a_take_over_with_wrong_endpoints_learns_from_the_backup_process(caller,
     assert (result.code, len(archive.spans())) == (1, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("is_restored", "is_written", "flags", "timelines"),
     [(False, False, [], 1), (False, True, ["--yes"], 2), (True, True, [], 1), (True, False, [], 2)],

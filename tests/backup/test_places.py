@@ -42,6 +42,7 @@ def page(*keys, token=""):
     return Reply(200, f"<ListBucketResult>{more}{contents}</ListBucketResult>".encode())
 
 
+@pytest.mark.long
 def test_a_read_is_repeated_after_errors_and_a_body_that_breaks_off(server, bucket):
     server.objects["/backups/x"] = b"whole"
     broken = Reply(200, b"wh", (("Content-Length", "5"),))
@@ -50,6 +51,7 @@ def test_a_read_is_repeated_after_errors_and_a_body_that_breaks_off(server, buck
     assert bucket.get("x") == b"whole"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("failure", [408, 409, 429, 500, 502, 503, 504, "hang up"])
 def test_each_passing_failure_is_retried_for_half_a_minute(server, bucket, monkeypatch, failure):
     def fail_again(pause_s):
@@ -66,6 +68,7 @@ def test_each_passing_failure_is_retried_for_half_a_minute(server, bucket, monke
     assert 23 < sum(pauses) < 40
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_responded", [False, True])
 def test_a_refused_connection_is_retried_only_after_a_response(server, bucket, monkeypatch, has_responded):
     if has_responded:
@@ -80,6 +83,7 @@ def test_a_refused_connection_is_retried_only_after_a_response(server, bucket, m
     assert sum(pauses) > 23 if has_responded else not pauses
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("status", [400, 403, 501, 507])
 def test_a_lasting_refusal_is_not_retried(server, bucket, status):
     server.replies = [Reply(status)]
@@ -88,6 +92,7 @@ def test_a_lasting_refusal_is_not_retried(server, bucket, status):
         bucket.put("x", b"")
 
 
+@pytest.mark.long
 def test_a_write_has_a_checksum_and_is_repeated_after_a_conflict(server, bucket):
     server.replies = [error(409, "ConditionalRequestConflict")]
 
@@ -95,12 +100,14 @@ def test_a_write_has_a_checksum_and_is_repeated_after_a_conflict(server, bucket)
     assert base64.b64decode(server.requests[-1].headers["Content-MD5"]) == hashlib.md5(b"data").digest()
 
 
+@pytest.mark.long
 def test_a_timeline_whose_response_was_lost_is_not_taken_for_that_of_another_process(server, bucket):
     server.after_write = 500
 
     assert Archive(bucket).begin_timeline(Timeline(), 0).number == 1
 
 
+@pytest.mark.long
 def test_a_list_continues_after_an_empty_page_and_an_error(server, bucket):
     server.replies = [page("log/1", token="a"), page(token="b"), error(503, "SlowDown"), page("log/2")]
 
@@ -108,6 +115,7 @@ def test_a_list_continues_after_an_empty_page_and_an_error(server, bucket):
     assert "continuation-token=b" in server.requests[-1].target
 
 
+@pytest.mark.long
 def test_a_lasting_error_has_the_name_and_the_message_of_the_server(server, bucket):
     server.replies = [error(503, "SlowDown", "Reduce your\nrate.")] * places.S3_ATTEMPTS
 
@@ -115,6 +123,7 @@ def test_a_lasting_error_has_the_name_and_the_message_of_the_server(server, buck
         bucket.get("x")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("listed", "kind"), [(page(), Unreadable), (error(403, "AccessDenied"), BackupError)])
 def test_a_refused_object_counts_as_unreadable_only_if_the_bucket_works(server, bucket, listed, kind):
     server.replies = [error(403, "InvalidObjectState"), listed]
@@ -125,6 +134,7 @@ def test_a_refused_object_counts_as_unreadable_only_if_the_bucket_works(server, 
     assert raised.type is kind
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fate", ["unreadable", "lost key"])
 def test_an_old_base_that_cannot_be_read_is_named_and_stops_no_restore(own, tmp_path, fate):
     old = own.span(1).bases[0]

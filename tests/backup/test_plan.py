@@ -53,6 +53,7 @@ def busy(seconds, first_revision):
     return [(second, revision) for revision, second in enumerate(seconds, first_revision)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("stamps", "seconds", "revision"),
     [
@@ -80,6 +81,7 @@ def test_a_time_finds_its_state_despite_pauses_and_jumps(ship, stamps, seconds, 
     assert revision_at(ship(stamps), seconds) == revision
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("stamps", "seconds", "text"),
     [
@@ -114,6 +116,7 @@ def test_a_time_within_a_missing_segment_names_it(ship):
         revision_at(archive, 1.5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("second", [199, 400, 401, 590])
 def test_a_time_is_found_beside_a_lost_pack(ship, second):
     archive = ship(busy(range(1, 600), 2))
@@ -131,10 +134,12 @@ def test_a_recent_time_of_an_idle_cluster_waits_for_the_next_segment(ship, monke
     assert revision_at(archive, 30) == 2
 
 
+@pytest.mark.long
 def test_an_idle_cluster_replaces_a_stamp_from_the_future(ship):
     assert ship([(1e9, 2), (5, 2)]).span(1).stamp.begin == START + 5
 
 
+@pytest.mark.long
 def test_a_restore_does_not_claim_the_writes_up_to_a_time_in_the_future(own, tmp_path):
     span = own.span(1)
     segment = own.segment(span.timeline, span.segment_count)
@@ -145,6 +150,7 @@ def test_a_restore_does_not_claim_the_writes_up_to_a_time_in_the_future(own, tmp
         assert 0 < replay.complete_at <= span.stamp.begin
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("failure", ["archive", "key file", "revision", "time"])
 def test_a_failed_restore_leaves_no_directory_that_starts_empty(own, tmp_path, failure):
     archive = tmp_path / "none" if failure == "archive" else own
@@ -156,6 +162,7 @@ def test_a_failed_restore_leaves_no_directory_that_starts_empty(own, tmp_path, f
         refuse_unfinished_restore(tmp_path / "new")
 
 
+@pytest.mark.long
 def test_a_restore_says_that_the_other_members_join(own, tmp_path):
     result = raftkv("backup", "restore", own, "--key-file", tmp_path / "key", "--data-dir", tmp_path / "new")
 

@@ -26,6 +26,8 @@ from tests.needs import needs
 from tests.server.tie_breakers.test_minio import minio  # noqa: F401 - a fixture
 from tests.support import wait_for
 
+pytestmark = pytest.mark.long
+
 
 class Unreliable(Directory):
     """A directory whose writes of segments can hang, or fail after they have happened."""
@@ -62,7 +64,6 @@ def test_a_time_restores_the_writes_before_it_and_none_after_it(
     assert keys_at(archive, tmp_path / "state", Target(time=moment)).header.revision == revision
 
 
-@pytest.mark.long
 def test_the_backup_continues_after_a_hang_and_an_unknown_outcome(caller: Caller, tmp_path: Path) -> None:
     place = Unreliable(tmp_path / "archive")
     with backing_up(Archive(place), caller.endpoints, tmp_path / "work") as board:
@@ -80,7 +81,6 @@ def test_the_backup_continues_after_a_hang_and_an_unknown_outcome(caller: Caller
     assert len(Archive(place).spans()) == 1
 
 
-@pytest.mark.long
 def test_two_processes_share_one_timeline(caller: Caller, archive: Archive, tmp_path: Path) -> None:
     with backing_up(archive, caller.endpoints, tmp_path / "one") as one:
         wait_restored(one)
@@ -111,7 +111,6 @@ def test_the_spool_is_shipped_after_another_process_has_begun_a_timeline(
     assert archive.span(1).stamp.revision == revision
 
 
-@pytest.mark.long
 def test_a_gap_in_the_members_log_begins_a_new_timeline(caller: Caller, archive: Archive, tmp_path: Path) -> None:
     with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
         wait_restored(board, before := put(caller, "gap"))
@@ -160,7 +159,6 @@ def test_a_gap_during_the_upload_of_the_first_base_neither_discards_it_nor_delay
     assert faults_of(archive) == []
 
 
-@pytest.mark.long
 def test_new_bases_match_the_replay_and_old_objects_expire(caller: Caller, archive: Archive, tmp_path: Path) -> None:
     options = {"base_every_s": 0.2, "verify_every_s": 0.1, "keep_s": 0.1}
     lease = caller.call(paths.LEASE_GRANT, TTL=600).ID
@@ -175,7 +173,6 @@ def test_new_bases_match_the_replay_and_old_objects_expire(caller: Caller, archi
     assert (keys_at(archive, tmp_path / "state").header.revision, faults_of(archive)) == (revision, [])
 
 
-@pytest.mark.long
 def test_damage_is_reported_and_a_new_base_makes_the_latest_state_restorable(
     caller: Caller, archive: Archive, tmp_path: Path
 ) -> None:
@@ -192,7 +189,6 @@ def test_damage_is_reported_and_a_new_base_makes_the_latest_state_restorable(
     assert keys_at(archive, tmp_path / "state").header.revision == revision
 
 
-@pytest.mark.long
 def test_a_cluster_that_was_created_again_becomes_the_latest_backup_only_on_request(
     archive: Archive, tmp_path: Path
 ) -> None:
@@ -215,7 +211,6 @@ def test_a_cluster_that_was_created_again_becomes_the_latest_backup_only_on_requ
     assert keys_at(archive, tmp_path / "state", timeline=1).kvs == refused.kvs
 
 
-@pytest.mark.long
 def test_a_second_cluster_is_refused_while_the_first_one_continues(
     caller: Caller, archive: Archive, tmp_path: Path
 ) -> None:
@@ -233,7 +228,6 @@ def test_a_second_cluster_is_refused_while_the_first_one_continues(
     assert (len(archive.spans()), faults_of(archive)) == (1, [])
 
 
-@pytest.mark.long
 def test_with_authentication_the_backup_needs_only_its_role(archive: Archive, tmp_path: Path) -> None:
     with LocalCluster.temporary(nodes=1, proxy=False) as cluster:
         cluster.up()
@@ -256,7 +250,6 @@ def test_with_authentication_the_backup_needs_only_its_role(archive: Archive, tm
     assert "users and passwords are those of that time" in restored
 
 
-@pytest.mark.long
 @needs("minio")
 @pytest.mark.usefixtures("minio")
 def test_an_encrypted_archive_in_minio_is_restored_and_verified(caller: Caller, tmp_path: Path) -> None:
@@ -284,7 +277,6 @@ def test_one_read_returns_several_large_entries(caller):
     assert len(source.read(timeline, timeline.start, revision).entries) >= 3
 
 
-@pytest.mark.long
 def test_a_damaged_snapshot_names_its_member_and_the_next_one_is_asked(caller, archive, tmp_path, monkeypatch, caplog):
     def check(path):
         if len(asked) == 1:

@@ -29,6 +29,8 @@ from tests.backup.simulation import Clocks, Cluster, Killed, Link, Process
 from tests.backup.world import raftkv
 from tests.state.machine.support import everything
 
+pytestmark = pytest.mark.long
+
 BASE_EVERY_S = 300.0
 KEEPS = st.sampled_from([None, 2 * BASE_EVERY_S, 0.0])
 SLOTS = st.sampled_from(["first", "second"])
@@ -299,7 +301,6 @@ def model():
     model.teardown()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_large", [False, True], ids=["read", "listed"])
 def test_all_that_status_offers_is_restored_after_the_loss_of_any_one_object(model, is_large):
     model.begin(2 * BASE_EVERY_S)

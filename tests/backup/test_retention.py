@@ -35,6 +35,7 @@ def kept_after(archive, clock, seconds, *days, is_refused=False):
     return stored and stored.keep_s / DAY_S
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("seconds", "days", "expected"),
     [
@@ -61,6 +62,7 @@ def test_a_later_run_of_a_short_program_confirms_its_retention(own, clock):
     assert kept_after(own, clock, 5, 1) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("again_s", [10, 30, 45, 60, 1000])
 def test_brief_processes_beside_a_service_do_not_shorten_the_retention(own, clock, again_s):
     retention.store_first(own, Options(keep_s=90 * DAY_S))
@@ -75,6 +77,7 @@ def test_brief_processes_beside_a_service_do_not_shorten_the_retention(own, cloc
     assert retention.in_words(retention.stored_in(own)) == "90d"
 
 
+@pytest.mark.long
 def test_a_refused_cluster_does_not_change_the_retention(own, clock):
     assert kept_after(own, clock, 60, 1, is_refused=True) is None
 
@@ -87,6 +90,7 @@ def test_the_retention_gets_the_new_key(own, clock):
     assert retention.stored_in(Archive(own.place, [bytes(32)])).keep_s == 7 * DAY_S
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("stored_s", "own_s", "first"), [(None, None, 1), (0, None, 1), (DAY_S, 0, 1), (DAY_S, None, 6)]
 )
@@ -112,6 +116,7 @@ def test_an_archive_without_a_retention_says_how_to_set_one(own, clock, tmp_path
     assert not own.has(RETENTION)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("jumps", "has_reboots", "first"),
     [

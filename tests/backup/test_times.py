@@ -11,6 +11,7 @@ MOMENT = datetime(2026, 5, 22, 9, 3, tzinfo=UTC).timestamp()
 NOW = MOMENT + 5400
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "text",
     [

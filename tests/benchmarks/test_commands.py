@@ -22,6 +22,7 @@ def command(name):
     return importlib.import_module(f"benchmarks.{name}").main
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", NAMES)
 def test_the_help_of_a_benchmark_has_examples_with_existing_flags(name):
     lines = CliRunner().invoke(command(name), ["--help"]).output.splitlines()
@@ -44,6 +45,7 @@ def test_benchmarks_refuse_numbers_that_are_not_finite(text):
             option.type.convert(text, option, None)
 
 
+@pytest.mark.long
 def test_a_benchmark_without_its_packages_says_how_to_install_them():
     ended = subprocess.run(
         [sys.executable, "-S", "-m", "benchmarks.timeline"], cwd=ROOT, capture_output=True, text=True, check=False
@@ -53,6 +55,7 @@ def test_a_benchmark_without_its_packages_says_how_to_install_them():
     assert ended.stderr.endswith("numpy, uvloop: pip install '.[server,dev]'\n")
 
 
+@pytest.mark.long
 def test_only_the_tests_of_benchmarks_import_benchmarks():
     importing = re.compile(r"^\s*(from|import) benchmarks\b", re.MULTILINE)
     files = (path for top in ("raftkv", "cluster", "tests") for path in (ROOT / top).rglob("*.py"))

@@ -27,11 +27,13 @@ def test_the_manual_has_one_place_for_each_table_and_shows_each_part():
     assert {part for block in pages.BLOCKS.values() for part in block.parts} == set(parts.PARTS)
 
 
+@pytest.mark.long
 def test_five_runs_of_the_default_parts_are_planned_within_an_hour():
     assert parts.REPEATS >= 5
     assert parts.REPEATS * sum(parts.PARTS[name].seconds for name in parts.DEFAULT_PARTS) < 3600
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     sorted(
@@ -81,6 +83,7 @@ def test_the_harm_and_the_failure_of_single_runs_are_shown(tmp_path):
     assert "`lasting` failed a check" in page
 
 
+@pytest.mark.long
 def test_the_summary_counts_only_etcds_clients_and_names_missing_parts(tmp_path):
     errors = {"failed": {"go put, all: no": 2, "asyncio put, all: no": 1}, "ended": {}}
     cells = [
@@ -95,6 +98,7 @@ def test_the_summary_counts_only_etcds_clients_and_names_missing_parts(tmp_path)
     assert "`steady` was not measured" in readme
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("program", "limit_s", "failure", "saved"),
     [

@@ -34,6 +34,7 @@ def test_a_sawtooth_of_constant_height_is_flat() -> None:
     assert judge("files", times, values, unit="MiB", floor=1.0).flat
 
 
+@pytest.mark.long
 def test_growth_below_the_floor_is_flat() -> None:
     values = [1 + at / 100 for at in TIMES]
 

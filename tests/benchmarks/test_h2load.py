@@ -37,6 +37,7 @@ def test_h2load_requests_have_a_grpc_frame() -> None:
     assert (len(put.key), len(put.value)) == (16, 256)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("connections", "shares"), [(1, [1, 0, 0]), (64, [22, 21, 21]), (3, [1, 1, 1])])
 def test_h2load_connections_are_distributed_over_endpoints(connections: int, shares: list[int]) -> None:
     assert h2load.shares_of(connections, 3) == shares

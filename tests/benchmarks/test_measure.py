@@ -1,9 +1,12 @@
 from __future__ import annotations
 
+import pytest
+
 from benchmarks.harness.measure import Leadership, missing_revisions
 from benchmarks.harness.systems import turns
 
 
+@pytest.mark.long
 def test_the_store_revision_must_grow_by_one_for_each_acknowledged_write() -> None:
     def missing(grown: int, *, acknowledged: int, failed: int) -> int:
         before = Leadership(leader="n1", term=1, revision=5)

@@ -48,6 +48,7 @@ def test_a_load_with_history_keeps_one_revision_for_each_key() -> None:
     assert Data(Shape(keys=100, keeps_history=True)).compaction_target(previous=990, current=1000) == 900
 
 
+@pytest.mark.long
 def test_a_period_with_a_refusal_a_low_rate_or_slow_calls_is_not_normal() -> None:
     steady, fast = {"per_s": 10.0, "p99_ms": 100.0}, array("d", [0.1] * 5)
 
@@ -66,6 +67,7 @@ def test_the_ratio_compares_medians_and_is_missing_for_a_time_that_never_came() 
     assert table == {"per_s": {"raftkv": 6, "etcd": 3, "ratio": 2}, "back_s": {"raftkv": 2, "etcd": math.inf}}
 
 
+@pytest.mark.long
 def test_a_load_that_exceeds_the_disk_is_refused_before_any_node_starts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

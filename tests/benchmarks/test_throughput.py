@@ -41,6 +41,7 @@ def test_h2load_runs_only_the_operations_it_supports() -> None:
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "text"),
     [

@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+import pytest
+
 from benchmarks.timeline.__main__ import Row, table, timeline
 
 
@@ -19,6 +21,7 @@ def test_a_timeline_has_the_median_times_of_steps_that_most_requests_have() -> N
     assert rows == [Row(us=1.5, process="n1", step="reads"), Row(us=4.0, process="n1", step="reads")]
 
 
+@pytest.mark.long
 def test_the_table_has_the_leader_first_and_the_time_since_the_previous_step_of_a_node():
     rows = [{"us": 40.0, "process": "n2", "step": "reads"}, {"us": 250.0, "process": "n1", "step": "syncs"}]
     rows.append({"us": 260.0, "process": "n2", "step": "writes"})

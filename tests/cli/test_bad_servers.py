@@ -44,6 +44,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(member_replace, "LOOK_AGAIN_S", 0.0)
 
 
+@pytest.mark.long
 def test_lease_keep_alive_retries_until_the_lease_has_expired() -> None:
     """One failed request does not end a lease, so `lease keep-alive` must not end either."""
     answer = rpc_pb2.LeaseKeepAliveResponse(ID=1, TTL=10)
@@ -89,6 +90,7 @@ class Held:
         raise TOO_LATE
 
 
+@pytest.mark.long
 def test_lock_returns_the_commands_exit_code_although_releasing_failed(capfd: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(CommandFailed, match="exit status 7") as failed:
         run_holding(Held(), 5, ["sh", "-c", "exit 7"])  # type: ignore[arg-type]

@@ -66,6 +66,7 @@ def test_a_cluster_serves_while_its_authority_is_replaced(tmp_path: Path, raftkv
     assert (certs / "n1/ca.pem").read_text().count("BEGIN") == 1
 
 
+@pytest.mark.long
 def test_the_old_authority_is_not_dropped_before_its_certificates(tmp_path: Path, raftkv: Command) -> None:
     at = f"--dir={tmp_path}/certs"
     raftkv("cert", "create", at, "n1=10.0.0.1")
@@ -93,6 +94,7 @@ def test_a_mistake_is_one_line(tmp_path: Path, raftkv: Command, words: list[str]
     assert told in refused.err.decode()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wrong", ["n2=10.0.0.2:2380", "n2=https://10.0.0.3", "n2=bücher.example", f"{'n' * 70}=a"])
 def test_no_certificate_is_created_if_a_host_or_a_name_is_invalid(tmp_path, raftkv, wrong):
     done = raftkv("cert", "create", "--dir", str(tmp_path / "certs"), "n1=[::1],*.example.com,a_b", wrong)
@@ -118,6 +120,7 @@ def end_of(file: Path) -> datetime:
     return x509.load_pem_x509_certificate(file.read_bytes()).not_valid_after_utc
 
 
+@pytest.mark.long
 def test_no_certificate_outlives_its_authority(tmp_path, raftkv):
     first = raftkv("cert", "create", f"--dir={tmp_path}", "n1=127.0.0.1", "--valid-for=7300d")
     assert (first.err, end_of(tmp_path / "n1/node.pem").year - datetime.now(UTC).year >= 19) == (b"", True)
@@ -128,6 +131,7 @@ def test_no_certificate_outlives_its_authority(tmp_path, raftkv):
     assert (renewed.code, b"replace-authority" in renewed.err) == (0, True)
 
 
+@pytest.mark.long
 def test_an_expired_authority_issues_nothing(tmp_path, raftkv):
     (tmp_path / "authority").mkdir()
     expired = make_authority("old", valid_for=timedelta(days=1), since=datetime(2020, 1, 1, tzinfo=UTC))

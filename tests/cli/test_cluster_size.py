@@ -50,6 +50,7 @@ def is_ready(endpoint: str) -> bool:
         return False
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("words", [("three",), ("100",), ("3", "5"), ("3", "--replace-after", "soon")])
 def test_an_invalid_cluster_size_is_refused(raftkv: Command, words: tuple[str, ...]) -> None:
     refused = raftkv("cluster-size", *words)

@@ -28,6 +28,7 @@ def test_quoting_equals_gos_and_can_be_undone(data: bytes, quoted: str) -> None:
     assert goformat.unquote(quoted) == data
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("literal", "data"),
     [
@@ -41,6 +42,7 @@ def test_unquoting_understands_every_escape(literal: str, data: bytes) -> None:
     assert goformat.unquote(literal) == data
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "literal", [r'"\q"', '"', "", "plain", r'"\x4"', r'"\u12"', r'"\ud800"', r'"\U00110000"', r'"\777"', '"a`', '"\\"']
 )
@@ -49,6 +51,7 @@ def test_unquoting_refuses_the_same_texts_as_go(literal: str) -> None:
         goformat.unquote(literal)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("seconds", "text"),
     [
@@ -71,12 +74,14 @@ def test_durations_are_printed_as_go_does_and_read_back(seconds: float, text: st
     assert parse_duration(text) == pytest.approx(seconds)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", ["", "5", "s", "5 s", "1x", "5ss", "--5s", "1m30", ".s"])
 def test_an_invalid_go_duration_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="not a duration"):
         parse_duration(text)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("size", "text"),
     [
@@ -104,6 +109,7 @@ def test_integers_are_parsed_as_in_go(text: str, base: int, number: int) -> None
     assert goformat.parse_int(text, base) == number
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "base"),
     [("", 10), ("1_0", 10), (" 1", 10), ("x", 10), ("0x1", 16), ("9223372036854775808", 10), ("٣", 10)],

@@ -35,6 +35,7 @@ def revisions(call: Command, key: str) -> list[tuple[int, int]]:
     return [(one["revision"], one.get("version", 0)) for one in json.loads(call("history", key, "-w", "json").out)]
 
 
+@pytest.mark.long
 def test_history_lists_values_and_deletions_and_revert_restores_one(call: Command) -> None:
     call("put", "soup", "hot")
     call("put", "soup", stdin=BINARY)
@@ -49,6 +50,7 @@ def test_history_lists_values_and_deletions_and_revert_restores_one(call: Comman
     assert [version for _, version in revisions(call, "soup")] == [1, 2, 0, 1]
 
 
+@pytest.mark.long
 def test_history_begins_at_the_last_compaction(call: Command) -> None:
     for value in "abc":
         call("put", "stew", value)
@@ -60,6 +62,7 @@ def test_history_begins_at_the_last_compaction(call: Command) -> None:
     assert revisions(call, "nothing") == []
 
 
+@pytest.mark.long
 def test_a_raw_value_goes_into_put_unchanged(call: Command) -> None:
     call("put", "original", stdin=BINARY)
 
@@ -68,6 +71,7 @@ def test_a_raw_value_goes_into_put_unchanged(call: Command) -> None:
     assert call("get", "copy", "--raw").out == BINARY
 
 
+@pytest.mark.long
 def test_revert_refuses_a_revision_without_the_key(call: Command) -> None:
     call("put", "salt", "white")
     ((revision, _),) = revisions(call, "salt")

@@ -12,6 +12,8 @@ import pytest
 from raftkv.cli.lazy import LazyGroup
 from raftkv.cli.main import cli
 
+pytestmark = pytest.mark.long
+
 BLOCKER = """
 import sys
 class Missing:

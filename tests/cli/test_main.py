@@ -43,6 +43,7 @@ BAD_FLAGS = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("arguments", "name", "allowed"), BAD_FLAGS)
 def test_an_invalid_flag_is_refused_with_the_allowed_values(
     raftkv: Command, arguments: list[str], name: str, allowed: str
@@ -57,6 +58,7 @@ def test_an_invalid_flag_is_refused_with_the_allowed_values(
     assert allowed in line
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -131,6 +133,7 @@ def test_all_commands_report_an_unreachable_server_alike(raftkv: Command, dead_e
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "words",
     [
@@ -145,6 +148,7 @@ def test_a_name_that_is_not_utf8_is_refused_in_one_line(raftkv: Command, dead_en
     assert (outcome.code, outcome.err) == (2, b'Error: "\\xff" is not UTF-8\n')
 
 
+@pytest.mark.long
 def test_a_command_to_a_silent_server_ends_at_its_timeout(raftkv: Command, silent_endpoint: str) -> None:
     outcome = raftkv("--endpoints", silent_endpoint, "--command-timeout", "300ms", "get", "a")
     assert (outcome.code, outcome.err) == (
@@ -168,6 +172,7 @@ def test_version_prints_the_version_of_the_package_and_the_api(raftkv: Command) 
     assert raftkv("version", "-w", "json").out.decode() == text
 
 
+@pytest.mark.long
 def test_help_lists_every_command_and_shows_examples(raftkv: Command) -> None:
     text = raftkv("--help").out.decode()
     for name in ("put", "get", "del", "txn", "compaction", "endpoint", "member", "serve", "demo", "version"):
@@ -182,6 +187,7 @@ def test_help_lists_every_command_and_shows_examples(raftkv: Command) -> None:
         assert raftkv("help", *words) == page
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_completion_prints_a_script(raftkv: Command, shell: str) -> None:
     outcome = raftkv("completion", shell)
@@ -195,6 +201,7 @@ def command(*arguments: str, **settings: object) -> subprocess.Popen[bytes]:
     return subprocess.Popen([sys.executable, "-m", "raftkv", *arguments], **pipes)  # type: ignore[call-overload]
 
 
+@pytest.mark.long
 def test_completion_completes_commands_flags_and_values() -> None:
     for words, expected in (("raftkv e", "endpoint"), ("raftkv get --pre", "--prefix"), ("raftkv -w j", "json")):
         extra = {"_RAFTKV_COMPLETE": "bash_complete", "COMP_WORDS": words, "COMP_CWORD": str(words.count(" "))}
@@ -203,6 +210,7 @@ def test_completion_completes_commands_flags_and_values() -> None:
         assert expected in out.decode(), (words, out, err)
 
 
+@pytest.mark.long
 def test_ctrl_c_ends_a_command_with_exit_code_130() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         endpoint = f"127.0.0.1:{listener.getsockname()[1]}"
@@ -217,6 +225,7 @@ def test_ctrl_c_ends_a_command_with_exit_code_130() -> None:
     assert err.strip() == b""
 
 
+@pytest.mark.long
 def test_a_closed_pipe_prints_no_error() -> None:
     read_end, write_end = os.pipe()
     os.close(read_end)
@@ -227,6 +236,7 @@ def test_a_closed_pipe_prints_no_error() -> None:
     assert err == b""
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not os.path.exists("/dev/full"), reason="only Linux has a file that is always full")
 @pytest.mark.parametrize("words", [["version"], ["--help"]])
 def test_an_output_error_is_reported_in_one_line(words: list[str]) -> None:

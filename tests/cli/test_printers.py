@@ -219,6 +219,7 @@ CAPTURES: list[tuple[str, str, Any, str]] = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("write_out", "kind", "answer", "expected"), CAPTURES)
 def test_responses_are_printed_as_by_etcdctl(write_out: str, kind: str, answer: Any, expected: str) -> None:
     assert render(write_out, kind, Style())(answer) == expected.encode()
@@ -263,6 +264,7 @@ HEX_IDS = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("write_out", "kind", "answer", "expected"), HEX_IDS)
 def test_with_hex_ids_are_printed_in_hexadecimal(write_out: str, kind: str, answer: Any, expected: str) -> None:
     assert render(write_out, kind, Style(hex=True))(answer) == expected.encode()

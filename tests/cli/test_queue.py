@@ -14,6 +14,8 @@ from tests.cli.conftest import Command, Outcome
 from tests.server.process import servers_in
 from tests.support import WAIT_S
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def kv(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:

@@ -95,6 +95,7 @@ def test_a_write_that_was_not_applied_is_retried_at_the_next_endpoint() -> None:
         assert (len(first.calls), second.calls) == (1, ["/etcdserverpb.KV/Put"])
 
 
+@pytest.mark.long
 def test_a_write_with_an_unknown_outcome_is_reported_and_not_retried() -> None:
     vague = refusing(grpc.StatusCode.UNAVAILABLE, "etcdserver: request timed out")
     with serving(vague) as first, serving(fine) as second, connection(first.endpoint, second.endpoint) as servers:
@@ -104,6 +105,7 @@ def test_a_write_with_an_unknown_outcome_is_reported_and_not_retried() -> None:
         assert second.calls == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("code", [grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN, grpc.StatusCode.ABORTED])
 def test_a_write_that_a_proxy_ends_has_an_unknown_outcome(code: grpc.StatusCode) -> None:
     with serving(refusing(code, "upstream reset")) as proxy, connection(proxy.endpoint) as servers:
@@ -118,11 +120,13 @@ def test_a_failed_read_is_retried_at_the_next_endpoint() -> None:
         assert servers.call(paths.RANGE, GET) == rpc_pb2.RangeResponse()
 
 
+@pytest.mark.long
 def test_a_read_at_a_silent_endpoint_leaves_time_for_the_others(silent_endpoint: str) -> None:
     with serving(fine) as second, connection(silent_endpoint, second.endpoint) as servers:
         assert servers.call(paths.RANGE, GET) == rpc_pb2.RangeResponse()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("code", "text", "expected"),
     [
@@ -138,6 +142,7 @@ def test_a_refused_request_is_not_retried(code: grpc.StatusCode, text: str, expe
         assert second.calls == []
 
 
+@pytest.mark.long
 def test_a_command_whose_write_times_out_reports_an_unknown_outcome() -> None:
     def hang(context: grpc.ServicerContext) -> None:
         context.abort(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
@@ -157,6 +162,7 @@ def test_every_unreachable_endpoint_is_named_with_its_reason(dead_endpoint: str)
         servers.call(paths.PUT, PUT)
 
 
+@pytest.mark.long
 def test_a_server_that_comes_back_within_the_dial_timeout_is_found(dead_endpoint: str) -> None:
     fake = FakeServer(fine)
     server = grpc.server(ThreadPoolExecutor(1), handlers=[fake], options=[("grpc.so_reuseport", 0)])
@@ -169,6 +175,7 @@ def test_a_server_that_comes_back_within_the_dial_timeout_is_found(dead_endpoint
     server.stop(None).wait()
 
 
+@pytest.mark.long
 def test_a_command_waits_for_a_token_from_a_starting_server() -> None:
     starting = [True]
 

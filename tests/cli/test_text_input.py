@@ -24,12 +24,14 @@ SAVED = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("saved", SAVED)
 def test_text_input_is_read_alike_in_every_encoding(saved: str) -> None:
     assert text_of(SAVED[saved]) == TEXT
     assert "".join(lines_of(io.BytesIO(SAVED[saved]))) == TEXT
 
 
+@pytest.mark.long
 def test_input_bytes_that_are_not_text_are_kept() -> None:
     lines = list(lines_of(io.BytesIO(b'put a "\xff"\n\nb')))
 

@@ -26,6 +26,7 @@ def pair() -> Iterator[LocalCluster]:
         yield cluster
 
 
+@pytest.mark.long
 def test_a_record_is_set_read_by_all_members_and_removed(pair: LocalCluster, raftkv: Command, tmp_path: Path) -> None:
     at = ("--endpoints", pair.endpoint("n1"), "tie-breaker")
 
@@ -105,6 +106,7 @@ def test_doctor_and_show_say_why_the_flag_has_no_effect_until_the_record_can_be_
         assert reason not in raftkv(*at, "doctor").out.decode()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "code", "said"),
     [

@@ -8,6 +8,7 @@ from raftkv.cli.units import parse_size
 from raftkv.durations import parse_time
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "seconds"),
     [("300ms", 0.3), ("1m30s", 90), ("7d", 604_800), ("2w", 1_209_600), ("1d12h", 129_600), ("0.5d", 43_200), ("0", 0)],
@@ -31,12 +32,14 @@ def test_units_of_sizes_are_powers_of_1024(text: str, size: int) -> None:
     assert parse_size(text) == size
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", ["", "d", "7", "7 days", "7D", "d7", "1e3d"])
 def test_a_duration_without_a_known_unit_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="not a duration"):
         parse_time(text)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", ["", "GB", "8", "8XB", "8gb", "-8GB"])
 def test_a_size_without_a_known_unit_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="not a size"):

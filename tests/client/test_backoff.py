@@ -37,6 +37,7 @@ def longest_wait_s(seconds: float) -> float:
     return max(longest, *(seconds - start for start in began))
 
 
+@pytest.mark.long
 def test_no_client_loses_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
     """With pauses after conflicts, one client won every time for a minute."""
     random.seed(1)

@@ -58,6 +58,7 @@ class Held:
 # Answers
 
 
+@pytest.mark.long
 async def test_batches_on_one_stream_are_answered_in_any_order(store: FakeStore) -> None:
     keys = [b"k%d" % number for number in range(8)]
     store.data = {key: b"of " + key for key in keys}
@@ -83,6 +84,7 @@ async def test_batches_on_one_stream_are_answered_in_any_order(store: FakeStore)
     assert store.streams == 1
 
 
+@pytest.mark.long
 async def test_a_late_batch_response_is_ignored(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address, limits=EIGHT) as kv:
         await kv.put("warm", "up")
@@ -97,6 +99,7 @@ async def test_a_late_batch_response_is_ignored(store: FakeStore) -> None:
     assert store.streams == 1
 
 
+@pytest.mark.long
 async def test_a_batch_in_flight_needs_no_task_of_its_own(store: FakeStore) -> None:
     """Each task would add a turn of the event loop before the request is sent, and another one after the response."""
     async with raftkv.aio.connect(store.address, limits=EIGHT) as kv:
@@ -129,6 +132,7 @@ async def test_a_malformed_batch_response_fails_only_its_batch(store: FakeStore)
     assert store.streams == 1
 
 
+@pytest.mark.long
 async def test_a_refused_batch_has_the_servers_text_and_outcome(store: FakeStore) -> None:
     async def refuse(request: store_pb2.BatchRequest, arrived: ArrivedBatch) -> None:
         outcome = store_pb2.Failure.NOT_APPLIED
@@ -142,6 +146,7 @@ async def test_a_refused_batch_has_the_servers_text_and_outcome(store: FakeStore
     assert caught.value.outcome is Outcome.NOT_APPLIED
 
 
+@pytest.mark.long
 async def test_an_oversized_batch_fails_alone(node: str) -> None:
     limits = Limits(operations_max=1, bytes_max=32 << 20)
     async with raftkv.aio.connect(node, limits=limits) as kv:
@@ -163,6 +168,7 @@ async def test_an_oversized_batch_fails_alone(node: str) -> None:
 # The end of a stream
 
 
+@pytest.mark.long
 async def test_unanswered_writes_on_a_broken_stream_have_an_unknown_outcome(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address, limits=EIGHT) as kv:
         await kv.put("warm", "up")
@@ -201,6 +207,7 @@ async def test_session_writes_on_a_broken_stream_are_applied_once(new_store: New
     assert len({result.revision for result in results}) >= 3
 
 
+@pytest.mark.long
 async def test_an_idle_stream_that_ended_is_replaced(new_store: NewStore) -> None:
     store = await new_store(sessions={})
     async with raftkv.aio.connect(store.address) as kv:
@@ -252,6 +259,7 @@ async def answer(context: Any, raw: bytes) -> None:
     await context.write(store_pb2.NumberedResponse(number=number, response=response).SerializeToString())
 
 
+@pytest.mark.long
 async def test_no_batch_is_sent_before_the_server_accepts_the_stream() -> None:
     arrived: list[bytes] = []
 
@@ -265,6 +273,7 @@ async def test_no_batch_is_sent_before_the_server_accepts_the_stream() -> None:
     assert arrived == []
 
 
+@pytest.mark.long
 async def test_a_batch_expires_at_its_own_deadline_if_an_earlier_batch_has_more_time() -> None:
     async def mute(requests: AsyncIterator[bytes], context: Any) -> None:
         await take(context)
@@ -302,6 +311,7 @@ async def test_etcd_refuses_the_batch_stream_and_gets_plain_calls(etcd: str) -> 
     await channel.close()
 
 
+@pytest.mark.long
 async def test_a_batch_that_times_out_before_it_was_sent_is_not_applied() -> None:
     """The server reads nothing, so the first frame fills the buffers and the second one waits."""
     is_to_end = asyncio.Event()
@@ -321,6 +331,7 @@ async def test_a_batch_that_times_out_before_it_was_sent_is_not_applied() -> Non
     assert (unknown.code, unknown.outcome) == (Code.UNAVAILABLE, Outcome.UNKNOWN)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("outcome", ["not-applied", "unknown"])
 async def test_a_server_can_report_the_outcome_of_unanswered_batches(outcome: str) -> None:
     async def stops(requests: AsyncIterator[bytes], context: Any) -> None:
@@ -348,6 +359,7 @@ async def test_unanswered_batches_are_unknown_if_a_proxy_refuses_the_running_str
     assert (failure.code, failure.outcome) == (Code.UNAUTHENTICATED, Outcome.UNKNOWN)
 
 
+@pytest.mark.long
 async def test_unanswered_batches_are_unknown_if_the_server_gives_no_outcome() -> None:
     async def returns(requests: AsyncIterator[bytes], context: Any) -> None:
         await take(context)
@@ -395,6 +407,7 @@ async def test_an_idle_batch_stream_is_closed_cleanly() -> None:
     assert ends == ["in good order"]
 
 
+@pytest.mark.long
 async def test_batches_not_yet_sent_are_dropped_when_the_stream_closes() -> None:
     arrived: list[bytes] = []
 

@@ -12,6 +12,7 @@ from raftkv.errors import ConfigError
 from raftkv.pb import rpc_pb2
 
 
+@pytest.mark.long
 @given(prefix=st.binary(max_size=4), key=st.binary(min_size=1, max_size=6))
 def test_a_prefix_range_holds_exactly_the_keys_with_that_prefix(prefix: bytes, key: bytes) -> None:
     start, end = calls.span(None, None, prefix)
@@ -51,6 +52,7 @@ def test_an_unknown_sort_option_is_refused_with_the_allowed_ones() -> None:
         calls.range_request(sort="name")  # type: ignore[arg-type]
 
 
+@pytest.mark.long
 def test_delete_without_arguments_is_refused() -> None:
     with pytest.raises(ConfigError, match="a key or a prefix"):
         calls.delete()
@@ -80,6 +82,7 @@ def test_a_put_without_options_is_a_valid_request(size: int) -> None:
     assert rpc_pb2.PutRequest.FromString(calls.put(text, text).request) == rpc_pb2.PutRequest(key=text, value=text)
 
 
+@pytest.mark.long
 def test_only_transactions_without_writes_count_as_reads() -> None:
     """In a batch, every transaction would become a log entry."""
     read = TxnBuilder().when(KeyReference("a").exists).then(OPERATIONS.get("a")).otherwise(OPERATIONS.range())

@@ -15,7 +15,7 @@ import raftkv
 import raftkv.aio
 from tests.client.test_lease import wait_for_count
 
-pytestmark = pytest.mark.usefixtures("patient_leaving")
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("patient_leaving")]
 WAIT_S = 30.0
 TTL_S = 600
 

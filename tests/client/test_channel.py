@@ -88,6 +88,7 @@ async def end_of(channel: Channel) -> End:
     return caught.value.end
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [0, 1, 65_536, 10 * MEGABYTE])
 async def test_grpc_messages_of_any_size_are_sent_and_received(size: int) -> None:
     async with echo() as channel:
@@ -103,6 +104,7 @@ async def test_a_grpc_error_has_its_text_and_the_outcome_of_the_write() -> None:
     assert caught.value.end == End(Code.NOT_FOUND, "größer: 100 %", "not-applied")
 
 
+@pytest.mark.long
 async def test_a_stream_sends_no_more_than_its_reader_has_room_for() -> None:
     async with echo() as channel:
         call = channel.begin("/test.Echo/Many")
@@ -134,6 +136,7 @@ HEADERS_ONLY = frames.END_HEADERS | frames.END_STREAM
 REFUSED = End(Code.UNAVAILABLE, "the server takes no more calls", was_refused=True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("answer", "end"),
     [
@@ -166,6 +169,7 @@ async def test_a_channel_to_a_closing_server_gets_no_new_calls() -> None:
         await eventually(lambda: not channel.is_open)
 
 
+@pytest.mark.long
 async def test_a_server_that_does_not_answer_a_ping_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(channel_module, "ASK_AFTER_S", 0.1)
     monkeypatch.setattr(channel_module, "SIGN_S", 0.1)
@@ -208,6 +212,7 @@ async def test_a_refused_connection_is_reported() -> None:
         await Channel.connect(f"127.0.0.1:{free_port()}", None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("answer", "reason"),
     [

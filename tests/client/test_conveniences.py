@@ -29,6 +29,7 @@ def name() -> str:
     return uuid.uuid4().hex
 
 
+@pytest.mark.long
 def test_put_many_stores_the_last_value_of_repeated_keys(kv: raftkv.Client, name: str) -> None:
     told: list[int] = []
     rows = [(f"{name}/{number % 900:04}", str(number)) for number in range(1000)]
@@ -40,6 +41,7 @@ def test_put_many_stores_the_last_value_of_repeated_keys(kv: raftkv.Client, name
     assert [item and item.text for item in found.values()] == ["905", "500", None]
 
 
+@pytest.mark.long
 def test_reading_many_keys_takes_a_string_for_one_key(kv: raftkv.Client, name: str) -> None:
     kv.put(name, 5)
 
@@ -61,6 +63,7 @@ def test_json_takes_a_function_for_what_it_does_not_know() -> None:
     assert bytes(raftkv.Json({"at": date(2024, 2, 29)}, default=str)) == b'{"at":"2024-02-29"}'
 
 
+@pytest.mark.long
 async def test_the_async_client_supports_put_many_and_get_many(endpoint: str, name: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv:
         assert await kv.put_many({f"{name}/{number}": str(number) for number in range(300)}) == 300
@@ -68,6 +71,7 @@ async def test_the_async_client_supports_put_many_and_get_many(endpoint: str, na
         assert [item and item.text for item in found.values()] == ["7", None]
 
 
+@pytest.mark.long
 def test_get_many_begins_again_if_the_revision_that_it_has_chosen_is_compacted(kv, name, monkeypatch):
     old = kv.put(name, "old").revision
     get_at, pending = bulk._get_at, ["new"]
@@ -84,6 +88,7 @@ def test_get_many_begins_again_if_the_revision_that_it_has_chosen_is_compacted(k
         kv.get_many([name], revision=old)
 
 
+@pytest.mark.long
 def test_a_failed_put_many_reports_how_many_rows_were_stored(kv: raftkv.Client, name: str) -> None:
     rows = [(f"{name}/{number}", "v") for number in range(200)] + [("", "no key")]
     with pytest.raises(raftkv.InvalidArgument) as raised:
@@ -92,6 +97,7 @@ def test_a_failed_put_many_reports_how_many_rows_were_stored(kv: raftkv.Client, 
     assert raised.value.__notes__ == ["128 rows were stored"]
 
 
+@pytest.mark.long
 async def test_put_many_names_the_row_that_is_invalid(endpoint: str, name: str) -> None:
     rows = {f"{name}/{number}": "v" for number in range(9)} | {f"{name}/large": "v" * (9 << 20)}
     with raftkv.connect(endpoint) as threaded, pytest.raises(raftkv.RequestError) as raised:
@@ -107,6 +113,7 @@ async def test_put_many_names_the_row_that_is_invalid(endpoint: str, name: str) 
         assert wrong.value.__notes__ == ["the failed row is 'nothing'", "0 rows were stored"]
 
 
+@pytest.mark.long
 async def test_put_many_finishes_its_writes_when_the_iterator_raises(endpoint: str, name: str) -> None:
     def rows() -> Iterator[tuple[str, str]]:
         for number in range(300):
@@ -123,6 +130,7 @@ async def test_put_many_finishes_its_writes_when_the_iterator_raises(endpoint: s
         assert await kv.count(prefix=f"{name}/") == 256
 
 
+@pytest.mark.long
 def test_simultaneous_increments_of_threads_are_all_counted(kv: raftkv.Client, name: str) -> None:
     def count() -> None:
         for _ in range(100):
@@ -140,6 +148,7 @@ def test_simultaneous_increments_of_threads_are_all_counted(kv: raftkv.Client, n
     assert item.version < 800, "threads of one client share transactions"
 
 
+@pytest.mark.long
 async def test_simultaneous_increments_of_clients_are_all_counted(endpoint: str, name: str) -> None:
     async def count() -> None:
         async with raftkv.aio.connect(endpoint) as kv:
@@ -152,12 +161,14 @@ async def test_simultaneous_increments_of_clients_are_all_counted(endpoint: str,
         assert await kv.increment(name, by=-80) == 0
 
 
+@pytest.mark.long
 def test_incrementing_a_value_that_is_no_number_is_refused(kv: raftkv.Client, name: str) -> None:
     kv.put(name, "many")
     with pytest.raises(raftkv.ConfigError, match="not a whole number: b'many'"):
         kv.increment(name)
 
 
+@pytest.mark.long
 def test_create_and_replace_check_the_existing_value(kv: raftkv.Client, name: str) -> None:
     assert name not in kv
     assert kv.replace(name, "0") is None
@@ -175,6 +186,7 @@ def test_create_and_replace_check_the_existing_value(kv: raftkv.Client, name: st
     assert kv.get(name, default=None).text == "4"  # type: ignore[union-attr]
 
 
+@pytest.mark.long
 def test_replace_fails_if_the_key_was_created_meanwhile(kv: raftkv.Client, name: str) -> None:
     read = kv.get(name)
     kv.put(name, "of somebody else")
@@ -184,6 +196,7 @@ def test_replace_fails_if_the_key_was_created_meanwhile(kv: raftkv.Client, name:
     assert kv.get(name, default=None).text == "of somebody else"  # type: ignore[union-attr]
 
 
+@pytest.mark.long
 async def test_the_async_client_supports_create_replace_and_exists(endpoint: str, name: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv:
         assert await kv.create(name, "1")
@@ -196,6 +209,7 @@ async def test_the_async_client_supports_create_replace_and_exists(endpoint: str
             _ = name in kv
 
 
+@pytest.mark.long
 def test_follow_returns_the_current_keys_and_then_their_changes(kv: raftkv.Client, name: str) -> None:
     kv.put(f"{name}/a", "1")
     kv.put(f"{name}/b", "1")
@@ -214,6 +228,7 @@ def test_follow_returns_the_current_keys_and_then_their_changes(kv: raftkv.Clien
         assert (event.name, len(changes.state)) == (f"{name}/c", 2)
 
 
+@pytest.mark.long
 async def test_follow_continues_after_a_compaction(endpoint: str, name: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv:
         revision = (await kv.put(name, "1")).revision
@@ -239,6 +254,7 @@ def test_follow_returns_only_differences_after_it_had_to_read_again() -> None:
     assert [(event.kind, event.key) for event in batch] == [("delete", b"a"), ("put", b"c")]
 
 
+@pytest.mark.long
 async def test_a_server_that_is_down_is_reported_with_the_reason() -> None:
     with raftkv.connect(f"127.0.0.1:{free_port()}", timeout=0.5) as kv:
         error = await too_late_with("connection refused", lambda: asyncio.to_thread(kv.get, "k"))
@@ -247,6 +263,7 @@ async def test_a_server_that_is_down_is_reported_with_the_reason() -> None:
         assert isinstance(error, kind)
 
 
+@pytest.mark.long
 async def test_the_client_logs_connected_and_lost_endpoints(store: FakeStore, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "raftkv.client")
     async with raftkv.aio.connect(store.address) as kv:

@@ -21,6 +21,7 @@ async def connected(kv: raftkv.AsyncClient, store: FakeStore) -> None:
     store.batches.clear()
 
 
+@pytest.mark.long
 async def test_an_increment_with_a_short_timeout_fails_in_time_with_an_unknown_outcome(store: FakeStore) -> None:
     """Callers with a longer timeout continue."""
     async with raftkv.aio.connect(store.address) as kv:
@@ -41,6 +42,7 @@ async def test_an_increment_with_a_short_timeout_fails_in_time_with_an_unknown_o
         assert await patient == 1
 
 
+@pytest.mark.long
 async def test_simultaneous_increments_fail_with_the_same_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftkv.client.counters.SAME_TIME_S", WAIT_S)  # However slow this host is.
     async with raftkv.aio.connect(f"127.0.0.1:{free_port()}") as kv:
@@ -49,6 +51,7 @@ async def test_simultaneous_increments_fail_with_the_same_error(monkeypatch: pyt
     assert [type(error) for error in ended] == [raftkv.Unreachable] * 3
 
 
+@pytest.mark.long
 async def test_an_increment_with_a_long_timeout_outlives_shorter_ones(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address) as kv:
         await connected(kv, store)
@@ -101,6 +104,7 @@ assert len(ended) == 1
 """
 
 
+@pytest.mark.long
 async def test_closing_the_client_ends_the_increment_of_a_thread(store: FakeStore) -> None:
     store.gate.clear()
     command = [sys.executable, "-c", CLOSING, store.address]
@@ -114,6 +118,7 @@ async def test_closing_the_client_ends_the_increment_of_a_thread(store: FakeStor
     assert (process.returncode, told) == (0, b"")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("by", [0.5, "1", None])
 async def test_an_increment_must_be_a_whole_number(store: FakeStore, by: int) -> None:
     with raftkv.connect(store.address) as kv, pytest.raises(raftkv.ConfigError, match="it must be a whole number"):
@@ -123,6 +128,7 @@ async def test_an_increment_must_be_a_whole_number(store: FakeStore, by: int) ->
             await akv.increment("n", by)
 
 
+@pytest.mark.long
 def test_a_counter_works_again_after_its_value_was_corrected(kv: raftkv.Client) -> None:
     kv.put("pieces", "3 pieces")
     with pytest.raises(raftkv.ConfigError, match="not a whole number"):

@@ -17,6 +17,8 @@ from raftkv.pb import paths, rpc_pb2
 from tests.client.fakes import GRPC_OPTIONS
 from tests.support import WAIT_S, wait_for
 
+pytestmark = pytest.mark.long
+
 
 class Proxy(grpc.GenericRpcHandler):
     """Serves only etcd's methods, leaves leases out of responses to `keys_only`, and counts the calls."""

@@ -16,6 +16,8 @@ from raftkv.client.threads import direct_line, runner
 from tests.client.test_direct_line import is_direct, is_interrupted, warm
 from tests.support import WAIT_S, wait_for
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def kv(node: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[raftkv.Client]:
@@ -78,7 +80,6 @@ def test_closing_the_client_releases_a_directly_taken_lock(kv: raftkv.Client, no
         assert not other.exists(lock.key)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("defer_s", [0, 0.002, 60])
 def test_threads_exclude_each_other_whenever_their_lock_moves_to_the_event_loop(
     kv: raftkv.Client, name: str, monkeypatch: pytest.MonkeyPatch, defer_s: float
@@ -100,7 +101,6 @@ def test_threads_exclude_each_other_whenever_their_lock_moves_to_the_event_loop(
     assert (tokens, kv.count(prefix=name)) == (sorted(set(tokens)), 0)
 
 
-@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 @pytest.mark.usefixtures("collected")
 @pytest.mark.parametrize("step", ["acquire", "release"])

@@ -39,6 +39,8 @@ from tests.state.auth.signing_in import BOTH, PASSWORD
 from tests.state.auth.test_certificates import with_certificate
 from tests.support import WAIT_S, eventually, wait_for
 
+pytestmark = pytest.mark.long
+
 NewStore = Callable[..., Awaitable[FakeStore]]
 
 
@@ -195,7 +197,6 @@ def is_interrupted(call: Callable[[], object], at: int, kind: type[BaseException
     return False
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("kind", "within"), [(KeyboardInterrupt, "raftkv."), (TimeoutError, "raftkv.net.blocking")])
 def test_an_interrupt_at_any_point_of_a_direct_call_leaves_the_client_correct(
     node: str, kind: type, within: str
@@ -231,7 +232,6 @@ async def test_a_line_that_the_server_has_closed_is_replaced(
     await asyncio.to_thread(warm, client)
 
 
-@pytest.mark.long
 def test_direct_calls_work_with_tls_and_log_in_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ca, password = Authority(tmp_path / "ca"), PASSWORD.format(name="u")
     cert, key = map(str, ca.issue("no user", hosts=["127.0.0.1"]))
@@ -304,7 +304,6 @@ kv.close()
 """
 
 
-@pytest.mark.long
 def test_direct_calls_and_locks_survive_the_forks_of_another_thread(node: str) -> None:
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", FORKING, node]
 
@@ -313,7 +312,6 @@ def test_direct_calls_and_locks_survive_the_forks_of_another_thread(node: str) -
     assert (done.stdout, done.stderr) == ("60 60\n", "")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("threads", [1, 8])
 def test_increments_are_applied_once_although_responses_are_lost(
     node: str, monkeypatch: pytest.MonkeyPatch, threads: int
@@ -335,7 +333,6 @@ def test_increments_are_applied_once_although_responses_are_lost(
         assert (numbers, kv.require(key).text) == (list(range(1, 101)), "100")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("fault", ["kill", "pause", "stop"])
 def test_increments_are_linearizable_while_the_leader_fails(fault: str) -> None:
     recorder, is_done = Recorder(), threading.Event()

@@ -15,7 +15,7 @@ from tests.client.test_lock import etcdctl, in_vain
 from tests.needs import needs
 from tests.support import wait_for
 
-pytestmark = pytest.mark.usefixtures("patient_leaving")
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("patient_leaving")]
 WAIT_S = 30.0
 
 

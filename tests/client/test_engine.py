@@ -20,6 +20,7 @@ from tests.support import WAIT_S, eventually
 NewStore = Callable[..., Awaitable[FakeStore]]
 
 
+@pytest.mark.long
 async def test_simultaneous_operations_are_sent_in_few_batches(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address) as kv:
         results = await asyncio.gather(*(kv.put(f"k{i}", "v") for i in range(1000)))
@@ -29,6 +30,7 @@ async def test_simultaneous_operations_are_sent_in_few_batches(store: FakeStore)
     assert len(store.batches) <= 5
 
 
+@pytest.mark.long
 async def test_operations_queued_during_a_request_are_sent_as_one_batch(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address) as kv:
         await kv.put("warm", "up")
@@ -46,6 +48,7 @@ async def test_operations_queued_during_a_request_are_sent_as_one_batch(store: F
     assert store.in_flight_max == 4
 
 
+@pytest.mark.long
 async def test_a_single_operation_is_sent_without_delay(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address) as kv:
         await kv.put("warm", "up")
@@ -59,6 +62,7 @@ async def test_a_single_operation_is_sent_without_delay(store: FakeStore) -> Non
     assert store.batches == [1] * 21
 
 
+@pytest.mark.long
 async def test_batches_are_limited_in_operations_and_bytes(store: FakeStore) -> None:
     limits = Limits(operations_max=10, bytes_max=1000)
     async with raftkv.aio.connect(store.address, limits=limits) as kv:
@@ -73,6 +77,7 @@ async def test_batches_are_limited_in_operations_and_bytes(store: FakeStore) -> 
         assert store.batches[-1] == 1
 
 
+@pytest.mark.long
 async def test_operations_of_one_task_are_applied_in_order(store: FakeStore) -> None:
     async def caller(kv: raftkv.AsyncClient, name: str) -> None:
         for i in range(20):
@@ -87,6 +92,7 @@ async def test_operations_of_one_task_are_applied_in_order(store: FakeStore) -> 
         assert len(mine) == 20
 
 
+@pytest.mark.long
 async def test_operations_of_several_threads_share_batches(store: FakeStore, monkeypatch: pytest.MonkeyPatch) -> None:
     submitted: list[Operation[Any]] = []
     submit = Engine.submit
@@ -137,6 +143,7 @@ async def test_every_operation_of_a_batch_gets_its_own_result(store: FakeStore) 
     assert isinstance(gone, raftkv.DeleteResult)
 
 
+@pytest.mark.long
 async def test_a_read_too_large_for_its_batch_is_repeated_alone(store: FakeStore) -> None:
     """Servers limit the size of the responses to one batch, and the limit must not fail a read that fits by itself."""
     store.on_command = lambda command: (
@@ -153,6 +160,7 @@ async def test_a_read_too_large_for_its_batch_is_repeated_alone(store: FakeStore
     assert (store.unary, store.batches) == (1, [1, 2, 1])
 
 
+@pytest.mark.long
 async def test_a_server_without_batches_gets_plain_calls(new_store: NewStore) -> None:
     store = await new_store(batching=False)
     async with raftkv.aio.connect(store.address) as kv:
@@ -162,6 +170,7 @@ async def test_a_server_without_batches_gets_plain_calls(new_store: NewStore) ->
     assert (store.unary, store.batches) == (201, [])
 
 
+@pytest.mark.long
 async def test_operations_wait_when_the_queue_is_full(store: FakeStore) -> None:
     limits = Limits(queue_operations_max=10, operations_max=5)
     store.gate.clear()
@@ -175,6 +184,7 @@ async def test_operations_wait_when_the_queue_is_full(store: FakeStore) -> None:
     assert max(store.batches) <= 5
 
 
+@pytest.mark.long
 async def test_an_operation_that_times_out_in_a_full_queue_is_not_applied(store: FakeStore) -> None:
     limits = Limits(queue_operations_max=1, operations_max=1)
     async with raftkv.aio.connect(store.address, limits=limits) as kv:
@@ -194,6 +204,7 @@ async def test_an_operation_that_times_out_in_a_full_queue_is_not_applied(store:
     assert outcomes.count(Outcome.NOT_APPLIED) == 10 - len(store.batches)
 
 
+@pytest.mark.long
 async def test_a_cancelled_operation_in_the_queue_is_never_sent(store: FakeStore) -> None:
     store.gate.clear()
     async with raftkv.aio.connect(store.address) as kv:

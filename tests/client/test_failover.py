@@ -40,6 +40,7 @@ async def too_late_with(text: str, call: Callable[[], Awaitable[object]]) -> raf
                 return caught.value
 
 
+@pytest.mark.long
 async def test_a_write_succeeds_although_one_endpoint_refuses_connections(store: FakeStore) -> None:
     endpoints = [f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}", store.address]
     async with raftkv.aio.connect(endpoints, timeout=WAIT_S, limits=LONG_ATTEMPTS) as kv:
@@ -48,6 +49,7 @@ async def test_a_write_succeeds_although_one_endpoint_refuses_connections(store:
     assert store.applied == [b"k"]
 
 
+@pytest.mark.long
 async def test_an_endpoint_that_accepts_but_never_answers_is_skipped(store: FakeStore) -> None:
     with socket.create_server(("127.0.0.1", 0)) as mute:
         endpoints = [f"127.0.0.1:{mute.getsockname()[1]}", store.address]
@@ -57,6 +59,7 @@ async def test_an_endpoint_that_accepts_but_never_answers_is_skipped(store: Fake
     assert store.applied == [b"k"]
 
 
+@pytest.mark.long
 async def test_a_timeout_while_connecting_names_the_endpoint() -> None:
     with socket.create_server(("127.0.0.1", 0)) as mute:
         address = f"127.0.0.1:{mute.getsockname()[1]}"
@@ -65,6 +68,7 @@ async def test_a_timeout_while_connecting_names_the_endpoint() -> None:
                 await kv.get("k", timeout=0.1)
 
 
+@pytest.mark.long
 async def test_a_write_without_any_reachable_endpoint_was_not_applied() -> None:
     endpoints = [f"127.0.0.1:{free_port()}" for _ in range(2)]
     async with raftkv.aio.connect(endpoints, timeout=0.3) as kv:
@@ -74,6 +78,7 @@ async def test_a_write_without_any_reachable_endpoint_was_not_applied() -> None:
     assert caught.value.outcome is Outcome.NOT_APPLIED
 
 
+@pytest.mark.long
 @own_transport_only
 async def test_a_read_is_retried_elsewhere_when_its_connection_breaks(store: FakeStore) -> None:
     store.data[b"cut-me"] = b"v"
@@ -106,6 +111,7 @@ async def test_a_write_at_a_server_that_stops_has_an_unknown_outcome(new_store: 
     assert second.applied == [b"next"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("code", [Code.INTERNAL, Code.UNKNOWN, Code.ABORTED, Code.CANCELLED, Code.RESOURCE_EXHAUSTED])
 async def test_a_failed_write_without_a_reported_outcome_is_unknown(store: FakeStore, code: Code) -> None:
     async def abort(request: Any, context: Any) -> None:
@@ -140,6 +146,7 @@ async def test_an_error_text_relayed_by_a_server_does_not_mean_not_applied(store
     assert len(store.batches) == 1
 
 
+@pytest.mark.long
 async def test_a_write_reported_as_not_applied_is_retried(new_store: NewStore) -> None:
     first, second = await new_store(), await new_store()
 
@@ -154,6 +161,7 @@ async def test_a_write_reported_as_not_applied_is_retried(new_store: NewStore) -
     assert first.batches == [1]
 
 
+@pytest.mark.long
 async def test_one_operation_reported_as_not_applied_is_retried_until_it_succeeds(store: FakeStore) -> None:
     refusals = 5
 
@@ -171,6 +179,7 @@ async def test_one_operation_reported_as_not_applied_is_retried_until_it_succeed
     assert store.applied == [b"early", b"late"]
 
 
+@pytest.mark.long
 async def test_a_cluster_without_a_leader_is_not_reported_as_unreachable(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address) as kv:
         await kv.get("k")
@@ -193,6 +202,7 @@ async def test_an_unknown_outcome_reported_by_the_server_is_raised(store: FakeSt
     assert store.batches == [1]
 
 
+@pytest.mark.long
 async def test_a_client_reconnects_to_its_endpoint_after_a_restart(new_store: NewStore) -> None:
     memory: dict[tuple[int, int], Any] = {}
     first, second = await new_store(sessions=memory), await new_store(sessions=memory)
@@ -211,6 +221,7 @@ async def test_a_client_reconnects_to_its_endpoint_after_a_restart(new_store: Ne
         assert len(again.applied) == 1
 
 
+@pytest.mark.long
 async def test_operations_wait_for_the_only_endpoint_to_return(new_store: NewStore) -> None:
     memory: dict[tuple[int, int], Any] = {}
     first = await new_store(sessions=memory)
@@ -224,6 +235,7 @@ async def test_operations_wait_for_the_only_endpoint_to_return(new_store: NewSto
     assert back.data == {b"k": b"w"}
 
 
+@pytest.mark.long
 async def test_reads_and_new_operations_leave_a_silent_endpoint(new_store: NewStore) -> None:
     silent, other = await new_store(), await new_store()
     silent.gate.clear()
@@ -242,6 +254,7 @@ async def test_reads_and_new_operations_leave_a_silent_endpoint(new_store: NewSt
     assert silent.applied == [b"k"]
 
 
+@pytest.mark.long
 async def test_a_client_that_was_itself_suspended_keeps_its_server(new_store: NewStore) -> None:
     """The response has arrived during the pause and must be read before the server is judged."""
     first, second = await new_store(), await new_store()
@@ -279,6 +292,7 @@ async def test_a_client_with_a_busy_event_loop_leaves_a_silent_server(
     assert other.batches == [1]
 
 
+@pytest.mark.long
 async def test_a_write_that_times_out_after_it_was_sent_is_unknown(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address) as kv:
         await kv.put("warm", "up")
@@ -310,6 +324,7 @@ async def test_a_slow_read_is_retried_elsewhere_with_growing_delays(new_store: N
     assert took > 0.05 + 0.1 + 0.2 + 0.4
 
 
+@pytest.mark.long
 async def test_operations_of_one_batch_keep_their_own_deadlines(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address) as kv:
         await kv.put("warm", "up")
@@ -324,6 +339,7 @@ async def test_operations_of_one_batch_keep_their_own_deadlines(store: FakeStore
         assert (await long).revision == 4
 
 
+@pytest.mark.long
 async def test_a_write_that_times_out_in_the_queue_is_not_applied(store: FakeStore) -> None:
     store.gate.clear()
     async with raftkv.aio.connect(store.address) as kv:
@@ -338,6 +354,7 @@ async def test_a_write_that_times_out_in_the_queue_is_not_applied(store: FakeSto
     assert store.applied == [b"first"]
 
 
+@pytest.mark.long
 async def test_a_timeout_does_not_name_the_error_of_another_call(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address, limits=Limits(flights_max=1)) as kv:
         store.on_command = lambda _: failure(Code.INVALID_ARGUMENT, "etcdserver: key is not provided", not_applied=True)
@@ -355,6 +372,7 @@ async def test_a_timeout_does_not_name_the_error_of_another_call(store: FakeStor
         await first
 
 
+@pytest.mark.long
 async def test_a_call_to_one_endpoint_is_never_sent_to_another(new_store: NewStore) -> None:
     first, second = await new_store(), await new_store()
     dead = f"127.0.0.1:{free_port()}"

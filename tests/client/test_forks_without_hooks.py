@@ -43,6 +43,7 @@ kv.close()
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_master", [True, False])
 def test_background_work_before_uwsgi_forks_names_lazy_apps(
     node: str, has_master: bool, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture

@@ -41,6 +41,7 @@ def channel(node: str) -> Iterator[grpc.Channel]:
         yield channel
 
 
+@pytest.mark.long
 def test_an_interceptor_sees_every_call(channel: grpc.Channel) -> None:
     recorder = Recorder()
 
@@ -73,6 +74,7 @@ async def test_the_metadata_of_an_asyncio_interceptor_reaches_the_server(new_sto
     assert seen["authorization"] == "me"
 
 
+@pytest.mark.long
 async def test_an_exception_of_an_interceptor_leaves_the_outcome_of_a_write_unknown(new_store: NewStore) -> None:
     class FailsAfterPut(grpc.UnaryUnaryClientInterceptor):
         def intercept_unary_unary(self, continuation: Any, details: Any, request: Any) -> Any:
@@ -90,6 +92,7 @@ async def test_an_exception_of_an_interceptor_leaves_the_outcome_of_a_write_unkn
     assert (caught.value.outcome, store.applied) == (Outcome.UNKNOWN, [b"k"])
 
 
+@pytest.mark.long
 async def test_a_write_without_a_session_moves_on_if_its_channel_has_no_connection(new_store: NewStore) -> None:
     """This is how an idle client of etcd finds out that its member has stopped."""
     stores = [await new_store(batching=False) for _ in range(2)]
@@ -105,6 +108,7 @@ async def test_a_write_without_a_session_moves_on_if_its_channel_has_no_connecti
     assert stores[1 - used].applied == [b"after"]
 
 
+@pytest.mark.long
 def test_closing_the_client_ends_its_threads_but_not_the_channel(channel: grpc.Channel) -> None:
     before = set(threading.enumerate())
     with raftkv.connect(channels=channel) as kv, kv.lock("grpcio/lock"):
@@ -115,6 +119,7 @@ def test_closing_the_client_ends_its_threads_but_not_the_channel(channel: grpc.C
         assert kv.require("grpcio/kept").text == "1"
 
 
+@pytest.mark.long
 async def test_closing_a_channel_fails_its_calls_without_cancelling_their_callers(store: FakeStore) -> None:
     channel = grpc.aio.insecure_channel(store.address, GRPC_OPTIONS)
     store.gate.clear()
@@ -129,6 +134,7 @@ async def test_closing_a_channel_fails_its_calls_without_cancelling_their_caller
     assert caught.value.outcome is Outcome.UNKNOWN
 
 
+@pytest.mark.long
 async def test_bad_channels_are_refused(channel: grpc.Channel, store: FakeStore) -> None:
     async with grpc.aio.insecure_channel(store.address, GRPC_OPTIONS) as of_asyncio:
         cases: list[tuple[dict[str, Any], str]] = [
@@ -152,11 +158,13 @@ def test_channels_without_grpcio_say_how_to_install_it(monkeypatch: pytest.Monke
         raftkv.connect(channels=[])
 
 
+@pytest.mark.long
 def test_a_client_on_channels_reaches_no_other_endpoint(channel: grpc.Channel, node: str) -> None:
     with raftkv.connect(channels={"m1": channel}) as kv, pytest.raises(raftkv.ConfigError, match="allowed: 'm1'"):
         kv.status(node)
 
 
+@pytest.mark.long
 def test_a_client_on_channels_cannot_be_pickled(channel: grpc.Channel) -> None:
     with raftkv.connect(channels=channel) as kv, pytest.raises(TypeError, match="connect again in the other process"):
         pickle.dumps(kv)
@@ -178,6 +186,7 @@ print(kv.require("grpcio/grpcio").text)  # The client is still open at the exit.
 """
 
 
+@pytest.mark.long
 def test_after_a_fork_only_the_parent_can_use_the_channels(node: str) -> None:
     command = [sys.executable, *MAY_FORK, "-c", FORKING, node.removeprefix("http://")]
 

@@ -16,6 +16,7 @@ from tests.versions.clusters import wait_for_cluster_version
 pytestmark = pytest.mark.usefixtures("patient_leaving", "patient_single_endpoint")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("slots", [1, 2])
 @pytest.mark.parametrize("refusal", [None, Code.RESOURCE_EXHAUSTED, Code.UNIMPLEMENTED, Code.UNAVAILABLE])
 async def test_a_release_wakes_only_the_next_waiter_even_if_a_node_refuses_one(node, monkeypatch, slots, refusal):

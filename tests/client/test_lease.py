@@ -22,6 +22,8 @@ from tests.server.grpc_api import Api
 from tests.server.process import servers_in
 from tests.support import wait_for
 
+pytestmark = pytest.mark.long
+
 WAIT_S = 30.0
 TTL_S = 4
 """Renewed after a third of it, so the owner can be suspended for the rest."""
@@ -64,7 +66,6 @@ def test_a_lease_is_renewed_and_deletes_its_keys_at_the_end(endpoint: str) -> No
             kv.put("lease/c", "3", lease=lease)
 
 
-@pytest.mark.long
 def test_the_owner_of_a_lease_is_notified_when_it_is_revoked(endpoint: str) -> None:
     told: queue.Queue[raftkv.Lease] = queue.Queue()
     with raftkv.connect(endpoint) as kv:
@@ -89,7 +90,6 @@ def revoke(endpoint: str, lease_id: int) -> None:
     api.close()
 
 
-@pytest.mark.long
 def test_a_lease_is_lost_by_the_local_clock_without_a_server(tmp_path: Path) -> None:
     with servers_in(tmp_path) as servers:
         server = servers.start().ready()
@@ -104,7 +104,6 @@ def test_a_lease_is_lost_by_the_local_clock_without_a_server(tmp_path: Path) -> 
                 lease.require()
 
 
-@pytest.mark.long
 def test_a_lease_continues_after_its_server_restarted(tmp_path: Path) -> None:
     with servers_in(tmp_path) as servers:
         flags = ("--listen-client-urls", f"http://127.0.0.1:{servers.ports(1)[0]}")
@@ -131,7 +130,6 @@ def test_the_ttl_of_a_lease_must_be_whole_seconds(ttl: int) -> None:
         kv.lease(ttl)
 
 
-@pytest.mark.long
 def test_a_lease_expires_without_its_owner_but_survives_a_failover() -> None:
     """`python -m tests.client.lease_failovers --kills 50` repeats this, with tighter limits on an idle host."""
     with LocalCluster.temporary(nodes=3, proxy=False) as cluster:
@@ -149,7 +147,6 @@ def test_granting_a_lease_without_a_server_times_out() -> None:
         kv.lease(10, timeout=0.3)
 
 
-@pytest.mark.long
 async def test_an_async_lease_is_granted_when_awaited_or_entered(endpoint: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv:
         told: list[raftkv.aio.AsyncLease] = []
@@ -191,7 +188,6 @@ with raftkv.connect(sys.argv[1]) as kv, kv.lease(4) as lease, kv.lock("forked", 
 """
 
 
-@pytest.mark.long
 def test_after_a_fork_only_the_parent_has_the_lease(node: str) -> None:
     """This runs in a process of its own because gRPC objects of other tests would not survive the fork."""
     done = subprocess.run(

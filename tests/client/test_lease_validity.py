@@ -45,6 +45,7 @@ def test_the_validity_of_a_renewed_lease_counts_from_when_the_renewal_was_sent(
     assert validity.remaining() == 7
 
 
+@pytest.mark.long
 def test_a_late_response_to_a_renewal_does_not_shorten_a_lease(validity: LeaseValidity, clock: Clock) -> None:
     validity.renewed(9, sent_at=clock.now)
     validity.renewed(9, sent_at=clock.now - 1)

@@ -82,6 +82,7 @@ class ForgetfulLeases:
             await server.stop(None)
 
 
+@pytest.mark.long
 async def test_a_repeated_lease_grant_creates_one_lease() -> None:
     leases = ForgetfulLeases(loses=2)
     async with leases.listening() as address, raftkv.aio.connect(address) as kv:
@@ -95,6 +96,7 @@ async def test_a_repeated_lease_grant_creates_one_lease() -> None:
         assert leases.granted == {}
 
 
+@pytest.mark.long
 async def test_a_lease_granted_after_its_caller_gave_up_is_revoked() -> None:
     leases = ForgetfulLeases(loses=0)
     leases.gate.clear()

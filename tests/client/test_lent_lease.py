@@ -67,6 +67,7 @@ async def test_a_forked_child_does_not_release_the_lock_of_its_parent(
     assert queue.keys == held != {}
 
 
+@pytest.mark.long
 async def test_a_failed_release_raises_and_can_be_repeated(queue: FakeQueue, lock: AsyncLock) -> None:
     await lock.acquire()
     queue.refusals["txn"] = raftkv.Unavailable("etcdserver: no leader")
@@ -82,6 +83,7 @@ async def test_a_failed_release_raises_and_can_be_repeated(queue: FakeQueue, loc
     assert queue.keys == {}
 
 
+@pytest.mark.long
 async def test_a_with_block_raises_if_its_lock_cannot_be_released(queue: FakeQueue, lock: AsyncLock) -> None:
     with pytest.raises(raftkv.Unavailable):
         async with lock:
@@ -98,6 +100,7 @@ async def test_a_with_block_raises_if_its_lock_cannot_be_released(queue: FakeQue
     assert queue.keys == {}
 
 
+@pytest.mark.long
 async def test_an_exception_in_a_with_block_is_not_replaced_by_a_failed_release(
     queue: FakeQueue, lock: AsyncLock
 ) -> None:
@@ -122,6 +125,7 @@ async def test_an_acquire_ended_by_the_server_deletes_its_key(queue: FakeQueue, 
     assert queue.keys == {}
 
 
+@pytest.mark.long
 async def test_a_waiting_lock_keeps_its_place_in_the_queue_through_a_fork(queue: FakeQueue, lock: AsyncLock) -> None:
     """asyncio cancels the tasks that still run when a loop ends. This must not count as giving up the place in the
     queue.
@@ -145,6 +149,7 @@ async def test_a_waiting_lock_keeps_its_place_in_the_queue_through_a_fork(queue:
     await lock.release()
 
 
+@pytest.mark.long
 async def test_a_lock_whose_release_is_repeated_was_not_lost(queue: FakeQueue, monkeypatch: pytest.MonkeyPatch) -> None:
     perform = queue.perform
 
@@ -159,6 +164,7 @@ async def test_a_lock_whose_release_is_repeated_was_not_lost(queue: FakeQueue, m
     assert queue.keys == {}
 
 
+@pytest.mark.long
 async def test_locks_that_start_the_same_lease_at_once_share_it(queue: FakeQueue) -> None:
     """A second lease would be renewed until the client is closed, and its lock would never become free."""
     lease = AsyncLease(queue.home, 1000, timeout=1)

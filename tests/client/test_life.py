@@ -47,6 +47,7 @@ async def test_a_client_closed_before_its_first_use_refuses_calls() -> None:
         await kv.get("k")
 
 
+@pytest.mark.long
 def test_a_closed_sync_client_refuses_calls_and_can_be_closed_again() -> None:
     kv = raftkv.connect(f"127.0.0.1:{free_port()}")
     with pytest.raises(raftkv.DeadlineExceeded):
@@ -77,6 +78,7 @@ async def test_closing_a_client_reports_the_outcome_of_every_operation(store: Fa
     assert outcomes == [Outcome.UNKNOWN, *[Outcome.NOT_APPLIED] * 5]
 
 
+@pytest.mark.long
 async def test_an_unanswered_write_to_one_endpoint_has_an_unknown_outcome(store: FakeStore) -> None:
     """This holds after a timeout and after closing the client. Only a write that was never sent is certainly not
     applied.
@@ -115,6 +117,7 @@ async def test_closing_a_client_wakes_waiting_threads(store: FakeStore) -> None:
     assert caught.value.outcome is Outcome.UNKNOWN
 
 
+@pytest.mark.long
 async def test_closing_a_sync_client_ends_its_thread(store: FakeStore) -> None:
     before = set(threading.enumerate())
     with raftkv.connect(store.address) as kv:
@@ -135,6 +138,7 @@ def test_a_client_made_without_its_arguments_raises_one_error(monkeypatch: pytes
     assert ignored == []
 
 
+@pytest.mark.long
 async def test_a_client_that_is_never_closed_causes_a_resource_warning(store: FakeStore) -> None:
     kv = raftkv.connect(store.address)
     # A thread that ends, because one of a pool may keep the client after the put.
@@ -186,6 +190,7 @@ def test_locks_and_watches_keep_their_client_open(node: str, kind: str) -> None:
         assert is_there() is None
 
 
+@pytest.mark.long
 def test_an_async_client_can_be_used_on_one_event_loop_only() -> None:
     kv = raftkv.aio.connect(f"127.0.0.1:{free_port()}")
 
@@ -205,6 +210,7 @@ def test_an_async_client_can_be_used_on_one_event_loop_only() -> None:
     asyncio.run(use_and_stay())
 
 
+@pytest.mark.long
 async def test_an_async_client_can_be_closed_on_a_later_event_loop(store: FakeStore) -> None:
     def use() -> None:
         kv = raftkv.aio.connect(store.address)
@@ -297,6 +303,7 @@ def test_connecting_with_monkey_patched_threads_is_refused(
         connect()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("timeout", [0, -1, float("nan"), float("inf"), "5"])
 def test_an_invalid_timeout_is_refused(timeout: float) -> None:
     with pytest.raises(raftkv.ConfigError, match="timeout is"):
@@ -336,6 +343,7 @@ NO_NUMBERS: list[tuple[str, Callable[[Any], Any]]] = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "call"), NO_NUMBERS)
 async def test_an_argument_that_must_be_a_number_is_named(name: str, call: Callable[[Any], Any]) -> None:
     with raftkv.connect("127.0.0.1:1") as kv, pytest.raises(raftkv.ConfigError, match=f"^{name} is "):

@@ -25,7 +25,7 @@ from tests.docs.page import ROOT, Page
 from tests.needs import needs
 from tests.support import MAY_FORK, wait_for
 
-pytestmark = pytest.mark.usefixtures("transport", "patient_leaving")
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("transport", "patient_leaving")]
 WAIT_S = 30.0
 T = TypeVar("T")
 
@@ -138,7 +138,6 @@ def test_a_with_block_raises_if_its_lock_was_lost(kv: raftkv.Client, endpoint: s
     wait_for(lambda: told, "nobody was told")
 
 
-@pytest.mark.long
 def test_a_waiting_client_that_loses_its_lease_never_gets_the_lock(kv: raftkv.Client, endpoint: str, name: str) -> None:
     with kv.lock(name) as held:
         raised: list[BaseException] = []
@@ -305,7 +304,6 @@ signal.raise_signal(signal.SIGINT)
 """
 
 
-@pytest.mark.long
 @own_transport_only
 def test_an_interrupted_process_releases_its_locks_but_its_child_does_not(
     kv: raftkv.Client, endpoint: str, name: str
@@ -374,7 +372,6 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("program", [HOLDING, HOLDING_WITH_ASYNCIO], ids=["threads", "asyncio"])
 @own_transport_only
 def test_the_example_for_sigterm_in_the_manual_releases_the_lock(node: str, name: str, program: str) -> None:
@@ -393,7 +390,6 @@ def test_the_example_for_sigterm_in_the_manual_releases_the_lock(node: str, name
         assert kv.lock(name).acquire(blocking=False)
 
 
-@pytest.mark.long
 def test_a_lock_of_a_blocked_event_loop_is_lost(node: str, name: str) -> None:
     """A blocked event loop cannot renew the lease, as the manual says."""
 

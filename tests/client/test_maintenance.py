@@ -54,6 +54,7 @@ NOSPACE = raftkv.Alarm(member=5, kind="NOSPACE")
 CORRUPT = raftkv.Alarm(member=6, kind="CORRUPT")
 
 
+@pytest.mark.long
 def test_the_client_lists_and_clears_alarms(alarmed: str) -> None:
     with raftkv.connect(alarmed) as kv:
         assert set(kv.maintenance.alarms()) == {NOSPACE, CORRUPT}
@@ -70,6 +71,7 @@ def test_the_client_lists_and_clears_alarms(alarmed: str) -> None:
         assert kv.put("k", "v").revision > 1
 
 
+@pytest.mark.long
 async def test_the_async_client_supports_alarms_and_snapshots(alarmed: str, tmp_path: Path) -> None:
     async with raftkv.aio.connect(alarmed) as kv:
         assert set(await kv.maintenance.alarms()) == {NOSPACE, CORRUPT}
@@ -82,6 +84,7 @@ async def test_the_async_client_supports_alarms_and_snapshots(alarmed: str, tmp_
     assert size == (tmp_path / "saved.db").stat().st_size
 
 
+@pytest.mark.long
 def test_a_snapshot_can_be_saved_to_a_path_or_an_open_file(endpoint: str, tmp_path: Path) -> None:
     buffer = io.BytesIO()
     with raftkv.connect(endpoint) as kv:
@@ -96,6 +99,7 @@ def test_a_snapshot_can_be_saved_to_a_path_or_an_open_file(endpoint: str, tmp_pa
     assert [file.name for file in tmp_path.iterdir()] == ["saved.db"]
 
 
+@pytest.mark.long
 async def test_a_snapshot_comes_from_the_next_endpoint_if_one_refuses(endpoint: str, tmp_path: Path) -> None:
     refusing = f"127.0.0.1:{free_port()}"
     port = Listener([f"http://{refusing}"], flag="--test", rpcs={}, message_bytes_max=1 << 20)
@@ -111,6 +115,7 @@ async def test_a_snapshot_comes_from_the_next_endpoint_if_one_refuses(endpoint: 
     await port.close(0.0)
 
 
+@pytest.mark.long
 def test_other_calls_are_answered_while_a_snapshot_is_synced(
     endpoint: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -134,6 +139,7 @@ def test_other_calls_are_answered_while_a_snapshot_is_synced(
     assert [file.name for file in tmp_path.iterdir()] == ["saved.db"]
 
 
+@pytest.mark.long
 def test_a_failed_snapshot_leaves_no_file(endpoint: str, tmp_path: Path) -> None:
     with raftkv.connect(f"127.0.0.1:{free_port()}") as kv, pytest.raises(raftkv.Unavailable, match="cannot connect"):
         kv.snapshot(tmp_path / "saved.db")
@@ -165,6 +171,7 @@ def test_an_incomplete_snapshot_is_never_renamed_to_its_final_name(tmp_path: Pat
         assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.long
 def test_an_interruption_at_any_line_leaves_no_part_of_a_snapshot(tmp_path: Path) -> None:
     def save() -> None:
         with written_whole(tmp_path / "saved.db") as file:
@@ -246,6 +253,7 @@ class SnapshotCall:
         return self._messages.pop() if self._messages else None
 
 
+@pytest.mark.long
 async def test_a_snapshot_replaces_an_expired_login(monkeypatch: pytest.MonkeyPatch) -> None:
     """Tokens expire after five minutes without a request. A daily backup failed on its second day."""
 

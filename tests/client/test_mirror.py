@@ -15,6 +15,8 @@ import raftkv
 import raftkv.aio
 from tests.support import wait_for
 
+pytestmark = pytest.mark.long
+
 WAIT_S = 30.0
 
 
@@ -101,7 +103,6 @@ def test_an_unknown_codec_is_refused_with_the_allowed_ones(kv, prefix):
         kv.mirror(prefix, codec="yaml")
 
 
-@pytest.mark.long
 def test_other_threads_never_see_a_part_of_a_transaction(kv, prefix):
     kv.put_many({f"{prefix}a": 0, f"{prefix}b": 0})
     torn, is_over = [], threading.Event()

@@ -11,6 +11,7 @@ from raftkv.pb import rpc_pb2, store_pb2
 from tests.support import WAIT_S
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [0, 1, 100, 110, 115, 120, 121, 122, 125, 126, 127, 128, 16_000, 16_400, 3_000_000])
 def test_hand_written_encoding_equals_protobufs(size: int) -> None:
     operation = calls.put("key", b"x" * size)

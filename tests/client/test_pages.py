@@ -32,6 +32,7 @@ def test_the_first_answer_fixes_the_revision_of_all_pages() -> None:
     assert b"k2" < request.range_end <= b"l"
 
 
+@pytest.mark.long
 def test_all_pages_have_the_requested_revision() -> None:
     pages = Pages(calls.range_request(prefix="k", revision=3), page=1)
 
@@ -104,6 +105,7 @@ def answer(keys: list[bytes], request: rpc_pb2.RangeRequest) -> RangeResult:
     return RangeResult(5, page(found[: request.limit], more=False).items, len(found), len(found) > request.limit)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bounds", [{}, {"prefix": "/r"}, {"start": "/r/3", "end": "/r/c/5"}, {"start": "/"}])
 def test_pages_contain_every_key_exactly_once(bounds: dict[str, str]) -> None:
     draw = random.Random(7)

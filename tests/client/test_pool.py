@@ -40,6 +40,7 @@ async def test_the_first_of_several_endpoints_that_connect_together_is_used(monk
     await pool.close()
 
 
+@pytest.mark.long
 async def test_a_connection_that_succeeds_after_the_pool_was_closed_is_closed_too(
     store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:

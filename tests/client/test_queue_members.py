@@ -36,6 +36,7 @@ def occupied(kv: raftkv.Client, name: str) -> str:
         yield name
 
 
+@pytest.mark.long
 def test_other_keys_below_its_name_do_not_hold_a_lock(kv: raftkv.Client, occupied: str) -> None:
     with kv.lock(occupied, timeout=WAIT_S) as lock:
         assert lock.is_held
@@ -43,6 +44,7 @@ def test_other_keys_below_its_name_do_not_hold_a_lock(kv: raftkv.Client, occupie
     assert kv.lock(occupied).acquire(blocking=False)
 
 
+@pytest.mark.long
 def test_other_keys_below_its_name_do_not_win_an_election(kv: raftkv.Client, occupied: str) -> None:
     election = kv.election(occupied)
     assert election.leader() is None
@@ -57,6 +59,7 @@ def test_other_keys_below_its_name_do_not_win_an_election(kv: raftkv.Client, occ
         assert leader.text == "us"
 
 
+@pytest.mark.long
 def test_a_lock_waits_for_its_holder_among_other_keys(kv: raftkv.Client, occupied: str) -> None:
     held: list[int] = []
 
@@ -84,6 +87,7 @@ DELETIONS: dict[str, Callable[[raftkv.Client, bytes], object]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", DELETIONS)
 def test_a_lock_holder_is_notified_when_its_key_is_deleted(kv: raftkv.Client, name: str, way: str) -> None:
     told: list[raftkv.Lock] = []
@@ -99,6 +103,7 @@ def test_a_lock_holder_is_notified_when_its_key_is_deleted(kv: raftkv.Client, na
     wait_for(lambda: told, "nobody was told")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", DELETIONS)
 def test_an_elected_leader_is_notified_when_its_key_is_deleted(kv: raftkv.Client, name: str, way: str) -> None:
     def lead() -> None:
@@ -115,6 +120,7 @@ def test_an_elected_leader_is_notified_when_its_key_is_deleted(kv: raftkv.Client
         lead()
 
 
+@pytest.mark.long
 def test_a_with_block_raises_if_the_key_of_its_lock_was_just_deleted(kv: raftkv.Client, name: str) -> None:
     with kv.lease(60) as lease:
         for lock in (kv.lock(name), kv.lock(name, lease=lease)):
@@ -122,6 +128,7 @@ def test_a_with_block_raises_if_the_key_of_its_lock_was_just_deleted(kv: raftkv.
                 kv.delete(lock.key)
 
 
+@pytest.mark.long
 def test_a_waiting_client_whose_key_is_deleted_queues_again(kv: raftkv.Client, name: str) -> None:
     held: list[int] = []
 
@@ -172,6 +179,7 @@ OWNERS: dict[str, Callable[[raftkv.Client, str], raftkv.Lock | raftkv.Election]]
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["the key", "by taking its lease away"])
 @pytest.mark.parametrize("kind", OWNERS)
 def test_a_client_whose_key_is_deleted_before_it_reads_the_queue_enters_again(

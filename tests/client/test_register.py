@@ -13,6 +13,8 @@ import raftkv.testing
 from raftkv.client.coordination import lease_calls
 from tests.support import WAIT_S, wait_for
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def key():
@@ -71,7 +73,6 @@ def test_a_registration_rejects_a_wrong_ttl_and_a_second_block(kv, key):
         assert key in kv
 
 
-@pytest.mark.long
 def test_an_idle_mirror_stays_young(kv, key):
     with kv.mirror(key) as mirror:
         began = time.monotonic()
@@ -79,7 +80,6 @@ def test_an_idle_mirror_stays_young(kv, key):
         wait_for(lambda: time.monotonic() - mirror.age > began + 0.9)
 
 
-@pytest.mark.long
 def test_registrations_and_mirrors_recover_from_an_outage_longer_than_the_ttl(caplog):
     with raftkv.testing.cluster(1) as c, c.connect() as kv, ExitStack() as blocks:
         for number in range(10):

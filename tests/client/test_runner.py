@@ -77,6 +77,7 @@ runner.close()
 """
 
 
+@pytest.mark.long
 def test_a_fork_waits_for_the_destructors_of_the_clients_thread() -> None:
     """That of OpenSSL holds a lock, which nobody would release in the child."""
     script = SLOW_EXIT.replace("127.0.0.1:1", f"127.0.0.1:{free_port()}")
@@ -153,6 +154,7 @@ def test_a_watch_closed_while_it_starts_ends(monkeypatch: pytest.MonkeyPatch) ->
     runner.close()
 
 
+@pytest.mark.long
 def test_calls_repeated_after_a_fork_end_when_the_client_is_closed() -> None:
     runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
     began = threading.Event()
@@ -261,6 +263,7 @@ def test_a_client_interrupted_during_its_start_can_start_again(monkeypatch: pyte
     runner.close()
 
 
+@pytest.mark.long
 def test_tasks_that_restart_after_a_fork_can_send_requests() -> None:
     """For example, a lease that was revoked during the fork sends its request then."""
     runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
@@ -357,6 +360,7 @@ def wait_for_the_end_of_a_lease() -> bool:
         other.join()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wait_in_vain", [wait_for_an_answer, wait_for_the_end_of_a_lease])
 def test_a_signal_while_a_thread_starts_waiting_interrupts_it(wait_in_vain: Callable[[], bool]) -> None:
     def interrupt(_number: int, _frame: FrameType | None) -> None:
@@ -498,6 +502,7 @@ with raftkv.connect("127.0.0.1:1") as kv:
 """
 
 
+@pytest.mark.long
 def test_a_client_without_a_file_for_its_event_loop_raises_an_error() -> None:
     """The calling thread waited forever for the event loop, whatever the timeout of the call."""
     done = subprocess.run(

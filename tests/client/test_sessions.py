@@ -36,6 +36,7 @@ async def lose_answer(request: Any, context: Any) -> None:
     await context.abort(grpc.StatusCode.UNAVAILABLE, "Socket closed")
 
 
+@pytest.mark.long
 async def test_a_write_whose_response_was_lost_is_repeated_and_applied_once(
     pair: tuple[FakeStore, FakeStore],
 ) -> None:
@@ -51,6 +52,7 @@ async def test_a_write_whose_response_was_lost_is_repeated_and_applied_once(
         assert [(command.session, command.sequence) for command in second.commands] == [(301, 1)]
 
 
+@pytest.mark.long
 async def test_a_write_waiting_at_a_silent_endpoint_is_repeated_at_another(pair: tuple[FakeStore, FakeStore]) -> None:
     silent, other = pair
     silent.gate.clear()
@@ -74,6 +76,7 @@ async def test_received_responses_are_acknowledged_to_the_session(pair: tuple[Fa
     assert numbers == [(1, 1), (2, 2), (3, 3), (4, 4), (5, 0), (6, 0)]
 
 
+@pytest.mark.long
 async def test_a_client_that_only_reads_opens_no_session(pair: tuple[FakeStore, FakeStore]) -> None:
     async with raftkv.aio.connect(addresses(pair)) as kv:
         await kv.get("k")
@@ -94,6 +97,7 @@ async def test_an_expired_session_is_replaced(pair: tuple[FakeStore, FakeStore])
     assert (store.opened, store.applied) == (2, [b"k"])
 
 
+@pytest.mark.long
 async def test_an_unanswered_write_of_an_expired_session_stays_unknown(pair: tuple[FakeStore, FakeStore]) -> None:
     first, second = pair
 
@@ -107,6 +111,7 @@ async def test_an_unanswered_write_of_an_expired_session_stays_unknown(pair: tup
     assert second.opened == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("code", "text"),
     [
@@ -129,6 +134,7 @@ async def test_a_refused_retry_leaves_the_outcome_of_a_write_unknown(
     assert caught.value.outcome is Outcome.UNKNOWN
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("code", ["CANCELLED", "UNKNOWN", "ABORTED", "INTERNAL"])
 async def test_a_write_that_a_proxy_broke_off_is_sent_again(pair: tuple[FakeStore, FakeStore], code: str) -> None:
     store = pair[0]
@@ -165,6 +171,7 @@ async def test_a_write_that_the_server_itself_failed_to_answer_is_not_sent_again
     assert len(store.batches) == 2
 
 
+@pytest.mark.long
 async def test_an_unanswered_write_without_another_endpoint_is_unknown(pair: tuple[FakeStore, FakeStore]) -> None:
     store = pair[0]
 
@@ -188,6 +195,7 @@ async def test_an_unanswered_write_is_unknown_when_the_client_is_closed(pair: tu
     assert caught.value.outcome is Outcome.UNKNOWN
 
 
+@pytest.mark.long
 async def test_a_server_without_sessions_gets_plain_writes(new_store: NewStore) -> None:
     store = await new_store()
     async with raftkv.aio.connect(store.address) as kv:
@@ -197,6 +205,7 @@ async def test_a_server_without_sessions_gets_plain_writes(new_store: NewStore) 
     assert (store.batches, store.commands) == ([1, 1], [])
 
 
+@pytest.mark.long
 async def test_a_full_session_still_repeats_its_own_writes(
     pair: tuple[FakeStore, FakeStore], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -217,6 +226,7 @@ async def test_a_full_session_still_repeats_its_own_writes(
     assert store.opened == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("code", [grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED])
 async def test_opening_a_session_is_retried_after_a_timeout(
     pair: tuple[FakeStore, FakeStore], code: grpc.StatusCode
@@ -235,6 +245,7 @@ async def test_opening_a_session_is_retried_after_a_timeout(
     assert [(command.session, command.sequence) for command in store.commands] == [(302, 1)]
 
 
+@pytest.mark.long
 async def test_the_batch_stream_of_an_expired_login_is_closed(new_store: NewStore) -> None:
     """A server accepts only a few streams of batches on a connection."""
     store = await new_store()

@@ -18,6 +18,8 @@ from tests.client.test_lease import TTL_S, revoke
 from tests.client.test_lock import in_vain
 from tests.support import eventually, wait_for
 
+pytestmark = pytest.mark.long
+
 WAIT_S = 30.0
 WORKERS = 4
 
@@ -50,7 +52,6 @@ def visit(lock: raftkv.Lock, room: Room) -> None:
         room.leave()
 
 
-@pytest.mark.long
 def test_threads_that_share_a_lock_exclude_each_other(kv: raftkv.Client, name: str) -> None:
     lock, room = kv.lock(name), Room()
 
@@ -88,7 +89,6 @@ def test_locks_with_one_name_and_lease_exclude_each_other(kv: raftkv.Client, nam
     assert (room.visits, room.inside_max) == (3 * WORKERS, 1)
 
 
-@pytest.mark.long
 def test_threads_that_share_an_election_win_it_one_at_a_time(kv: raftkv.Client, name: str) -> None:
     election, room = kv.election(name), Room()
 
@@ -140,7 +140,6 @@ def test_a_with_block_does_not_release_a_lock_that_another_thread_now_holds(kv: 
     assert not lock.is_held
 
 
-@pytest.mark.long
 def test_a_with_block_may_end_on_another_thread(kv: raftkv.Client, name: str) -> None:
     stack = contextlib.ExitStack()
     lock = stack.enter_context(kv.lock(name))

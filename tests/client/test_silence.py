@@ -80,6 +80,7 @@ def test_a_client_that_has_moved_to_the_leader_waits_for_one_election_timeout():
     assert wait_s(silence, 2) == 0.5
 
 
+@pytest.mark.long
 async def test_a_slow_login_at_a_single_endpoint_is_not_repeated(store, monkeypatch):
     monkeypatch.setattr("raftkv.client.transport.silence.LOGIN_S", WAIT_S)
     store.login_s = 0.3
@@ -117,6 +118,7 @@ async def test_a_write_leaves_a_silent_server_behind_one_address(new_store, monk
     assert other.applied == [b"k"]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("transport")
 @pytest.mark.parametrize("reports_timeouts", [False, True])
 async def test_calls_with_a_short_timeout_leave_a_silent_server(new_store, reports_timeouts):

@@ -16,6 +16,7 @@ from tests.support import eventually
 NewStore = Callable[..., Awaitable[FakeStore]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_batching", [True, False], ids=["raftkv", "etcd"])
 @pytest.mark.parametrize("limit", [1, 3])
 async def test_calls_respect_the_servers_limit_of_streams(new_store: NewStore, limit: int, is_batching: bool) -> None:
@@ -32,6 +33,7 @@ async def test_calls_respect_the_servers_limit_of_streams(new_store: NewStore, l
     assert len(store.data) == 20
 
 
+@pytest.mark.long
 async def test_a_server_that_allows_no_streams_is_an_error(store: FakeStore) -> None:
     async with limited(store.address, 0) as proxy, raftkv.aio.connect(proxy.address, timeout=0.5) as kv:
         with pytest.raises(raftkv.DeadlineExceeded, match="limit of concurrent calls"):

@@ -13,6 +13,8 @@ import pytest
 import raftkv
 import raftkv.aio
 
+pytestmark = pytest.mark.long
+
 WAIT_S = 30.0
 
 
@@ -116,7 +118,6 @@ async def order_from_two_goods(endpoint, name, tasks, orders):
         return attempts, (await kv.require(f"{name}/nuts")).text
 
 
-@pytest.mark.long
 def test_tasks_that_take_stock_of_the_same_goods_need_less_than_two_attempts_per_order(endpoint, name):
     attempts, left = asyncio.run(order_from_two_goods(endpoint, name, tasks=50, orders=10))
 

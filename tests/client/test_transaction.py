@@ -33,6 +33,7 @@ def test_transaction_conditions_are_written_as_python_comparisons() -> None:
     ]
 
 
+@pytest.mark.long
 def test_a_transaction_condition_has_no_truth_value() -> None:
     key = KeyReference("k")
 

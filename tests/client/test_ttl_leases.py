@@ -58,6 +58,7 @@ def test_a_key_with_a_ttl_lives_at_least_that_long(kv: raftkv.Client, name: str)
     assert time.monotonic() - began > 0.99 * TTL_S
 
 
+@pytest.mark.long
 def test_a_key_put_again_without_a_ttl_does_not_expire(kv: raftkv.Client, name: str) -> None:
     kv.put(name, "1", ttl=60)
     first = kv.get(name)
@@ -88,6 +89,7 @@ def test_a_key_with_a_ttl_expires_after_its_client_was_killed(kv: raftkv.Client,
         assert [events.next(timeout=WAIT_S).events[0].kind for _ in range(2)] == ["put", "delete"]
 
 
+@pytest.mark.long
 def test_keys_with_similar_ttls_share_leases(kv: raftkv.Client, name: str) -> None:
     """With one lease each, a hundred thousand keys would need a hundred thousand leases."""
     before = len(kv.leases())
@@ -99,6 +101,7 @@ def test_keys_with_similar_ttls_share_leases(kv: raftkv.Client, name: str) -> No
     assert kv.count(prefix=f"{name}/") == KEYS_MAX + 100
 
 
+@pytest.mark.long
 async def test_tasks_that_put_keys_with_a_ttl_share_leases(endpoint: str, name: str) -> None:
     async with raftkv.aio.connect(endpoint, timeout=30) as kv:
         before = set(await kv.leases())
@@ -107,6 +110,7 @@ async def test_tasks_that_put_keys_with_a_ttl_share_leases(endpoint: str, name: 
         assert len(set(await kv.leases()) - before) == 2
 
 
+@pytest.mark.long
 async def test_the_next_shared_lease_exists_before_it_is_needed(endpoint: str, name: str) -> None:
     """Otherwise, all tasks that put keys with a TTL wait for a lease after every thousand keys."""
     async with raftkv.aio.connect(endpoint, timeout=30) as kv:
@@ -118,6 +122,7 @@ async def test_the_next_shared_lease_exists_before_it_is_needed(endpoint: str, n
                 await asyncio.sleep(0.01)
 
 
+@pytest.mark.long
 def test_a_counter_keeps_the_ttl_of_its_creation(kv: raftkv.Client, name: str) -> None:
     kv.increment(name, ttl=600)
     first = kv.get(name)
@@ -137,6 +142,7 @@ SHARING: dict[str, Callable[[raftkv.Client, str], object]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("write", SHARING)
 def test_a_put_with_a_ttl_succeeds_after_its_shared_lease_was_revoked(
     kv: raftkv.Client, endpoint: str, name: str, write: str
@@ -157,6 +163,7 @@ def test_a_ttl_of_a_key_must_be_whole_seconds(ttl: Any) -> None:
         kv.put("k", "v", ttl=ttl)
 
 
+@pytest.mark.long
 async def test_a_key_cannot_have_both_a_ttl_and_a_lease() -> None:
     with raftkv.connect("127.0.0.1:1") as kv, pytest.raises(raftkv.ConfigError, match="either a ttl or a lease"):
         kv.put("k", "v", ttl=3, lease=5)
@@ -165,6 +172,7 @@ async def test_a_key_cannot_have_both_a_ttl_and_a_lease() -> None:
             await akv.put("k", "v", ttl=3, lease=5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ttl", [6000, 6000.0, timedelta(minutes=100)])
 def test_the_ttl_of_a_key_can_be_read_replaced_and_removed(kv: raftkv.Client, name: str, ttl: Any) -> None:
     kv.put(name, "ann", ttl=600)
@@ -177,6 +185,7 @@ def test_the_ttl_of_a_key_can_be_read_replaced_and_removed(kv: raftkv.Client, na
     assert (kv.time_to_live(name), kv.require(name).text) == (None, "ann")
 
 
+@pytest.mark.long
 def test_a_missing_key_has_no_ttl_and_gets_none(kv: raftkv.Client, name: str) -> None:
     assert not kv.expire(name, 600)
 
@@ -184,6 +193,7 @@ def test_a_missing_key_has_no_ttl_and_gets_none(kv: raftkv.Client, name: str) ->
         kv.time_to_live(name)
 
 
+@pytest.mark.long
 def test_the_last_put_of_a_key_in_transact_decides_its_ttl(kv: raftkv.Client, endpoint: str, name: str) -> None:
     kv.put(name, "", ttl=600)
     revoke(endpoint, kv.require(name).lease)  # The client still has this lease in its cache.

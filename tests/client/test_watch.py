@@ -18,7 +18,7 @@ from tests.client.watch_failovers import follow_through_kills
 from tests.server.process import Servers, servers_in
 from tests.support import wait_for
 
-pytestmark = pytest.mark.usefixtures("transport")
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("transport")]
 WATCHES = "etcd_debugging_mvcc_watcher_total "
 KILLS = 3
 """`python -m tests.client.watch_failovers --kills 100` runs more."""
@@ -176,7 +176,6 @@ def test_a_watch_continues_in_parent_and_child_after_a_fork(node: str) -> None:
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.long
 async def test_a_slow_watch_gets_every_event_and_blocks_no_other(node: str) -> None:
     async with raftkv.aio.connect(node, timeout=60) as kv, kv.watch(prefix="slow/") as slow:
         await asyncio.gather(*(kv.put(f"slow/{number}", bytes(1000)) for number in range(15_000)))
@@ -198,7 +197,6 @@ def test_a_watch_continues_after_its_server_restarted(tmp_path: Path) -> None:
             assert [events.next(timeout=20).events[0].key for _ in range(2)] == [b"r/1", b"r/2"]
 
 
-@pytest.mark.long
 def test_an_idle_watch_survives_a_compaction_and_a_restart(tmp_path: Path) -> None:
     with servers_in(tmp_path) as servers:
         flags = ("--listen-client-urls", f"http://127.0.0.1:{servers.ports(1)[0]}")
@@ -220,7 +218,6 @@ def patient_connections(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftkv.client.transport.channel.ASK_AFTER_S", 1000.0)
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("patient_connections")
 def test_an_idle_watch_leaves_a_hung_server() -> None:
     """There are no other calls that could detect it."""
@@ -235,7 +232,6 @@ def test_an_idle_watch_leaves_a_hung_server() -> None:
             cluster.resume(name)
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("patient_connections")
 def test_a_watch_leaves_a_server_that_does_not_answer_other_calls() -> None:
     """The server hangs until the end of the test."""
@@ -251,7 +247,6 @@ def test_a_watch_leaves_a_server_that_does_not_answer_other_calls() -> None:
             cluster.resume(hung)
 
 
-@pytest.mark.long
 def test_a_watch_loses_repeats_and_reorders_no_event_through_leader_kills(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftkv.client.watches.watch_task.BUFFER_BYTES_MAX", 50_000)  # Unread watches pause.
     with LocalCluster.temporary(nodes=3, proxy=False) as cluster:

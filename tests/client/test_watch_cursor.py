@@ -97,6 +97,7 @@ def test_a_watch_without_a_start_begins_at_the_revision_of_its_creation() -> Non
     assert asked(place) == 7
 
 
+@pytest.mark.long
 def test_progress_of_a_whole_stream_does_not_advance_a_single_watch() -> None:
     """etcd 3.4 sends it before events that are in transit."""
     place = cursor(3, progress=True)

@@ -16,6 +16,7 @@ pytestmark = pytest.mark.usefixtures("transport")
 NewStore = Callable[..., Awaitable[FakeStore]]
 
 
+@pytest.mark.long
 async def test_cancelling_the_start_of_a_watch_ends_it(store: FakeStore) -> None:
     """A watch that nobody can close would run as long as the client."""
     store.gate.clear()
@@ -29,6 +30,7 @@ async def test_cancelling_the_start_of_a_watch_ends_it(store: FakeStore) -> None
         await eventually(lambda: store.watching == 0)
 
 
+@pytest.mark.long
 async def test_waiting_for_a_watch_ends_at_the_timeout_and_the_watch_continues(store: FakeStore) -> None:
     store.gate.clear()
     async with raftkv.aio.connect(store.address) as kv:
@@ -44,6 +46,7 @@ async def test_waiting_for_a_watch_ends_at_the_timeout_and_the_watch_continues(s
             await events.next(timeout=0.05)
 
 
+@pytest.mark.long
 async def test_a_watch_that_timed_out_while_starting_still_starts_later(store: FakeStore) -> None:
     store.gate.clear()
     async with raftkv.aio.connect(store.address) as kv:
@@ -56,6 +59,7 @@ async def test_a_watch_that_timed_out_while_starting_still_starts_later(store: F
         await eventually(lambda: events.revision == 1)
 
 
+@pytest.mark.long
 async def test_a_new_watch_avoids_a_server_that_does_not_answer_other_calls(new_store: NewStore) -> None:
     silent, other = await new_store(), await new_store()
     limits = Limits(stall_s=0.1)
@@ -70,6 +74,7 @@ async def test_a_new_watch_avoids_a_server_that_does_not_answer_other_calls(new_
             assert other.watching == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_asking", [True, False], ids=["while it asks", "while it watches"])
 async def test_closing_observe_ends_its_iteration(store: FakeStore, is_asking: bool) -> None:
     async def hear(leaders: raftkv.client.AsyncObservation) -> list[bytes]:
@@ -89,6 +94,7 @@ async def test_closing_observe_ends_its_iteration(store: FakeStore, is_asking: b
             await leaders.next()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_asking", [True, False], ids=["while it asks", "while it watches"])
 async def test_observe_can_be_closed_from_another_thread(store: FakeStore, is_asking: bool) -> None:
     if is_asking:
@@ -103,6 +109,7 @@ async def test_observe_can_be_closed_from_another_thread(store: FakeStore, is_as
             assert await hearing == []
 
 
+@pytest.mark.long
 async def test_closing_follow_ends_its_iteration_during_the_first_read(store: FakeStore) -> None:
     async def hear(changes: raftkv.client.AsyncFollow) -> int:
         return len([batch async for batch in changes])
@@ -124,6 +131,7 @@ async def test_closing_follow_ends_its_iteration_during_the_first_read(store: Fa
                 assert await asyncio.gather(*hearing) == [1, 1]
 
 
+@pytest.mark.long
 async def test_waiting_for_follow_ends_at_the_timeout_without_reading_again(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address, timeout=WAIT_S) as akv:
         with raftkv.connect(store.address, timeout=WAIT_S) as kv:
@@ -142,6 +150,7 @@ async def test_waiting_for_follow_ends_at_the_timeout_without_reading_again(stor
             assert len(store.batches) == 2
 
 
+@pytest.mark.long
 async def test_a_garbage_collected_watch_ends(store: FakeStore) -> None:
     async with raftkv.aio.connect(store.address) as kv:
         for _ in range(5):
@@ -176,6 +185,7 @@ async def test_a_garbage_collected_sync_watch_ends(store: FakeStore) -> None:
         assert store.batches
 
 
+@pytest.mark.long
 async def test_a_watch_leaves_a_hung_server_without_other_calls(
     new_store: NewStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:

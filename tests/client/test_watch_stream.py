@@ -26,6 +26,7 @@ async def values(events: raftkv.AsyncWatch, wanted: int) -> list[int]:
     return found
 
 
+@pytest.mark.long
 async def test_hundreds_of_watches_need_one_stream(store: FakeStore) -> None:
     async with limited(store.address, 2) as proxy, raftkv.aio.connect(proxy.address) as kv:
         watches = [kv.watch(f"k{number}", revision=1) for number in range(300)]
@@ -35,6 +36,7 @@ async def test_hundreds_of_watches_need_one_stream(store: FakeStore) -> None:
         assert (proxy.open_max <= 2, proxy.connections) == (True, 1)
 
 
+@pytest.mark.long
 async def test_closing_a_watch_leaves_the_others_alone(endpoint: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv:
         kept, closed = kv.watch("kept"), kv.watch("closed")
@@ -47,6 +49,7 @@ async def test_closing_a_watch_leaves_the_others_alone(endpoint: str) -> None:
         assert await values(kept, 1) == [1]
 
 
+@pytest.mark.long
 async def test_a_refused_watch_leaves_the_others_alone(endpoint: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv:
         revision = (await kv.put("kept", "0")).revision
@@ -97,6 +100,7 @@ async def test_each_watch_that_asks_for_progress_is_answered(endpoint: str) -> N
             assert (len(batch), batch.revision >= revision) == (0, True)
 
 
+@pytest.mark.long
 async def test_only_who_asks_for_progress_is_told(endpoint: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv:
         curious, patient = kv.watch("a", progress=True), kv.watch("b", progress=True)
@@ -155,6 +159,7 @@ async def test_a_watch_that_is_replayed_does_not_hold_up_a_quiet_one(node: str) 
     assert rest, "the quiet watch waited for the whole replay"
 
 
+@pytest.mark.long
 async def test_a_new_watch_gets_a_new_login_and_the_others_keep_their_stream(store: FakeStore) -> None:
     """etcd refuses watches on a stream whose login has expired, and serves the older ones."""
     async with raftkv.aio.connect(store.address, user="me", password="secret") as kv:

@@ -86,6 +86,7 @@ def test_the_initial_member_table_is_ordered_by_id() -> None:
     assert three().initial_membership() == Membership(voters=frozenset(member.ID for member in members))
 
 
+@pytest.mark.long
 def test_a_node_without_initial_cluster_is_a_cluster_of_one() -> None:
     alone = ServerConfig()
 
@@ -121,6 +122,7 @@ def test_the_advertised_json_urls_follow_the_listen_flags(flags: Any, expected: 
 # Errors
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("changes", "flag"),
     [
@@ -151,12 +153,14 @@ def test_an_election_timeout_too_close_to_the_heartbeat_is_refused() -> None:
     assert three(heartbeat_interval_ms=100, election_timeout_ms=500).election_timeout_ms == 500
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["", "a,b", "a=b", " n1", "n1\n", "a\x1bb", "\udc80"])
 def test_a_name_that_initial_cluster_cannot_hold_is_refused(name: str) -> None:
     with pytest.raises(ConfigError, match=r"--name: .* is not a member's name; allowed is"):
         ServerConfig(name=name)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["rack 4", "-n1", "a/b", "ü", "100%s", "x" * 100])
 def test_a_member_name_that_etcd_accepts_is_accepted(name: str) -> None:
     assert ServerConfig(name=name, initial_cluster=parse_initial_cluster(f"{name}={module.DEFAULT_PEER_URL}")).member_id
@@ -228,11 +232,13 @@ def test_a_server_configuration_is_immutable() -> None:
         three().name = "n2"  # type: ignore[misc]
 
 
+@pytest.mark.long
 def test_an_unknown_configuration_field_is_an_error() -> None:
     with pytest.raises(TypeError, match="heartbeat"):
         ServerConfig(heartbeat=100)  # type: ignore[call-arg]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name", [field.name for field in dataclasses.fields(ServerConfig) if field.type in ("int", "float")]
 )

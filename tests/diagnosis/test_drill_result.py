@@ -26,6 +26,7 @@ def test_the_summary_of_a_drill_is_one_printable_line(summary: str) -> None:
     assert found.summary.isprintable()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("at", [10**400, float("nan"), float("inf"), -1, True, "1", None])
 def test_a_drill_result_without_a_time_is_ignored(at: Any) -> None:
     assert parse_result(json.dumps({"at": at}).encode()) is None

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
 from tests.docs.page import ROOT, Page
 from tests.test_layering import PACKAGE, ROWS
 
 ARCHITECTURE = Page(ROOT / "docs/architecture.md")
 
 
+@pytest.mark.long
 def test_the_documented_layers_equal_the_enforced_ones() -> None:
     held = {str(row): sorted(parts) for row, parts in ROWS.items()}
 

@@ -45,6 +45,7 @@ def unknown_commands(page: Page) -> list[str]:
     return wrong + [f"{page.name}:{line}: no command has a flag {name}" for line, name in strange]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("page", pages(), ids=lambda page: page.name)
 def test_a_page_names_only_existing_commands_and_flags(page: Page) -> None:
     wrong = unknown_commands(page)
@@ -52,6 +53,7 @@ def test_a_page_names_only_existing_commands_and_flags(page: Page) -> None:
     assert not wrong, "\n".join(wrong)
 
 
+@pytest.mark.long
 def test_the_manual_describes_every_command() -> None:
     named = {ctx.command_path for _, code in lines_of_shell(COMMANDS) for ctx in follow(code)[0]}
     wanted = subcommands(context_of()).values()
@@ -125,6 +127,7 @@ def wrong_for_serve(page: Page) -> list[str]:
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("page", pages(), ids=lambda page: page.name)
 def test_documented_defaults_are_those_of_the_commands(page: Page) -> None:
     wrong = wrong_anywhere(page)

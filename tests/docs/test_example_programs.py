@@ -89,6 +89,7 @@ def test_workers_do_all_jobs_although_one_is_killed(kv: raftkv.Client, start: St
     assert start("job_queue.py", "status").wait() == 0
 
 
+@pytest.mark.long
 def test_a_worker_without_a_log_prints_the_errors_of_its_jobs(start: Start, tmp_path: Path) -> None:
     errors = tmp_path / "errors"
     start("job_queue.py", "add", "b4b").wait()

@@ -17,6 +17,7 @@ METRIC = re.compile(r"^(?:etcd|grpc_server|raftkv(?!_(?:client|async_client|clus
 FOR_OURSELVES = {"inner"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["Client", "Lease", "Lock", "Election", "Watch", "KeyValue"])
 def test_the_client_page_lists_every_method(name: str) -> None:
     told = set(re.findall(r"\w+", PYTHON_CLIENT.read_text()))
@@ -41,6 +42,7 @@ def test_the_api_page_lists_exactly_the_public_names():
     assert listed - {"raftkv"} == {*raftkv.__all__, *raftkv.aio.__all__, *raftkv.testing.__all__} - {"aio", "errors"}
 
 
+@pytest.mark.long
 def test_documented_metrics_are_served() -> None:
     named = {code for page in pages() for _, code in page.code_spans if METRIC.match(code)}
 

@@ -56,6 +56,7 @@ def wrong_names(page: Page) -> Iterator[str]:
                 yield f"{page.name}:{line}: there is no `make {name}`"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("page", [*pages(), *GUIDES], ids=lambda page: page.name)
 def test_links_files_and_make_targets_on_a_page_exist(page: Page) -> None:
     wrong = [*wrong_links(page), *wrong_names(page)]
@@ -63,6 +64,7 @@ def test_links_files_and_make_targets_on_a_page_exist(page: Page) -> None:
     assert not wrong, "\n".join(wrong)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "package", sorted(path.parent for path in (ROOT / "raftkv").glob("*/__init__.py")), ids=lambda path: path.name
 )

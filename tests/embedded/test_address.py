@@ -34,6 +34,7 @@ class Restarted:
         return job(SimpleNamespace(members=[rpc_pb2.Member(ID=1, peerURLs=[self._last])]))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("stored", "last", "is_listed"), [(OLD, OLD, True), (OLD, NEW, False), (NEW, NEW, False)], ids=str
 )

@@ -43,6 +43,7 @@ async def test_the_address_of_another_member_is_refused() -> None:
             await check(other, url(), is_listed=True)
 
 
+@pytest.mark.long
 async def test_an_address_where_nothing_responds_must_be_in_the_list_of_hosts() -> None:
     """Behind address translation, the address may work for the other hosts alone."""
     closed = url()

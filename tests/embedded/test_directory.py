@@ -61,6 +61,7 @@ def test_the_socket_directory_of_an_older_version_stays_in_use(deep: Home, tmp_p
     assert deep.socket("kv") == tmp_path / "raftkv-1" / "kv.sock"
 
 
+@pytest.mark.long
 def test_a_copy_of_a_directory_does_not_use_the_sockets_of_the_original(deep: Home) -> None:
     deep.shorten_paths()
     copy = Home(shutil.copytree(deep.directory, deep.directory.with_name("copy-" * 20), symlinks=True))

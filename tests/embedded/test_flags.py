@@ -8,6 +8,7 @@ from raftkv.embedded.process import parsed_flags
 from raftkv.errors import ConfigError
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("words", "reason"),
     [

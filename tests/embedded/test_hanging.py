@@ -46,6 +46,7 @@ def test_an_idle_member_sends_heartbeats(home: Path) -> None:
             assert [json.loads(lines.readline())["state"] for _ in range(3)] == ["ready"] * 3
 
 
+@pytest.mark.long
 def test_a_silent_process_is_not_killed_unless_it_has_marked_itself(tmp_path: Path, applications: Applications) -> None:
     home, starting = Home(tmp_path), applications.start("print(input())")
 

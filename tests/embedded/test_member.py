@@ -62,6 +62,7 @@ sys.stdin.readline()
 """
 
 
+@pytest.mark.long
 def test_a_member_keeps_its_data_and_ends_with_its_block(home: Path) -> None:
     with raftkv.member(home, linger=0) as kv:
         kv.put("config/mode", "blue")
@@ -120,6 +121,7 @@ def test_a_member_ends_when_its_workers_were_killed(home: Path, applications: Ap
     wait_for(lambda: not member.alive, "end of the member")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("flag", "reason"),
     [
@@ -163,6 +165,7 @@ def test_a_member_with_other_settings_is_shared_with_a_warning(home: Path, caplo
     assert "secret" not in caplog.text
 
 
+@pytest.mark.long
 def test_a_directory_that_others_can_open_is_refused_if_it_has_other_files(home: Path) -> None:
     home.mkdir(mode=0o755)
     (home / "app.py").touch()
@@ -222,6 +225,7 @@ def test_the_test_in_the_manual_ignores_endpoints_in_the_environment(
     assert (home / "node").exists()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("hosts", ["10.0.0.1:", "http://10.0.0.1", "10.0.0.1:99999", "user@10.0.0.1", "a b"])
 def test_a_malformed_host_is_refused(home: Path, hosts: str) -> None:
     with pytest.raises(raftkv.ConfigError, match=r"join: .* is not a host; allowed: HOST or HOST:PORT"):
@@ -277,6 +281,7 @@ def test_after_sigterm_a_member_waits_until_locks_are_released(home: Path, appli
     wait_for(lambda: not member.alive, "end of the member")
 
 
+@pytest.mark.long
 def test_without_the_packages_of_a_node_the_error_says_what_to_install(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

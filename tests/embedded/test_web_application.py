@@ -53,5 +53,6 @@ def test_two_processes_of_the_web_application_have_the_same_settings(home: Path)
                 process.terminate()
 
 
+@pytest.mark.long
 def test_the_example_is_short() -> None:
     assert len(EXAMPLE.read_text().splitlines()) < 80

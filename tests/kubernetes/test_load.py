@@ -38,6 +38,7 @@ class SlowApiServer:
         return "\n".join(json.dumps({"type": "MODIFIED", "object": changed}) for changed in objects)
 
 
+@pytest.mark.long
 def test_the_watch_sees_a_change_that_is_in_flight_when_the_load_ends():
     server = SlowApiServer()
     running = load.Load(server)
@@ -49,6 +50,7 @@ def test_the_watch_sees_a_change_that_is_in_flight_when_the_load_ends():
     assert running.seen == running.acknowledged.keys()
 
 
+@pytest.mark.long
 def test_the_load_names_a_change_that_the_watch_skips(monkeypatch):
     running = load.Load(SlowApiServer(drops={2}))
     wait_for(lambda: "3" in running.seen)

@@ -60,6 +60,7 @@ def unanswering() -> Iterator[tuple[str, int]]:
         yield server.getsockname()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
 def test_the_next_address_is_tried_while_the_first_does_not_answer(run: Any, unanswering: Any, listening: Any) -> None:
     with run(first_to_accept([(socket.AF_INET, unanswering), (socket.AF_INET, listening)])) as connected:
@@ -102,6 +103,7 @@ async def test_the_next_attempt_continues_a_lookup_that_took_too_long(names: Nam
     assert names.lookup_count == 1
 
 
+@pytest.mark.long
 async def test_a_member_reaches_a_peer_after_a_slow_lookup_and_a_silent_address(
     names: NameServer, unanswering: Any, listening: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -58,6 +58,7 @@ async def test_a_follower_that_requests_a_read_gets_its_delayed_commit_index_at_
     assert sent.messages == [news(3, 5)]
 
 
+@pytest.mark.long
 async def test_an_append_replaces_a_waiting_commit_index(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commit_news, "WAIT_S", 0.01)
     sent = Sent()

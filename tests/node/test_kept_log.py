@@ -15,6 +15,8 @@ from raftkv.raft import Entry
 from tests.node.support import Member, cluster, settled
 from tests.support import eventually
 
+pytestmark = pytest.mark.long
+
 CONFIG = NodeConfig(tick_s=0.005, repropose_ticks=40, entries_retained=10, log_bytes_retained=8 * 1024)
 LARGE_STATE = kept_log.STATE_BYTES_MIN
 

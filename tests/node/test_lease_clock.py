@@ -54,6 +54,7 @@ async def test_the_clock_is_written_only_while_there_are_leases(tmp_path: Path) 
         assert only.raft.last_index == last + 1
 
 
+@pytest.mark.long
 async def test_clock_entries_belong_to_no_client(tmp_path: Path) -> None:
     """Nothing is remembered of where it came from, and nobody waits for it."""
     async with member(tmp_path, config=QUICK) as only:
@@ -101,6 +102,7 @@ async def test_a_refused_clock_entry_is_repeated(tmp_path: Path) -> None:
         assert advances(leader) == []
 
 
+@pytest.mark.long
 async def test_the_next_leader_continues_the_clock(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:
         await applied(members[2], grant(7, 1), grant(8, 100), put(b"k", lease=7))

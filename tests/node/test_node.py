@@ -124,6 +124,7 @@ async def test_puts_are_answered_during_a_commit_and_reads_wait(tmp_path: Path) 
         assert await confirmed == await local == b"new"
 
 
+@pytest.mark.long
 async def test_a_save_that_never_completes_is_never_acknowledged(tmp_path: Path) -> None:
     async with member(tmp_path) as only:
         await only.leads()
@@ -149,6 +150,7 @@ async def test_a_single_voter_becomes_leader_only_after_saving_its_vote(tmp_path
     await only.close()
 
 
+@pytest.mark.long
 async def test_a_late_response_is_dropped(tmp_path: Path) -> None:
     async with member(tmp_path) as only:
         await only.leads()

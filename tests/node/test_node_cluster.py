@@ -54,6 +54,7 @@ async def test_every_member_accepts_writes_and_reads(tmp_path: Path) -> None:
                 assert await reader.read(b"key") == b"%d" % number
 
 
+@pytest.mark.long
 async def test_a_write_without_a_leader_waits_for_the_election(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:
         members[1].network.lost = lambda message: not isinstance(message, PreVoteRequest | PreVoteResponse)
@@ -105,6 +106,7 @@ async def _put_until_taken(member: Member, key: bytes) -> None:
             await asyncio.sleep(0.01)
 
 
+@pytest.mark.long
 async def test_a_batch_is_proposed_again_to_the_next_leader_and_applied_once(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:
         network = members[1].network
@@ -127,6 +129,7 @@ async def test_a_batch_is_proposed_again_to_the_next_leader_and_applied_once(tmp
             assert members[node].machine.revision == 3
 
 
+@pytest.mark.long
 async def test_a_batch_lost_on_its_way_to_the_leader_is_proposed_again(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:
         network = members[1].network
@@ -174,6 +177,7 @@ async def test_requests_are_repeated_when_a_stream_opens(tmp_path: Path) -> None
         await lost
 
 
+@pytest.mark.long
 async def test_a_batch_refused_while_leadership_moves_is_proposed_again(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:
         network = members[1].network
@@ -187,6 +191,7 @@ async def test_a_batch_refused_while_leadership_moves_is_proposed_again(tmp_path
             await write  # The transfer came to nothing; the leader takes proposals again.
 
 
+@pytest.mark.long
 async def test_reads_are_held_through_an_election(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:
         await members[1].put(b"key")
@@ -198,6 +203,7 @@ async def test_reads_are_held_through_an_election(tmp_path: Path) -> None:
         assert leader_among(members, 2, 3)
 
 
+@pytest.mark.long
 async def test_a_partitioned_leader_confirms_no_read_and_reports_unknown_writes(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:
         old = members[1]
@@ -210,6 +216,7 @@ async def test_a_partitioned_leader_confirms_no_read_and_reports_unknown_writes(
         assert await outcome_of(read) is Outcome.NOT_APPLIED
 
 
+@pytest.mark.long
 async def test_acknowledged_writes_survive_leader_changes_in_order(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:
         network = members[1].network
@@ -232,6 +239,7 @@ async def test_acknowledged_writes_survive_leader_changes_in_order(tmp_path: Pat
 # Slow disks
 
 
+@pytest.mark.long
 async def test_a_hung_disk_does_not_stop_heartbeats(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:
         leader = members[1]
@@ -256,6 +264,7 @@ async def test_a_leader_whose_disk_hangs_commits_with_two_healthy_followers(tmp_
         assert await members[1].read(b"key") == b"v"
 
 
+@pytest.mark.long
 async def test_a_leader_whose_disk_hangs_does_not_commit_with_one_follower(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:
         members[1].log.is_held = True
@@ -314,6 +323,7 @@ async def test_hand_over_does_nothing_on_a_follower_or_a_single_voter(tmp_path: 
         assert only.raft.role is RoleName.LEADER
 
 
+@pytest.mark.long
 async def test_hand_over_without_a_successor_times_out_cleanly(tmp_path: Path) -> None:
     complaints = Complaints()
     async with cluster(tmp_path) as members:

@@ -299,6 +299,7 @@ async def test_durable_entries_are_compacted_between_two_commits(tmp_path: Path)
         assert only.raft.first_index == durable_index + 1
 
 
+@pytest.mark.long
 async def test_a_follower_behind_the_log_catches_up_by_a_snapshot(tmp_path: Path) -> None:
     async with cluster(tmp_path, config=SMALL_LOG) as members:
         leader, late = members[1], members[3]
@@ -337,6 +338,7 @@ async def while_a_snapshot_is_installed(leader: Member, late: Member) -> int:
     return snapshot_index
 
 
+@pytest.mark.long
 async def test_a_follower_needs_no_second_snapshot_after_writes_during_the_installation(tmp_path: Path) -> None:
     async with cluster(tmp_path, config=SMALL_LOG) as members:
         leader, late = members[1], members[3]
@@ -352,6 +354,7 @@ async def test_a_follower_needs_no_second_snapshot_after_writes_during_the_insta
         await eventually(lambda: leader.raft.first_index > snapshot_index + 1)
 
 
+@pytest.mark.long
 async def test_the_log_is_not_kept_for_a_follower_that_is_lost_after_a_snapshot(tmp_path: Path) -> None:
     async with cluster(tmp_path, config=SMALL_LOG) as members:
         leader, late = members[1], members[3]

@@ -214,6 +214,7 @@ async def test_a_follower_waits_neither_for_another_nor_for_room(
     assert bench.files() == []
 
 
+@pytest.mark.long
 async def test_a_filling_disk_ends_the_transfer_to_a_spare_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -413,6 +414,7 @@ class Hanging:
             raise
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("what", ["the leader is cut off", "the receiver is removed"])
 async def test_an_unneeded_transfer_is_cancelled(tmp_path: Path, what: str) -> None:
     config = dataclasses.replace(TICKING, entries_retained=1, log_bytes_retained=8)

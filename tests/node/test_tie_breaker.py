@@ -97,6 +97,7 @@ async def test_the_last_of_two_nodes_serves_with_the_help_of_the_record(tmp_path
         assert members[2].raft.membership.voters == {2}
 
 
+@pytest.mark.long
 async def test_a_lost_answer_of_the_record_is_found_by_reading_it(tmp_path: Path) -> None:
     record = Record()
     async with pair(tmp_path, record) as members:
@@ -120,6 +121,7 @@ async def test_a_pair_serves_as_soon_as_the_record_can_be_reached_again(tmp_path
         await eventually(lambda: members[2].raft.role is RoleName.LEADER)
 
 
+@pytest.mark.long
 async def test_the_flight_record_says_why_half_of_the_voters_could_not_continue(tmp_path: Path) -> None:
     record = Record()
     async with pair(tmp_path, record) as members:
@@ -134,6 +136,7 @@ async def test_the_flight_record_says_why_half_of_the_voters_could_not_continue(
         await eventually(lambda: reasons() == {"connection refused"})
 
 
+@pytest.mark.long
 async def test_a_record_that_hangs_delays_no_write(tmp_path: Path) -> None:
     record = Record()
     async with pair(tmp_path, record, dataclasses.replace(CONFIG, tie_breaker_call_s=0.05)) as members:

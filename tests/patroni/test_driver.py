@@ -69,6 +69,7 @@ def test_patroni_is_configured_with_the_nodes_alone() -> None:
     assert Path(HERE / "inside/writer.py").exists()
 
 
+@pytest.mark.long
 def test_patroni_finds_the_api_and_every_member_at_its_client_urls(node: Serving) -> None:
     found = ask(node, "/version")
     for name in ("etcdserver", "etcdcluster"):
@@ -81,6 +82,7 @@ def test_patroni_finds_the_api_and_every_member_at_its_client_urls(node: Serving
     assert int(listed["header"]["raft_term"]) > 0
 
 
+@pytest.mark.long
 def test_patronis_leader_key_is_acquired_once_renewed_and_watched(node: Serving) -> None:
     lease = ask(node, "/v3/lease/grant", {"TTL": TTL_S})["ID"]
     revision = ask(node, "/v3/kv/range", {"key": coded("/service/demo/"), "range_end": coded("/service/demo0")})
@@ -108,6 +110,7 @@ def test_patronis_leader_key_is_acquired_once_renewed_and_watched(node: Serving)
     assert ask(node, "/v3/kv/deleterange", {"key": coded(LEADER)})["deleted"] == "1"
 
 
+@pytest.mark.long
 def test_patroni_recognizes_the_error_of_an_expired_lease(node: Serving) -> None:
     assert "TTL" not in ask(node, "/v3/lease/keepalive", {"ID": "77"})["result"]
 

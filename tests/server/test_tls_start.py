@@ -123,6 +123,7 @@ def test_tls_flags_without_an_https_url_cause_a_warning(ca: Authority, caplog: p
     ]
 
 
+@pytest.mark.long
 def test_a_node_without_tls_does_not_import_cryptography() -> None:
     code = (
         "import sys; from raftkv.config import ServerConfig; from raftkv.server.certificates import open_tls;"

@@ -99,6 +99,7 @@ def test_a_data_directory_in_use_is_refused_and_names_the_process(tmp_path: Path
     DataDir.open(tmp_path, create=ME).close()
 
 
+@pytest.mark.long
 def test_a_data_directory_stays_locked_until_its_process_dies(tmp_path: Path) -> None:
     script = (
         "import sys; from pathlib import Path; from raftkv.storage import DataDir, Identity\n"

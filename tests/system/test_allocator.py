@@ -23,6 +23,7 @@ print(getrusage(RUSAGE_SELF).ru_minflt - before)
 """
 
 
+@pytest.mark.long
 def test_freed_blocks_are_used_again() -> None:
     """If the memory went back to the operating system each time, there would be 50,000 page faults."""
     output = subprocess.check_output([sys.executable, "-c", PROGRAM], text=True)

@@ -14,6 +14,8 @@ from raftkv.lab.cluster.ports import is_taken
 from raftkv.system.process import ProcessRef, ProcessState, end_all, exit_status, processes_with, spawn, wait_until
 from tests.support import WAIT_S
 
+pytestmark = pytest.mark.long
+
 SLEEP = [sys.executable, "-c", "import time; time.sleep(60)"]
 STUBBORN = [
     sys.executable,

@@ -79,6 +79,7 @@ def test_the_pytest_fixtures_give_each_test_an_empty_store(pytester: pytest.Pyte
     pytester.runpytest_subprocess("-p", "no:cacheprovider").assert_outcomes(passed=3)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("module", ["lmdb"])
 def test_raftkv_testing_names_the_missing_server_extra(module: str) -> None:
     program = f"""

@@ -14,6 +14,8 @@ import pytest
 import raftkv
 from tests.tls.conftest import Site
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def kv(site: Site) -> Iterator[raftkv.Client]:

@@ -58,6 +58,7 @@ def test_commands_and_library_trust_the_cas_named_in_the_environment(
         assert command("--endpoints", url, "get", "soup").returncode == 0
 
 
+@pytest.mark.long
 def test_without_verification_any_certificate_is_accepted(tmp_path: Path) -> None:
     with serving("raftkv", tmp_path / "node", own=self_signed(tmp_path, "P-256")) as url:
         done = command("--endpoints", url, "--insecure-skip-tls-verify", "put", "soup", "hot")

@@ -17,7 +17,7 @@ from tests.failover.conftest import PATIENT
 from tests.server.process import WAIT_S
 from tests.support import wait_for
 
-pytestmark = pytest.mark.usefixtures("busy_host")
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("busy_host")]
 
 
 @pytest.fixture(scope="module")
@@ -90,7 +90,6 @@ def test_doctor_names_an_unknown_member(raftkv: Command, cluster: LocalCluster) 
     assert outcome.err == b'Error: invalid value for --may-stop: no member "n9"; allowed: n1, n2, n3\n'
 
 
-@pytest.mark.long
 def test_doctor_forbids_stopping_a_node_while_one_of_three_is_missing(raftkv: Command, cluster: LocalCluster) -> None:
     cluster.kill("n3")
     try:
@@ -111,7 +110,6 @@ def test_doctor_forbids_stopping_a_node_while_one_of_three_is_missing(raftkv: Co
     assert n3.code == 0
 
 
-@pytest.mark.long
 def test_doctor_does_not_call_a_member_with_an_untrusted_certificate_missing(raftkv: Command, tmp_path: Path) -> None:
     certificate, key = tmp_path / "n3.pem", tmp_path / "n3.key"
     make_self_signed("n3", hosts=["127.0.0.1"], valid_for=timedelta(days=30)).write(certificate, key)
@@ -134,7 +132,6 @@ def test_doctor_does_not_call_a_member_with_an_untrusted_certificate_missing(raf
     assert n1.code == 0
 
 
-@pytest.mark.long
 def test_doctor_distinguishes_a_wrong_peer_url_and_a_member_never_started(
     raftkv: Command, tmp_path: Path, dead_endpoint: str
 ) -> None:
@@ -164,7 +161,6 @@ def test_doctor_distinguishes_a_wrong_peer_url_and_a_member_never_started(
     assert "again" not in replaced
 
 
-@pytest.mark.long
 def test_doctor_reports_members_on_the_same_host_and_in_the_same_zone(raftkv: Command, tmp_path: Path) -> None:
     with LocalCluster.temporary(proxy=False, flags=(*PATIENT, "--zone", "rack 1"), parent=tmp_path) as cluster:
         cluster.up()
@@ -176,7 +172,6 @@ def test_doctor_reports_members_on_the_same_host_and_in_the_same_zone(raftkv: Co
     assert outcome.out.startswith(b"n1, n2 and n3 ")
 
 
-@pytest.mark.long
 def test_doctor_reports_hosts_in_the_same_zone(raftkv: Command, tmp_path: Path) -> None:
     flags = (*PATIENT, "--zone", "rack 1")
     with LocalCluster.temporary(command=COMMAND, proxy=False, flags=flags, parent=tmp_path) as cluster:
@@ -187,7 +182,6 @@ def test_doctor_reports_hosts_in_the_same_zone(raftkv: Command, tmp_path: Path) 
     assert b"rack 1" in outcome.out
 
 
-@pytest.mark.long
 def test_doctor_fails_with_exit_code_2_if_no_node_answers(raftkv: Command, dead_endpoint: str) -> None:
     outcome = raftkv("--endpoints", dead_endpoint, "doctor")
 

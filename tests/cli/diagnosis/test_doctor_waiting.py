@@ -48,6 +48,7 @@ def test_doctor_wait_ends_when_the_missing_member_returns(capfd: pytest.CaptureF
     assert re.match(r"waiting: .*n3", capfd.readouterr().err)
 
 
+@pytest.mark.long
 def test_doctor_wait_ends_at_its_timeout() -> None:
     missing: Any = Scripted(lacking_n3())
     assert not doctor.verdict_within(0.01, missing, "n2")[1].may_stop

@@ -19,7 +19,7 @@ from tests.cli.conftest import Command, Outcome
 from tests.needs import needs
 from tests.server.process import servers_in
 
-pytestmark = pytest.mark.usefixtures("busy_host")
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("busy_host")]
 
 
 @pytest.fixture(scope="module")

@@ -49,6 +49,7 @@ def test_top_runs_on_a_terminal_until_ctrl_c(cluster: LocalCluster) -> None:
     os.close(ours)
 
 
+@pytest.mark.long
 def test_q_ends_top_and_restores_the_terminal(cluster: LocalCluster) -> None:
     ours, theirs = pty.openpty()
     before = termios.tcgetattr(theirs)
@@ -103,6 +104,7 @@ def test_top_shows_broken_links_and_the_last_drill() -> None:
     assert "last drill passed 2 min 0 s ago: at most 22 ms without a write or a read\n" in text
 
 
+@pytest.mark.long
 def test_top_without_a_reachable_node_prints_one_line(raftkv: Command, dead_endpoint: str) -> None:
     outcome = raftkv("--endpoints", dead_endpoint, "top")
 

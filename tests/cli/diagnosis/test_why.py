@@ -63,6 +63,7 @@ def test_why_explains_the_last_failovers(raftkv: Command, data_dirs: dict[str, P
     assert "\x1b" not in text, "colours belong on a terminal"
 
 
+@pytest.mark.long
 def test_why_works_without_the_record_of_the_dead_node(raftkv: Command, data_dirs: dict[str, Path]) -> None:
     answer = json.loads(raftkv("why", "--json", *from_disks(data_dirs, "n1", "n2")).out)
 
@@ -81,6 +82,7 @@ def test_why_tells_which_spare_has_replaced_a_member(raftkv: Command, tmp_path: 
     assert re.search(r"s1 .* n3.* 5 min 0 s$", text, re.M)
 
 
+@pytest.mark.long
 def test_why_last_limits_the_failovers_and_counts_the_omitted_ones(raftkv: Command, data_dirs: dict[str, Path]) -> None:
     text = raftkv("why", "--last", "1", *from_disks(data_dirs)).out.decode()
 
@@ -94,6 +96,7 @@ def test_why_since_takes_a_time_of_day_as_the_most_recent_one() -> None:
         assert 0 <= time.time() - moment < 25 * 3600, "a day may have 25 hours"
 
 
+@pytest.mark.long
 def test_why_since_omits_earlier_failovers(raftkv: Command, data_dirs: dict[str, Path]) -> None:
     late = raftkv("why", "--since", "2100-01-01", *from_disks(data_dirs)).out.decode()
     early = raftkv("why", "--since", "2001-01-01T12:30", *from_disks(data_dirs)).out.decode()
@@ -102,6 +105,7 @@ def test_why_since_omits_earlier_failovers(raftkv: Command, data_dirs: dict[str,
     assert "the cluster started" in early
 
 
+@pytest.mark.long
 def test_why_all_prints_every_event(raftkv: Command, data_dirs: dict[str, Path]) -> None:
     text = raftkv("why", "--all", *from_disks(data_dirs)).out.decode()
 
@@ -111,6 +115,7 @@ def test_why_all_prints_every_event(raftkv: Command, data_dirs: dict[str, Path])
     assert len(re.findall(r"^\d\d:\d\d:\d\d\.\d{3}", text, re.M)) == recorded
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("flags", [["--json"], ["-w", "json"], ["--write-out=json"]])
 def test_why_json_has_causes_durations_and_events(
     raftkv: Command, data_dirs: dict[str, Path], flags: list[str]
@@ -126,6 +131,7 @@ def test_why_json_has_causes_durations_and_events(
     assert "events" not in answer
 
 
+@pytest.mark.long
 def test_why_json_all_has_the_whole_timeline(raftkv: Command, data_dirs: dict[str, Path]) -> None:
     answer = json.loads(raftkv("why", "--json", "--all", *from_disks(data_dirs)).out)
 
@@ -133,6 +139,7 @@ def test_why_json_all_has_the_whole_timeline(raftkv: Command, data_dirs: dict[st
     assert [event["at"] for event in answer["events"]] == sorted(event["at"] for event in answer["events"])
 
 
+@pytest.mark.long
 def test_why_prints_one_line_per_failover_as_table_and_fields(raftkv: Command, data_dirs: dict[str, Path]) -> None:
     table = raftkv("why", "-w", "table", *from_disks(data_dirs)).out.decode()
     fields = raftkv("why", "-w", "fields", *from_disks(data_dirs)).out.decode()
@@ -142,12 +149,14 @@ def test_why_prints_one_line_per_failover_as_table_and_fields(raftkv: Command, d
     assert '"Term" : 2' in fields
 
 
+@pytest.mark.long
 def test_why_reports_a_follower_that_was_away(raftkv: Command, tmp_path: Path) -> None:
     text = raftkv("why", *from_disks(dirs_of("follower", tmp_path))).out.decode()
 
     assert "n1 died; back after 1.30 s" in text
 
 
+@pytest.mark.long
 def test_why_reports_a_torn_record(raftkv: Command, data_dirs: dict[str, Path]) -> None:
     segment = data_dirs["n1"] / "flight" / "0000000000000001.jsonl"
     segment.write_bytes(segment.read_bytes()[:-30])
@@ -178,12 +187,14 @@ def test_why_reports_and_corrects_clocks_that_disagree(raftkv: Command, tmp_path
 # Unreachable nodes
 
 
+@pytest.mark.long
 def test_why_names_all_endpoints_if_no_node_answers(raftkv: Command, dead_endpoint: str) -> None:
     outcome = raftkv("why", "--endpoints", dead_endpoint)
 
     assert error_of(outcome, 1) == f"no node answers: {dead_endpoint}: connection refused"
 
 
+@pytest.mark.long
 def test_why_does_not_wait_long_for_a_hung_node(
     raftkv: Command, data_dirs: dict[str, Path], silent_endpoint: str
 ) -> None:
@@ -202,6 +213,7 @@ def test_why_recognizes_etcd(raftkv: Command, etcd: Etcd) -> None:
 # Bad input
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "code", "message"),
     [
@@ -223,6 +235,7 @@ def test_why_names_a_directory_without_a_record(raftkv: Command, tmp_path: Path)
     assert error_of(outcome, 1) == f"{tmp_path} holds no flight record: is it a node's data directory?"
 
 
+@pytest.mark.long
 def test_why_refuses_two_directories_of_one_node(raftkv: Command, data_dirs: dict[str, Path]) -> None:
     outcome = raftkv("why", *from_disks(data_dirs, "n1", "n1"))
 

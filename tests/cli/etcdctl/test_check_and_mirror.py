@@ -160,6 +160,7 @@ def test_make_mirror_ends_when_its_output_is_closed(etcd_pair: tuple[Etcd, Etcd]
     assert (done.returncode, done.stderr) == (141, b"")
 
 
+@pytest.mark.long
 def test_make_mirror_asks_for_both_passwords(dead_endpoint: str) -> None:
     ours, theirs = pty.openpty()
     words = ["--endpoints", dead_endpoint, "--user", "root", "make-mirror", "--dest-user", "bob", dead_endpoint]

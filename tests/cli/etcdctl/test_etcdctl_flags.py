@@ -18,6 +18,8 @@ from raftkv.errors import NO_SPACE, ResourceExhausted
 from tests.cli.conftest import Command
 from tests.server.process import Serving, servers_in
 
+pytestmark = pytest.mark.long
+
 GLOBAL = (
     "--endpoints=127.0.0.1:2379 --debug --write-out=json -w=json -wjson --hex --dial-timeout=2s --command-timeout=5s "
     "--keepalive-time=2s --keepalive-timeout=6s --max-request-bytes=0 --max-recv-bytes=2147483647 "
@@ -183,7 +185,6 @@ class Full:
         return SimpleNamespace(revision=1)
 
 
-@pytest.mark.long
 def test_check_datascale_deletes_its_keys_after_an_error(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

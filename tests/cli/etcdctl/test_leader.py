@@ -32,6 +32,7 @@ def test_move_leader_chooses_the_most_advanced_follower() -> None:
     assert most_up_to_date([status(1, index=90), status(2, index=30), status(3, index=40)]) == 3
 
 
+@pytest.mark.long
 def test_move_leader_never_chooses_learners_or_unhealthy_members() -> None:
     learner, sick = status(3, index=50, isLearner=True), status(4, index=50, errors=["NOSPACE"])
     assert most_up_to_date([status(1), status(2, index=5), learner, sick]) == 2
@@ -39,6 +40,7 @@ def test_move_leader_never_chooses_learners_or_unhealthy_members() -> None:
         most_up_to_date([status(1), learner, sick])
 
 
+@pytest.mark.long
 def test_move_leader_without_an_argument_moves_leadership(cluster: LocalCluster, raftkv: Command) -> None:
     before = cluster.wait_for_leader()
 
@@ -49,6 +51,7 @@ def test_move_leader_without_an_argument_moves_leadership(cluster: LocalCluster,
     assert cluster.wait_for_leader() != before
 
 
+@pytest.mark.long
 def test_move_leader_finds_the_leader_through_a_follower(cluster: LocalCluster, raftkv: Command) -> None:
     leader = cluster.wait_for_leader()
     follower, other = (name for name in cluster.names if name != leader)

@@ -221,6 +221,7 @@ def test_snapshot_status_prints_the_fields_of_etcdutl(write_out: str, expected: 
     assert render(write_out, "snapshot_status", Style())(saved).decode() == expected
 
 
+@pytest.mark.long
 def test_an_interrupted_snapshot_save_leaves_no_file(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoint = "{}:{}".format(*silent.getsockname())

@@ -145,6 +145,7 @@ class Lagging(grpc.GenericRpcHandler):
         return b""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "words",
     [

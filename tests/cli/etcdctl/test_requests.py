@@ -24,6 +24,7 @@ def test_an_empty_prefix_selects_every_key() -> None:
     assert delete_request([""], prefix=True) == DeleteRangeRequest(key=b"\0", range_end=b"\0")
 
 
+@pytest.mark.long
 def test_get_flags_set_the_range_request() -> None:
     assert range_request(["a"]) == RangeRequest(key=b"a")
     assert range_request(["a", "c"]) == RangeRequest(key=b"a", range_end=b"c")

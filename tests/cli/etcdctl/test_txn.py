@@ -9,6 +9,7 @@ from raftkv.cli.exits import Exit, Failure
 from raftkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "compare"),
     [
@@ -27,6 +28,7 @@ def test_a_compare_of_txn_is_parsed(line: str, compare: Compare) -> None:
     assert parse_compare(line) == compare
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "words"),
     [
@@ -49,6 +51,7 @@ def test_an_invalid_compare_of_txn_is_refused_with_its_line(line: str, words: st
     assert refusal.value.exit_code == Exit.INVALID_INPUT
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "operation"),
     [
@@ -67,6 +70,7 @@ def test_an_operation_of_txn_is_parsed(line: str, operation: RequestOp) -> None:
     assert parse_operation(line) == operation
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "words"),
     [
@@ -106,12 +110,14 @@ def test_txn_reads_three_parts_that_end_with_an_empty_line() -> None:
     assert prompts == ["compares:", "success requests (get, put, del):", "failure requests (get, put, del):"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lines", [[], ["\n"], ["\n", "put a 1\n"], ["\n", "put a 1\n", "\n"], ["\n", "\n", "del a"]])
 def test_an_incomplete_txn_on_a_terminal_is_not_sent(lines: list[str]) -> None:
     with pytest.raises(Failure, match=r"^EOF"):
         read_txn(lines)
 
 
+@pytest.mark.long
 def test_a_txn_file_may_omit_its_last_empty_lines() -> None:
     whole = 'mod("a") = "0"\n\nput a 1\n\nput a 2\n\n'
     for cut, parts in (
@@ -130,6 +136,7 @@ def test_an_empty_txn_file_is_refused() -> None:
         read_txn(completed(["\n"]))
 
 
+@pytest.mark.long
 def test_an_invalid_line_of_a_txn_file_is_named_by_its_number() -> None:
     with pytest.raises(Failure, match=r"^invalid txn request: gte a \(line 3\)$"):
         read_txn(["\n", "put a 1\n", "gte a\n", "\n", "\n"])

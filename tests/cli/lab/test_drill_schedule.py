@@ -7,6 +7,7 @@ import pytest
 from tests.cli.conftest import Command
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [

@@ -63,6 +63,7 @@ def test_every_flag_of_the_installed_etcd_is_known() -> None:
     assert names <= OPTIONS | FLAG_BY_NAME.keys()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("flag", [flag for flag in FLAGS if flag.name != "feature-gates"], ids=lambda flag: flag.name)
 def test_an_etcd_flag_without_effect_is_reported(flag: object) -> None:
     row = FLAG_BY_NAME[getattr(flag, "name", "")]

@@ -80,6 +80,7 @@ def flags(*arguments: str, **variables: str) -> list[tuple[str, str]]:
 # The command line
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
@@ -168,6 +169,7 @@ def test_environment_variables_of_other_programs_are_ignored() -> None:
 # Files
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("saved", SAVED)
 def test_a_configuration_file_is_read_alike_in_every_text_encoding(tmp_path: Path, saved: str) -> None:
     given, notes = read(tmp_path / "etcd.yml", SAVED[saved])
@@ -178,6 +180,7 @@ def test_a_configuration_file_is_read_alike_in_every_text_encoding(tmp_path: Pat
 NUMERIC = sorted(name[2:] for name, option in OPTIONS.items() if option.type.name in NUMERIC_TYPES)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", NUMERIC)
 def test_a_number_in_a_configuration_file_may_have_an_exponent(tmp_path: Path, name: str) -> None:
     """Helm writes large numbers in this way. A fraction is kept, and refused later."""
@@ -194,6 +197,7 @@ def test_text_that_looks_like_a_number_in_a_configuration_file_stays_text(tmp_pa
     assert given.value == "1.0e+3"
 
 
+@pytest.mark.long
 def test_an_error_in_a_configuration_file_has_its_line(tmp_path: Path) -> None:
     (given, *_), _ = read(tmp_path / "etcd.yml", FILE.encode())
 
@@ -213,6 +217,7 @@ def test_flags_and_variables_beside_a_configuration_file_are_reported_as_ignored
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("data", "expected"),
     [
@@ -235,6 +240,7 @@ def test_a_malformed_configuration_file_is_refused_with_the_line(tmp_path: Path,
     assert "\n" not in str(raised.value)
 
 
+@pytest.mark.long
 def test_a_missing_configuration_file_is_refused() -> None:
     with pytest.raises(ConfigError, match=r"^--config-file: gone.yml: No such file or directory$"):
         gather([CONFIG_FILE, "gone.yml"], OPTIONS, {})

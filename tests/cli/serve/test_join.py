@@ -70,6 +70,7 @@ def test_a_node_that_joined_stays_the_same_member_when_it_is_restarted_with_othe
         assert [member.id for member in kv.members()] == [member.id for member in members]
 
 
+@pytest.mark.long
 def test_a_malformed_join_url_is_refused_in_one_line(servers):
     refusal = servers.run("--data-dir", "d", "--join", "ftp://10.0.0.1").refusal(2)
 

@@ -59,6 +59,7 @@ def app(kv: raftkv.Client, monkeypatch: pytest.MonkeyPatch) -> Deployments:
     return app
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_done", [True, False])
 def test_an_edit_during_the_upgrade_from_0_4_repeats_only_an_unfinished_run(
     kv: raftkv.Client, app: Deployments, is_done: bool

@@ -19,7 +19,7 @@ from raftkv.client.scheduling.attempts import ATTEMPTS_MAX
 from raftkv.client.scheduling.periods import RunState
 from tests.support import WAIT_S, wait_for
 
-pytestmark = pytest.mark.usefixtures("patient_leaving")
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("patient_leaving")]
 
 
 @pytest.fixture
@@ -38,7 +38,6 @@ def write_state(kv: raftkv.Client, name: str, *, attempt: int, is_done: bool) ->
     kv.put(name, bytes(RunState(1_700_000_000, attempt, is_done, 1)).decode())
 
 
-@pytest.mark.long
 def test_a_period_is_done_by_one_of_several_processes(kv: raftkv.Client, name: str) -> None:
     runs: queue.Queue[tuple[str, int]] = queue.Queue()
     with raftkv.connect(kv.endpoints) as other:
@@ -55,7 +54,6 @@ def test_a_period_is_done_by_one_of_several_processes(kv: raftkv.Client, name: s
     assert sorted(seen) == seen
 
 
-@pytest.mark.long
 async def test_a_periodic_job_of_an_asyncio_client_is_a_coroutine(endpoint: str, name: str) -> None:
     ran = asyncio.Event()
     async with raftkv.aio.connect(endpoint) as kv:
@@ -72,7 +70,6 @@ async def test_a_periodic_job_of_an_asyncio_client_is_a_coroutine(endpoint: str,
     assert log.text.startswith(f"{name}@")
 
 
-@pytest.mark.long
 async def test_a_periodic_job_of_an_asyncio_client_can_be_a_plain_function(endpoint: str, name: str) -> None:
     attempts: asyncio.Queue[int] = asyncio.Queue()
     async with (
@@ -236,7 +233,6 @@ def test_a_closed_client_refuses_a_periodic_job(node):
         kv.every(1, print)
 
 
-@pytest.mark.long
 async def test_a_job_that_awaits_a_cancelled_task_is_repeated(endpoint: str, name: str) -> None:
     attempts: asyncio.Queue[int] = asyncio.Queue()
 
@@ -251,7 +247,6 @@ async def test_a_job_that_awaits_a_cancelled_task_is_repeated(endpoint: str, nam
         assert [await attempts.get() for _ in range(2)] == [1, 2]
 
 
-@pytest.mark.long
 def test_a_job_that_exits_is_repeated(kv: raftkv.Client, name: str) -> None:
     write_state(kv, name, attempt=1, is_done=True)
     attempts: queue.Queue[int] = queue.Queue()
@@ -300,7 +295,6 @@ def test_a_run_whose_code_was_not_executed_is_not_done(
     assert "the job has returned <" in caplog.text
 
 
-@pytest.mark.long
 async def test_a_run_that_returns_a_coroutine_without_awaiting_it_is_repeated(endpoint: str, name: str) -> None:
     attempts: asyncio.Queue[int] = asyncio.Queue()
 
@@ -312,7 +306,6 @@ async def test_a_run_that_returns_a_coroutine_without_awaiting_it_is_repeated(en
         assert [await attempts.get() for _ in range(2)] == [1, 2]
 
 
-@pytest.mark.long
 async def test_a_job_that_blocks_the_event_loop_is_reported(
     node: str, name: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -374,7 +367,6 @@ def test_a_run_that_is_done_stays_done_if_the_client_is_closed(kv: raftkv.Client
     assert state_of(kv, name).is_done
 
 
-@pytest.mark.long
 def test_a_run_that_outlasts_its_period_is_reported(node: str, name: str, caplog: pytest.LogCaptureFixture) -> None:
     may_end = threading.Event()
 
@@ -385,7 +377,6 @@ def test_a_run_that_outlasts_its_period_is_reported(node: str, name: str, caplog
     assert f"run {name}@" in caplog.text
 
 
-@pytest.mark.long
 def test_the_leader_of_a_schedule_is_logged_once(node: str, name: str, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", "raftkv.jobs")
     runs: queue.Queue[raftkv.Run] = queue.Queue()

@@ -67,6 +67,7 @@ def test_a_child_that_leaves_the_block_of_a_job_does_not_end_the_job(node: str, 
     assert output_of(CHILD_LEAVES_THE_BLOCK.format(end=end), node) == ["True", "0"]
 
 
+@pytest.mark.long
 def test_a_child_can_do_a_job_in_a_block_of_its_own(node: str) -> None:
     assert output_of(CHILD_ENTERS_THE_BLOCK, node) == ["0"]
 

@@ -19,7 +19,7 @@ from tests.client.scheduling import job_faults
 from tests.support import WAIT_S, eventually, wait_for
 from tests.versions.clusters import wait_for_cluster_version
 
-pytestmark = pytest.mark.usefixtures("patient_leaving")
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("patient_leaving")]
 
 
 @pytest.fixture
@@ -94,7 +94,6 @@ async def test_a_job_for_a_worker_that_has_just_left_keeps_its_attempts(queue, n
     assert (worker.cancelled(), states(queue), next(queue.jobs()).version) == (True, {("waiting", 0, None)}, 2)
 
 
-@pytest.mark.long
 async def test_the_job_of_an_order_that_is_applied_after_its_deadline_returns(queue, node, monkeypatch):
     async def time_out(send):
         late.append(send)
@@ -182,6 +181,5 @@ def test_a_queue_whose_name_is_too_long_for_the_command_is_searched(queue, node)
         assert long.get(timeout=WAIT_S).id == job_id
 
 
-@pytest.mark.long
 def test_under_faults_no_job_is_lost_finished_twice_or_left_beside_an_idle_worker():
     assert job_faults.run(rounds=4, seed=1) == ([], [])

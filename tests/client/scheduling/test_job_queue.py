@@ -34,6 +34,7 @@ def found(queue: raftkv.JobQueue, job_id: str) -> raftkv.JobInfo:
     return job
 
 
+@pytest.mark.long
 def test_a_delayed_job_begins_after_its_delay(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name)
     tomorrow = queue.put("tomorrow", delay=timedelta(days=1))
@@ -49,6 +50,7 @@ def test_a_delayed_job_begins_after_its_delay(kv: raftkv.Client, name: str) -> N
     assert kv.count(prefix=name) == 0
 
 
+@pytest.mark.long
 def test_a_job_whose_delay_has_passed_is_waiting_even_without_a_worker(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name, pauses="1m", time_limit="5m")
     queue.put("", id="later", delay="2h")
@@ -62,6 +64,7 @@ def test_a_job_whose_delay_has_passed_is_waiting_even_without_a_worker(kv: raftk
     assert queue.delete("due", state="waiting")
 
 
+@pytest.mark.long
 async def test_an_idle_worker_gets_a_job_that_is_added_with_a_delay(endpoint: str, name: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv:
         queue = kv.queue(name)
@@ -74,6 +77,7 @@ async def test_an_idle_worker_gets_a_job_that_is_added_with_a_delay(endpoint: st
         assert (await waiting).text == "soon"
 
 
+@pytest.mark.long
 def test_more_delayed_jobs_than_fit_into_a_page_become_due_at_once(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name)
     kv.txn().then(*(queue.adding(number, delay=0.001) for number in range(70))).commit()
@@ -83,6 +87,7 @@ def test_more_delayed_jobs_than_fit_into_a_page_become_due_at_once(kv: raftkv.Cl
     assert sorted(int(job.text) for job in jobs) == list(range(70))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("delay", [None, 0.01])
 def test_an_id_prevents_duplicates_until_its_job_is_done(kv: raftkv.Client, name: str, delay: float | None) -> None:
     queue = kv.queue(name)
@@ -96,6 +101,7 @@ def test_an_id_prevents_duplicates_until_its_job_is_done(kv: raftkv.Client, name
     assert found(queue, "order/7").text == "afterwards"
 
 
+@pytest.mark.long
 def test_jobs_with_ids_keep_their_order(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name)
     added = [queue.put("", id="z"), queue.put(""), queue.put("", id="0")]
@@ -103,6 +109,7 @@ def test_jobs_with_ids_keep_their_order(kv: raftkv.Client, name: str) -> None:
     assert [queue.get(timeout=WAIT_S).id for _ in added] == added
 
 
+@pytest.mark.long
 def test_a_follow_up_job_can_have_the_id_of_its_job(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name)
     queue.put("first", id="poll")
@@ -113,6 +120,7 @@ def test_a_follow_up_job_can_have_the_id_of_its_job(kv: raftkv.Client, name: str
     assert [job.text for job in queue.jobs()] == ["second"]
 
 
+@pytest.mark.long
 def test_the_keys_that_an_old_worker_leaves_behind_block_nothing(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name, pauses=0)
     queue.put("first", id="sync")
@@ -126,6 +134,7 @@ def test_the_keys_that_an_old_worker_leaves_behind_block_nothing(kv: raftkv.Clie
     assert (job.text, job.attempt, kv.count(prefix=name)) == ("second", 1, 0)
 
 
+@pytest.mark.long
 def test_a_worker_frees_the_ids_that_an_old_worker_leaves_behind(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name)
     queue.put("first", id="sync")
@@ -143,6 +152,7 @@ def test_a_worker_frees_the_ids_that_an_old_worker_leaves_behind(kv: raftkv.Clie
     ]
 
 
+@pytest.mark.long
 def test_a_job_that_an_old_client_has_created_again_has_no_earlier_attempts(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name, pauses=0)
     job_id = queue.put("report")
@@ -156,6 +166,7 @@ def test_a_job_that_an_old_client_has_created_again_has_no_earlier_attempts(kv: 
     assert found(queue, job_id).attempts == 1
 
 
+@pytest.mark.long
 def test_a_failed_job_is_kept_when_another_job_with_its_id_fails(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name)
     for text in ("first", "second"):
@@ -170,6 +181,7 @@ def test_a_failed_job_is_kept_when_another_job_with_its_id_fails(kv: raftkv.Clie
     assert (job.id, job.text, list(queue.failed())) == ("sync", "second", ["sync"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("attempts", "pauses"), [(1, 60), (7, 0), (3, [0, timedelta(milliseconds=10)])])
 def test_a_failed_job_has_its_error_time_and_worker(kv: raftkv.Client, name: str, attempts: int, pauses: Any) -> None:
     queue = kv.queue(name, attempts=attempts, pauses=pauses)
@@ -192,6 +204,7 @@ def test_a_failed_job_has_its_error_time_and_worker(kv: raftkv.Client, name: str
     assert kv.count(prefix=name) == 0
 
 
+@pytest.mark.long
 def test_a_job_whose_worker_died_in_the_last_attempt_names_this_worker(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name, attempts=1)
     job_id = queue.put("crash")
@@ -206,6 +219,7 @@ def test_a_job_whose_worker_died_in_the_last_attempt_names_this_worker(kv: raftk
     assert str(failed.worker).endswith(f":{os.getpid()}")
 
 
+@pytest.mark.long
 def test_closing_a_client_warns_about_its_unfinished_jobs(
     node: str, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -220,6 +234,7 @@ def test_closing_a_client_warns_about_its_unfinished_jobs(
     assert f"unfinished jobs of '{name}' (1, such as forgotten)" in caplog.text
 
 
+@pytest.mark.long
 def test_a_worker_without_a_server_warns_through_the_logger_of_jobs(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -240,6 +255,7 @@ def test_a_worker_without_a_server_warns_through_the_logger_of_jobs(
         worker.join()
 
 
+@pytest.mark.long
 def test_an_orderly_stop_does_not_use_up_the_only_attempt(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name, attempts=1)
     queue.put("report")
@@ -250,6 +266,7 @@ def test_an_orderly_stop_does_not_use_up_the_only_attempt(kv: raftkv.Client, nam
     assert queue.get(timeout=WAIT_S).is_last_attempt
 
 
+@pytest.mark.long
 def test_a_failed_job_is_not_retried_beside_a_new_job_with_its_id(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name)
     queue.put("first", id="sync")
@@ -260,6 +277,7 @@ def test_a_failed_job_is_not_retried_beside_a_new_job_with_its_id(kv: raftkv.Cli
     assert [(job.state, job.text) for job in queue.jobs()] == [("waiting", "second"), ("failed", "first")]
 
 
+@pytest.mark.long
 def test_jobs_are_counted_listed_and_deleted_in_every_state(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name)
     for job_id in ("failed", "paused", "postponed", "running", "waiting"):
@@ -280,6 +298,7 @@ def test_jobs_are_counted_listed_and_deleted_in_every_state(kv: raftkv.Client, n
     assert (kv.count(prefix=name), queue.find("waiting"), queue.delete("waiting")) == (0, None, False)
 
 
+@pytest.mark.long
 def test_a_job_is_lost_when_its_claim_is_deleted(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name)
     queue.put("render")
@@ -332,6 +351,7 @@ def test_a_thread_loses_its_job_at_the_time_limit(
         job.done()
 
 
+@pytest.mark.long
 async def test_a_block_is_cancelled_at_the_time_limit(endpoint: str, name: str) -> None:
     async with asyncio.timeout(WAIT_S), raftkv.aio.connect(endpoint) as kv:
         queue = kv.queue(name, time_limit=0.01, attempts=1)
@@ -343,6 +363,7 @@ async def test_a_block_is_cancelled_at_the_time_limit(endpoint: str, name: str) 
         assert "time limit" in str((await queue.failed())[job.id].error)
 
 
+@pytest.mark.long
 def test_stop_ends_a_loop_after_its_job_and_a_waiting_loop_at_once(kv: raftkv.Client, name: str) -> None:
     busy, idle = kv.queue(name), kv.queue(f"{name}-idle")
     waiting = threading.Thread(target=list, args=(idle,))
@@ -360,6 +381,7 @@ def test_stop_ends_a_loop_after_its_job_and_a_waiting_loop_at_once(kv: raftkv.Cl
     assert [(job.state, job.attempts) for job in busy.jobs()] == [("waiting", 0)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["done", "fail"])
 def test_an_exception_after_the_end_of_a_job_propagates(kv: raftkv.Client, name: str, end: str) -> None:
     queue = kv.queue(name)
@@ -372,6 +394,7 @@ def test_an_exception_after_the_end_of_a_job_propagates(kv: raftkv.Client, name:
     assert (queue.count(), job.lost.is_set()) == (int(end == "fail"), False)
 
 
+@pytest.mark.long
 def test_a_job_that_must_run_alone_begins_when_the_client_has_ended_its_other_jobs(
     kv: raftkv.Client, name: str
 ) -> None:
@@ -389,6 +412,7 @@ def test_a_job_that_must_run_alone_begins_when_the_client_has_ended_its_other_jo
     assert queue.get(timeout=WAIT_S).text == "crash"
 
 
+@pytest.mark.long
 def test_a_job_that_must_run_alone_excludes_the_other_queues_of_its_client(kv: raftkv.Client, name: str) -> None:
     risky, mails = kv.queue(name, attempts=2), kv.queue(f"{name}-mails")
     kv.txn().then(risky.adding("crash"), mails.adding("mail"), mails.adding("mail")).commit()
@@ -404,6 +428,7 @@ def test_a_job_that_must_run_alone_excludes_the_other_queues_of_its_client(kv: r
     mails.get(timeout=WAIT_S).done()
 
 
+@pytest.mark.long
 async def test_an_idle_worker_whose_lease_is_gone_gets_the_next_job(
     endpoint: str, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -423,6 +448,7 @@ async def test_an_idle_worker_whose_lease_is_gone_gets_the_next_job(
         assert (await waiting).text == "second"
 
 
+@pytest.mark.long
 async def test_the_last_attempts_after_a_crash_run_alone(endpoint: str, name: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv:
         queues = [kv.queue(name, attempts=3) for _ in range(3)]
@@ -441,6 +467,7 @@ async def test_the_last_attempts_after_a_crash_run_alone(endpoint: str, name: st
     assert running == [1, 1, 1]
 
 
+@pytest.mark.long
 async def test_a_lost_job_does_not_affect_the_jobs_that_end_at_the_same_time(endpoint: str, name: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv:
         queue = kv.queue(name)
@@ -455,6 +482,7 @@ async def test_a_lost_job_does_not_affect_the_jobs_that_end_at_the_same_time(end
         assert await kv.count(prefix=name) == 2
 
 
+@pytest.mark.long
 async def test_a_worker_that_is_cancelled_at_the_end_of_its_block_keeps_no_job(endpoint: str, name: str) -> None:
     async def work() -> None:
         async with await queue.get(timeout=WAIT_S):
@@ -469,6 +497,7 @@ async def test_a_worker_that_is_cancelled_at_the_end_of_its_block_keeps_no_job(e
         assert (await queue.counts())["running"] == 0
 
 
+@pytest.mark.long
 async def test_a_job_that_another_worker_took_first_does_not_affect_the_other_claims(endpoint: str, name: str) -> None:
     async with raftkv.aio.connect(endpoint) as kv, raftkv.aio.connect(endpoint) as other:
         queue = kv.queue(name)
@@ -480,6 +509,7 @@ async def test_a_job_that_another_worker_took_first_does_not_affect_the_other_cl
         assert sorted((job.id, job.attempt) for job in jobs) == [(job_id, 1) for job_id in added]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["close", "pause"])
 def test_jobs_that_were_claimed_in_advance_keep_their_attempts(
     kv: raftkv.Client, name: str, end: str, monkeypatch: pytest.MonkeyPatch
@@ -502,6 +532,7 @@ def test_jobs_that_were_claimed_in_advance_keep_their_attempts(
     assert queue.get(timeout=WAIT_S).attempt == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("queue_options", "put_options", "message"),
     [
@@ -521,6 +552,7 @@ def test_invalid_arguments_are_refused(queue_options: Any, put_options: Any, mes
         kv.queue("mails", **queue_options).adding("", **put_options)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("size", "job_id"), [(1_800_000, None), (1_800_000, "large"), (3_000_000, None)])
 def test_a_job_that_is_too_large_is_refused_with_the_limit(node: str, name: str, size: int, job_id: str | None) -> None:
     with raftkv.connect(node) as kv, pytest.raises(raftkv.RequestError, match=r"allowed: .*1572864 bytes") as refused:
@@ -529,6 +561,7 @@ def test_a_job_that_is_too_large_is_refused_with_the_limit(node: str, name: str,
     assert "allowed" not in refused.value.message
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("delay", [None, "1h"])
 def test_create_returns_whether_it_has_added_a_job(kv: raftkv.Client, name: str, delay: str | None) -> None:
     queue = kv.queue(name)
@@ -539,6 +572,7 @@ def test_create_returns_whether_it_has_added_a_job(kv: raftkv.Client, name: str,
     assert queue.create("third", id="ann")
 
 
+@pytest.mark.long
 async def test_a_loop_over_an_empty_queue_requests_no_lease(
     node: str, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

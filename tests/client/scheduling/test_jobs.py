@@ -22,7 +22,7 @@ from raftkv.client.transport.engine import Engine
 from raftkv.errors import NO_SPACE, TOO_MANY_REQUESTS
 from tests.support import WAIT_S
 
-pytestmark = pytest.mark.usefixtures("patient_leaving")
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("patient_leaving")]
 
 
 @pytest.fixture
@@ -30,7 +30,6 @@ def name() -> str:
     return uuid.uuid4().hex
 
 
-@pytest.mark.long
 def test_one_worker_takes_jobs_in_order(kv: raftkv.Client, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     # After a stall, the jobs that were claimed in advance would return to the queue, and later ones would overtake them.
     monkeypatch.setattr("raftkv.client.scheduling.worker.HOLD_S", WAIT_S)
@@ -99,7 +98,6 @@ async def test_a_cancelled_worker_returns_its_job_at_once(endpoint: str, name: s
         assert (await queue.get(timeout=WAIT_S)).attempt == 2
 
 
-@pytest.mark.long
 def test_get_waits_for_a_job(kv: raftkv.Client, name: str) -> None:
     with pytest.raises(raftkv.DeadlineExceeded, match="no job in"):
         kv.queue(name).get(timeout=0.5)
@@ -122,7 +120,6 @@ def test_a_job_returns_when_its_worker_ends(kv: raftkv.Client, name: str) -> Non
     assert first.lost.is_set()
 
 
-@pytest.mark.long
 def test_the_jobs_of_a_forgotten_queue_object_return(kv: raftkv.Client, name: str) -> None:
     kv.queue(name).put("render")
 
@@ -163,7 +160,6 @@ def test_a_job_can_take_from_a_stock(kv: raftkv.Client, name: str) -> None:
     assert queue.count() == 1
 
 
-@pytest.mark.long
 def test_a_job_that_fails_is_tried_again_later(kv: raftkv.Client, name: str, caplog: pytest.LogCaptureFixture) -> None:
     queue = kv.queue(name)
     queue.put("mail")
@@ -176,7 +172,6 @@ def test_a_job_that_fails_is_tried_again_later(kv: raftkv.Client, name: str, cap
     assert queue.get(timeout=WAIT_S).attempt == 2
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["fail", "die"])
 def test_a_job_is_set_aside_after_five_attempts(
     kv: raftkv.Client, name: str, end: str, caplog: pytest.LogCaptureFixture
@@ -265,7 +260,6 @@ async def test_a_get_with_a_short_timeout_uses_up_no_attempt(
     assert jobs[0].attempt == 1
 
 
-@pytest.mark.long
 async def test_a_job_that_awaits_a_cancelled_task_does_not_end_its_worker(endpoint: str, name: str) -> None:
     attempts = []
     async with asyncio.timeout(WAIT_S), raftkv.aio.connect(endpoint) as kv:

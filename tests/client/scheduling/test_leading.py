@@ -12,7 +12,7 @@ import raftkv
 import raftkv.aio
 from tests.support import WAIT_S
 
-pytestmark = pytest.mark.usefixtures("patient_leaving")
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("patient_leaving")]
 
 
 @pytest.fixture
@@ -41,7 +41,6 @@ def test_the_next_leader_starts_when_the_block_ends(kv: raftkv.Client, name: str
     assert tokens == sorted(tokens)
 
 
-@pytest.mark.long
 def test_waiting_for_the_leadership_has_a_time_limit(kv: raftkv.Client, name: str) -> None:
     with kv.leading(name), raftkv.connect(kv.endpoints) as other, pytest.raises(raftkv.DeadlineExceeded):  # noqa: SIM117
         with other.leading(name, timeout=2):

@@ -13,6 +13,7 @@ import raftkv
 from raftkv.client.scheduling.periods import Missed, Period, RunState, next_run, periods_of, seconds_of
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("period", "seconds"),
     [("30s", 30), ("5m", 300), ("2h", 7200), ("1d", 86400), (90, 90), (timedelta(minutes=1), 60)],
@@ -21,12 +22,14 @@ def test_a_period_is_a_text_seconds_or_a_timedelta(period: Period, seconds: int)
     assert seconds_of(period) == seconds
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("period", ["5 m", "0s", "", 0, -1, 1.5, True, None, timedelta(milliseconds=1500)])
 def test_a_wrong_period_is_refused(period: Period) -> None:
     with pytest.raises(raftkv.ConfigError, match="must be whole seconds"):
         seconds_of(period)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("missed", "now", "at"),
     [
@@ -68,6 +71,7 @@ def at(text: str) -> int:
     return int(datetime.fromisoformat(text).timestamp())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("expression", "start", "following"),
     [
@@ -91,6 +95,7 @@ def test_a_cron_expression_follows_the_clock_of_its_time_zone(
     assert [periods.after(at(one)) for one in (start, *following[:-1])] == [at(one) for one in following]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("missed", "run"),
     [("last", "2027-10-31T02:30+02"), ("all", "2020-01-02T02:30+01"), ("none", "2027-11-01T02:30+01")],
@@ -105,6 +110,7 @@ def test_a_cron_expression_without_a_time_zone_is_in_utc() -> None:
     assert periods_of("0 3 * * *").after(0) == 3 * 3600
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("period", "timezone", "text"),
     [

@@ -42,6 +42,7 @@ def listed(kv: raftkv.Client, name: str) -> StoredSchedule | None:
     return next((one for one in finished(stored_schedules(kv.sender)) if one.name == name), None)
 
 
+@pytest.mark.long
 def test_functions_with_the_same_name_have_separate_schedules_in_any_order_of_starts(
     kv: raftkv.Client, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -58,6 +59,7 @@ def test_functions_with_the_same_name_have_separate_schedules_in_any_order_of_st
                 assert schedule.name == names[module]
 
 
+@pytest.mark.long
 def test_a_moved_function_keeps_its_schedule(kv: raftkv.Client, name: str) -> None:
     runs: queue.Queue[str] = queue.Queue()
 
@@ -67,6 +69,7 @@ def test_a_moved_function_keeps_its_schedule(kv: raftkv.Client, name: str) -> No
             assert runs.get(timeout=WAIT_S) == f"{module} in schedules/{name}"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("other", "sources", "is_same"),
     [
@@ -87,6 +90,7 @@ def test_a_function_is_recognized_under_another_module_name(
     assert first.is_same_function(own, "Shop.clean") == is_same
 
 
+@pytest.mark.long
 def test_a_client_refuses_the_same_function_twice(kv: raftkv.Client, name: str) -> None:
     job = function("shop", name, queue.Queue())
 
@@ -94,6 +98,7 @@ def test_a_client_refuses_the_same_function_twice(kv: raftkv.Client, name: str) 
         kv.every("1h", job)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("script", "text"),
     [
@@ -121,6 +126,7 @@ def edited(run: raftkv.Run) -> None:
 edited.__qualname__ = "report"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("period", "job", "text"),
     [
@@ -138,6 +144,7 @@ def test_a_process_warns_if_the_leader_runs_something_else(
             wait_for(lambda: text in caplog.text, "warning", timeout_s=WAIT_S)
 
 
+@pytest.mark.long
 def test_a_process_that_has_ended_causes_no_warning(
     kv: raftkv.Client, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -148,6 +155,7 @@ def test_a_process_that_has_ended_causes_no_warning(
     assert "takes over" not in caplog.text
 
 
+@pytest.mark.long
 def test_a_schedule_is_listed_with_its_last_and_next_run(kv: raftkv.Client, name: str) -> None:
     kv.put(name, bytes(LONG_AGO))
 
@@ -161,6 +169,7 @@ def test_a_schedule_is_listed_with_its_last_and_next_run(kv: raftkv.Client, name
     assert found.next_run == datetime(found.last_run.year + 1, 1, 1, 2, tzinfo=UTC)
 
 
+@pytest.mark.long
 def test_a_schedule_of_an_earlier_release_is_listed_and_other_keys_are_not(kv: raftkv.Client, name: str) -> None:
     kv.put(f"schedules/{name}", bytes(LONG_AGO))
     kv.put_many({f"schedules/{name}-other": "blue", f"{PREFIX}schedules/{name}-other": "1"})
@@ -172,6 +181,7 @@ def test_a_schedule_of_an_earlier_release_is_listed_and_other_keys_are_not(kv: r
     assert listed(kv, f"schedules/{name}-other") is None
 
 
+@pytest.mark.long
 def test_a_run_that_was_given_up_is_no_success(kv: raftkv.Client, name: str) -> None:
     kv.put(name, bytes(LONG_AGO))
     with kv.every("1d", lambda _: 1 / 0, name=name, on_crash="skip"):

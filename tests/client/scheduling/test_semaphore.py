@@ -12,7 +12,7 @@ import raftkv
 import raftkv.aio
 from tests.support import WAIT_S
 
-pytestmark = pytest.mark.usefixtures("patient_leaving")
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("patient_leaving")]
 
 
 @pytest.fixture
@@ -71,7 +71,6 @@ def test_a_slot_is_free_when_its_key_is_deleted(kv: raftkv.Client, name: str) ->
         lose()
 
 
-@pytest.mark.long
 def test_waiting_for_a_slot_has_a_time_limit(kv: raftkv.Client, name: str) -> None:
     with kv.semaphore(name, 1), pytest.raises(raftkv.DeadlineExceeded, match="free"):  # noqa: SIM117
         with kv.semaphore(name, 1, timeout=2):

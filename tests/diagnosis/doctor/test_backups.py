@@ -9,6 +9,7 @@ from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy
 CURRENT = {"archive": "/backups", "reported_at": NOW - 1, "stored_at": NOW - 2, "restored_at": NOW - 3}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("status", "expected"),
     [
@@ -32,6 +33,7 @@ def test_doctor_judges_the_report_of_a_backup(status: dict[str, object], expecte
     assert [finding.what for finding in examine(cluster_of(reports))] == expected
 
 
+@pytest.mark.long
 def test_doctor_names_every_archive_that_can_be_restored() -> None:
     reports = healthy()
     for status in ({}, {"archive": "s3://b", "stored_at": NOW - 4}, {"archive": "s3://none", "stored_at": 0}):

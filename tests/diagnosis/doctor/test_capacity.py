@@ -18,6 +18,7 @@ def with_n2(**mebibytes: int) -> dict[str, report_pb2.NodeReport]:
     return reports
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("index", "levels"), [(80, []), (100, [Level.WARNING]), (130, [Level.CRITICAL])])
 def test_doctor_warns_before_the_index_outgrows_the_memory_of_a_member(index: int, levels: list[Level]) -> None:
     found = examine(cluster_of(with_n2(index=index, own_memory=512, memory=4096)))

@@ -153,6 +153,7 @@ def test_doctor_has_no_finding_for_a_healthy_cluster(names: str) -> None:
     assert examine(cluster_of(healthy(names))) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("check", "change", "facts", "level"), SICK.values(), ids=SICK.keys())
 def test_doctor_reports_each_problem_as_one_finding(check: str, change: Change, facts: str, level: Level) -> None:
     reports = healthy()
@@ -165,6 +166,7 @@ def test_doctor_reports_each_problem_as_one_finding(check: str, change: Change, 
     assert summary(cluster_of(reports))["findings"][-1]["why"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("ends_in_days", "level", "word"), [(13, Level.WARNING, "expires"), (-1, Level.CRITICAL, "expired")]
 )
@@ -258,6 +260,7 @@ def test_advice_that_needs_a_quorum_says_so_while_there_is_none() -> None:
     assert all(mend.endswith("(when there is a quorum again)") for mend in mends.values())
 
 
+@pytest.mark.long
 def test_doctor_chooses_the_member_with_the_latest_log_after_a_lost_quorum() -> None:
     reports = healthy("n1 n2 n3 n4 n5")
     for name in ("n1", "n2", "n3"):
@@ -328,6 +331,7 @@ def test_doctor_suggests_a_new_peer_url_for_a_running_unreachable_member() -> No
     assert all("raftkv member update n3 --peer-urls=" in one.mend for one in found)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("voters", [[1, 2], [1, 2, 3]])
 def test_doctor_asks_to_start_a_new_member_before_adding_another(voters: list[int]) -> None:
     reports = healthy()
@@ -403,6 +407,7 @@ def test_the_99th_percentile_of_latencies_is_computed_from_histograms() -> None:
     assert quantile_s([10, 0, 0, 0, 0, 0, 0, 0, 0, 2], 0.99) == 0.0
 
 
+@pytest.mark.long
 def test_no_compaction_is_recommended_if_all_history_is_compacted() -> None:
     reports = healthy()
     every("storage", history_share=0.97, database_bytes_in_use=300 << 20, quota_bytes=310 << 20)(reports)
@@ -423,6 +428,7 @@ def test_history_that_is_compacted_or_small_is_no_finding() -> None:
         assert examine(cluster_of(reports)) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("change", [change for _, change, _, _ in SICK.values()], ids=SICK.keys())
 def test_no_advice_for_a_cluster_with_tls_contains_a_plain_peer_url(change: Change) -> None:
     for names in ("n1", "n1 n2", "n1 n2 n3"):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from raftkv.diagnosis.doctor.spares import next_change, replacements
 from raftkv.diagnosis.doctor.summary import examine, summary
 from raftkv.diagnosis.why.timeline import merge
@@ -22,6 +24,7 @@ def with_spare(**fields: object) -> dict[str, report_pb2.NodeReport]:
     return reports
 
 
+@pytest.mark.long
 def test_a_cluster_with_a_spare_is_healthy() -> None:
     cluster = cluster_of(with_spare())
 

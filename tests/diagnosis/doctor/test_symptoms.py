@@ -11,6 +11,7 @@ from raftkv.pb.report_pb2 import Lag, NodeReport
 from tests.diagnosis.doctor.reports import DAY_S, NOW, cluster_of, healthy, mentions
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("own", "cause"),
     [
@@ -73,6 +74,7 @@ def test_a_slow_link_is_blamed_only_if_the_others_are_fast(usual_s, named):
     assert [one["what"][:2] for one in found["findings"]] == named
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("far", "named"), [(1, ["n1"]), (3, [])])
 def test_a_moderate_distance_is_a_finding_only_for_the_leader(far, named):
     reports = healthy()
@@ -96,6 +98,7 @@ def test_a_distant_leader_is_named_beside_followers_that_report_no_pings(older, 
     assert [one.what[:2] for one in examine(cluster_of(reports)) if one.check == "link"] == named
 
 
+@pytest.mark.long
 def test_a_crash_loop_is_named_while_the_member_runs():
     reports = healthy()
     reports["n2"].memories.crashes, reports["n3"].memories.crashes = 3, 4

@@ -74,6 +74,7 @@ def test_a_pair_whose_record_is_unreachable_is_not_told_to_use_a_tie_breaker() -
     assert "tie-breaker" not in finding.mend
 
 
+@pytest.mark.long
 def test_nobody_takes_over_if_one_member_cannot_reach_the_record_and_the_other_fails() -> None:
     reports = pair()
     reports["n2"].tie_breaker.trouble = "connection refused"
@@ -172,6 +173,7 @@ def test_the_doctor_and_the_tie_breaker_agree_on_whose_loss_ends_the_service() -
     assert described(cluster)[-1].endswith(", n2 can take over")
 
 
+@pytest.mark.long
 def test_with_one_of_four_members_missing_the_doctor_names_those_that_must_not_fail() -> None:
     reports = pair("n1 n2 n3 n4")
     without("n4", reports)
@@ -239,6 +241,7 @@ def test_may_stop_does_not_wait_for_a_learner_whose_vote_is_unwanted_or_would_no
     assert verdict_on_n1(with_voters(healthy("n1 n2"), 1, wanted=2)).is_final
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("names", ["n1 n2", "n1 n2 n3", "n1 n2 n3 n4"])
 def test_every_advice_for_a_record_of_a_later_term_is_to_create_a_new_one(names: str) -> None:
     cluster = cluster_of(pair(names, term=9))
@@ -262,6 +265,7 @@ def test_a_missing_member_should_start_before_a_record_of_a_later_term_is_replac
     assert f"raftkv tie-breaker set {ADDRESS}" in finding.mend
 
 
+@pytest.mark.long
 def test_the_replaced_record_that_a_lagging_member_still_reads_is_not_reported() -> None:
     reports = pair("n1 n2 n3")
     reports["n3"].tie_breaker.term, reports["n3"].tie_breaker.read_at = 9, NOW + 1

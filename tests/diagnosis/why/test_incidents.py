@@ -29,6 +29,7 @@ def outcome(failover: Failover) -> tuple[Cause, str, str]:
 # Recorded runs
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "cause", "previous", "leader"),
     [
@@ -50,6 +51,7 @@ def test_the_cause_of_a_real_failover_is_found(name: str, cause: Cause, previous
     assert (failover.cause, failover.previous, failover.leader, failover.term) == (cause, previous, leader, 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "low_s", "high_s"),
     [("kill", 0.02, 0.03), ("hang", 0.3, 0.4), ("stop", 0.005, 0.01), ("cut", 0.3, 0.4), ("deaf", 0.3, 0.4)],
@@ -63,6 +65,7 @@ def test_the_outage_of_a_real_failover_is_measured(name: str, low_s: float, high
     assert failover.began_at <= failover.led_at - failover.outage_s + 0.001
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "dead", "cause"),
     [
@@ -80,6 +83,7 @@ def test_a_failover_is_explained_without_the_old_leaders_record(name: str, dead:
     assert (failover.cause, failover.previous) == (cause, dead)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "winner"), [("kill", "n2"), ("hang", "n3"), ("deaf", "n3")])
 def test_a_failover_is_found_without_the_new_leaders_record(name: str, winner: str) -> None:
     failover = last(timeline(name, without=winner))
@@ -120,6 +124,7 @@ def test_the_explanation_of_a_stop_says_that_it_was_clean() -> None:
     assert lines[-1] == "n1 stopped normally"
 
 
+@pytest.mark.long
 def test_the_explanation_of_a_partition_names_its_direction() -> None:
     assert "outgoing messages" in told(last(timeline("unheard")))
     assert "incoming messages" in told(last(timeline("deaf")))
@@ -174,6 +179,7 @@ def test_a_slow_disk_is_named_as_the_cause_of_a_leadership_transfer() -> None:
     assert "n1 is unhealthy: the disk has not responded for 0.31 s" in told(failover)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "without", "text"),
     [
@@ -236,6 +242,7 @@ def test_a_leader_that_restarts_and_wins_again_is_reported_as_dead() -> None:
     assert last(merged(n1, n2, n3)).cause is Cause.DIED
 
 
+@pytest.mark.long
 def test_split_votes_are_reported() -> None:
     n1, n2, n3 = led_by_n1()
     n2.say(NOW + 20.0, "campaign", 2, for_term=2, pre_vote=False, cause="pre-votes")
@@ -320,6 +327,7 @@ def test_a_cut_off_follower_is_no_failover() -> None:
     assert len(failovers(merged(n1, n2, n3))) == 1
 
 
+@pytest.mark.long
 def test_earlier_problems_are_no_part_of_a_later_failover() -> None:
     n1, n2, n3 = led_by_n1()
     n3.say(NOW + 5.0, "peer", 1, peer="n1", state="lost", reason="Socket closed", heard_ms=30)
@@ -392,6 +400,7 @@ def test_a_killed_single_node_is_reported_as_dead() -> None:
     assert "started again" in narration.headline(last(merged(alone)))
 
 
+@pytest.mark.long
 def test_a_removed_member_is_not_reported_as_absent() -> None:
     n1, n2, n3 = led_by_n1()
     n1.say(NOW + 5.0, "members", 1, voters=["n1", "n2"])
@@ -413,6 +422,7 @@ def test_records_that_start_late_do_not_begin_with_a_failover() -> None:
 # Texts
 
 
+@pytest.mark.long
 def test_every_recorded_event_has_a_description() -> None:
     for name in ("kill", "hang", "stop", "cut", "unheard", "deaf", "moved", "restart", "follower"):
         for event in timeline(name).events:
@@ -438,6 +448,7 @@ def test_repeated_events_are_counted() -> None:
     assert narration.sentence(event) == "n1 lost n2 (connection closed) (and 17 more times)"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("seconds", "text"),
     [
@@ -541,6 +552,7 @@ def test_an_outage_lasts_until_the_election_even_if_the_old_leader_returned_befo
     assert narration.headline(last(merged(n1, n2))).endswith("; n2 became leader in term 2 after 1 min 30 s")
 
 
+@pytest.mark.long
 def test_a_node_without_the_tie_breaker_record_is_no_cause_if_another_node_won_with_it() -> None:
     n1, n2 = without_record()
     n3 = Book("n3").say(1.1, "leader", 1, leader="n1", role="follower")
@@ -636,6 +648,7 @@ def test_a_leader_whose_followers_hung_is_not_reported_as_cut_off() -> None:
     )
 
 
+@pytest.mark.long
 def test_a_restarted_leader_does_not_know_whether_others_led_while_it_was_down() -> None:
     n1, n2 = Book("n1"), Book("n2")
     elect(1.0, 1, n2, n1)

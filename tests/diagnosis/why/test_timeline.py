@@ -38,6 +38,7 @@ def test_a_torn_line_of_a_flight_record_is_skipped_and_counted() -> None:
     assert len(record.events) == len(lines) - 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", [b"17", b"{}", b'{"seq":1,"run":1,"at":"noon","kind":"leader","term":1}', b"\xff\xfe"])
 def test_invalid_lines_of_a_flight_record_are_ignored(line: bytes) -> None:
     assert parse_record([line], source="x").unreadable_count == 1
@@ -72,6 +73,7 @@ def test_a_wrong_clock_changes_neither_order_nor_distance_of_events(ahead_s: flo
     assert not any(event.contradicts for event in timeline.events)
 
 
+@pytest.mark.long
 def test_clocks_that_may_agree_are_not_corrected() -> None:
     timeline = merge([book.record() for book in three()])
 

@@ -36,6 +36,7 @@ def leading(cluster: LocalCluster) -> list[str]:
     return [name for name, answer in answers.items() if isinstance(answer, NodeAnswer) and answer.leads]
 
 
+@pytest.mark.long
 def test_a_local_cluster_of_three_has_one_leader_and_serves_requests(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(nodes=3)
     cluster.up()
@@ -122,6 +123,7 @@ def test_a_process_that_exits_by_itself_is_reported_as_crashed(make_cluster: Mak
     assert cluster.status()[0].answer == "no process"
 
 
+@pytest.mark.long
 def test_a_node_that_fails_to_start_is_reported_with_exit_status_and_log(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(command=NOT_A_SERVER)
 
@@ -129,6 +131,7 @@ def test_a_node_that_fails_to_start_is_reported_with_exit_status_and_log(make_cl
         cluster.start()
 
 
+@pytest.mark.long
 def test_starting_a_node_that_is_never_ready_fails_at_the_deadline(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(command=NEVER_READY)
     cluster.start(wait=False)
@@ -138,6 +141,7 @@ def test_starting_a_node_that_is_never_ready_fails_at_the_deadline(make_cluster:
         cluster.start(deadline_s=0.1)
 
 
+@pytest.mark.long
 def test_a_missing_server_command_is_named_in_the_error(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(command=("no-such-server",))
 
@@ -145,6 +149,7 @@ def test_a_missing_server_command_is_named_in_the_error(make_cluster: MakeCluste
         cluster.start()
 
 
+@pytest.mark.long
 def test_the_error_for_an_unknown_node_lists_the_existing_ones(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(nodes=3)
 
@@ -154,11 +159,13 @@ def test_the_error_for_an_unknown_node_lists_the_existing_ones(make_cluster: Mak
         cluster.kill("n1")
 
 
+@pytest.mark.long
 def test_cutting_links_of_a_cluster_without_a_proxy_is_refused(make_cluster: MakeCluster) -> None:
     with pytest.raises(LabError, match="no proxy"):
         make_cluster(nodes=3).partition("n1|n2,n3")
 
 
+@pytest.mark.long
 def test_every_node_of_a_cluster_with_a_gateway_serves_json(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = make_cluster(nodes=3, gateway=True)
 
@@ -175,6 +182,7 @@ def test_a_number_of_nodes_out_of_range_is_refused(tmp_path: Path, nodes: int) -
         LocalCluster.create(tmp_path, nodes=nodes)
 
 
+@pytest.mark.long
 def test_a_second_local_cluster_in_the_same_directory_is_refused(make_cluster: MakeCluster) -> None:
     cluster = make_cluster()
 
@@ -194,6 +202,7 @@ def test_opening_a_directory_without_a_cluster_names_the_directory(tmp_path: Pat
         LocalCluster.load(tmp_path)
 
 
+@pytest.mark.long
 def test_a_foreign_state_file_is_named_in_the_error(tmp_path: Path) -> None:
     (tmp_path / state_file.STATE_FILE).write_text('{"format": 99}')
 
@@ -231,6 +240,7 @@ def test_a_port_in_use_is_named_and_no_node_is_started(make_cluster: MakeCluster
     assert second.pid("n1") is None
 
 
+@pytest.mark.long
 def test_a_reused_process_id_in_the_state_file_is_never_killed(make_cluster: MakeCluster) -> None:
     """After a reboot the process id may belong to another process."""
     cluster = make_cluster()
@@ -310,6 +320,7 @@ def test_a_cluster_stopped_with_keep_data_starts_again_with_its_data(make_cluste
     assert not cluster.directory.exists()
 
 
+@pytest.mark.long
 def test_stopping_a_cluster_leaves_foreign_files_in_its_directory(make_cluster: MakeCluster) -> None:
     cluster = make_cluster()
     (cluster.directory / "notes.txt").write_text("mine")

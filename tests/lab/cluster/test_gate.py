@@ -85,6 +85,7 @@ async def gated() -> AsyncIterator[tuple[Proxy, int]]:
         holder.close()
 
 
+@pytest.mark.long
 async def test_the_proxy_distinguishes_nodes_that_connect_to_the_same_port() -> None:
     async with gated() as (proxy, gate):
         two, three = await Node.start("n2", gate), await Node.start("n3", gate)
@@ -103,6 +104,7 @@ async def test_the_proxy_distinguishes_nodes_that_connect_to_the_same_port() -> 
         await three.end()
 
 
+@pytest.mark.long
 async def test_the_proxy_refuses_a_node_of_another_cluster() -> None:
     async with gated() as (_, gate):
         stranger = await Node.start("n2", gate, token="of another cluster")

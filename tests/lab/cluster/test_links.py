@@ -16,6 +16,7 @@ from raftkv.lab.errors import LabError
 NAMES = ["n1", "n2", "n3"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "groups"),
     [
@@ -52,6 +53,7 @@ def test_a_partition_cuts_no_link_within_a_group() -> None:
     assert set(rules.values()) == {Rule(mode=Mode.CUT)}
 
 
+@pytest.mark.long
 def test_a_one_way_cut_blocks_one_direction_only() -> None:
     assert set(one_way_rules(["n1"], ["n2", "n3"])) == {("n1", "n2"), ("n1", "n3")}
 

@@ -45,6 +45,7 @@ def test_a_reserved_port_cannot_be_bound_by_another_program() -> None:
     close(holder)
 
 
+@pytest.mark.long
 def test_reserving_ports_again_reports_those_in_use() -> None:
     first, second = hold_ports(2)
     ports = [port_of(first), port_of(second)]

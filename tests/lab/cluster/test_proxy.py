@@ -102,6 +102,7 @@ async def stays_silent(reader: asyncio.StreamReader) -> bool:
     return False
 
 
+@pytest.mark.long
 async def test_the_proxy_relays_data_of_any_size_in_both_directions() -> None:
     async with wire() as w:
         reader, writer = await w.dial()
@@ -112,6 +113,7 @@ async def test_the_proxy_relays_data_of_any_size_in_both_directions() -> None:
         writer.close()
 
 
+@pytest.mark.long
 async def test_a_cut_link_holds_data_and_delivers_it_after_healing() -> None:
     async with wire() as w:
         connection = await w.dial()
@@ -128,6 +130,7 @@ async def test_a_cut_link_holds_data_and_delivers_it_after_healing() -> None:
         connection[1].close()
 
 
+@pytest.mark.long
 async def test_a_connection_opened_over_a_cut_link_works_after_healing() -> None:
     async with wire() as w:
         await w.proxy.set_rules(PARTITION)
@@ -142,6 +145,7 @@ async def test_a_connection_opened_over_a_cut_link_works_after_healing() -> None
         connection[1].close()
 
 
+@pytest.mark.long
 async def test_a_one_way_cut_delivers_requests_but_no_responses() -> None:
     async with wire() as w:
         connection = await w.dial()
@@ -157,6 +161,7 @@ async def test_a_one_way_cut_delivers_requests_but_no_responses() -> None:
         connection[1].close()
 
 
+@pytest.mark.long
 async def test_a_cut_link_hides_that_the_peer_closed_the_connection() -> None:
     async with wire() as w:
         connection = await w.dial()
@@ -175,6 +180,7 @@ async def test_a_cut_link_hides_that_the_peer_closed_the_connection() -> None:
         late[1].close()
 
 
+@pytest.mark.long
 async def test_the_proxy_refuses_connections_to_a_dead_node_until_it_restarts() -> None:
     """A refused connection is evidence of a dead process, so a new connection must be refused as soon as the old one
     ends.
@@ -210,6 +216,7 @@ async def test_the_reset_rule_breaks_open_connections() -> None:
         connection[1].close()
 
 
+@pytest.mark.long
 async def test_a_delayed_link_keeps_the_order_of_bytes() -> None:
     async with wire() as w:
         connection = await w.dial()
@@ -242,6 +249,7 @@ async def test_link_rules_are_set_and_read_over_the_control_port() -> None:
         assert await asyncio.to_thread(w.control.rules) == PARTITION
 
 
+@pytest.mark.long
 async def test_the_control_port_refuses_a_wrong_token_and_unknown_nodes() -> None:
     async with wire() as w:
         stranger = ProxyControl(w.control.port, "guess")

@@ -23,12 +23,14 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
         yield cluster
 
 
+@pytest.mark.long
 def test_nodes_of_a_tls_cluster_require_a_client_certificate(cluster: LocalCluster) -> None:
     assert all(endpoint.startswith("https://") for endpoint in cluster.endpoints.values())
     assert all(isinstance(node.answer, probe.NodeAnswer) for node in cluster.status(deadline_s=WAIT_S))
     assert set(probe.statuses(cluster.endpoints, deadline_s=WAIT_S).values()) == {"cannot be reached"}
 
 
+@pytest.mark.long
 def test_demo_traffic_reads_back_every_write_over_tls(cluster: LocalCluster) -> None:
     with Traffic(list(cluster.endpoints.values()), tls=cluster.tls) as traffic:
         traffic.start()

@@ -24,6 +24,7 @@ async def client(cluster: LocalCluster) -> AsyncIterator[aio.AsyncClient]:
         await client.delete(KEY)
 
 
+@pytest.mark.long
 async def test_a_second_drill_is_refused_and_names_the_first(client: aio.AsyncClient) -> None:
     first = DrillLock(client, renew_s=0.1)
     await first.take()

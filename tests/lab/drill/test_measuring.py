@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftkv.lab.drill.measuring import BIN_S, bins, outage
 from raftkv.lab.linearizability.history import UNKNOWN, Operation
 
@@ -21,6 +23,7 @@ def test_an_outage_lasts_from_the_last_success_to_the_next() -> None:
     assert (gap.start, gap.end) == (9.99, 10.4)
 
 
+@pytest.mark.long
 def test_failed_requests_do_not_end_an_outage() -> None:
     operations = [put(1, 9.99), put(2, 10.1, refused=True), unknown(3, 10.2), put(4, 10.5), put(5, 10.99)]
 

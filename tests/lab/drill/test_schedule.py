@@ -29,6 +29,7 @@ def moment(text: str) -> float:
     return datetime.fromisoformat(text).timestamp()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("window", "at", "next_moment"),
     [
@@ -44,6 +45,7 @@ def test_a_drill_window_opens_on_the_given_days(window: str, at: str, next_momen
     assert parse_window(window).next_moment(moment(at)) == moment(next_moment)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", ["", "2-4", "02:00", "25:00-26:00", "02:00-02:00", "Son 02:00-03:00", "Sat 02:00"])
 def test_an_invalid_drill_window_is_refused(text: str) -> None:
     with pytest.raises(ValueError):  # noqa: PT011 - what is wrong says whoever asked for it

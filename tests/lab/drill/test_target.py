@@ -35,6 +35,7 @@ def answers(**leaders: int) -> dict[str, NodeAnswer | str]:
     }
 
 
+@pytest.mark.long
 def test_a_drill_waits_for_an_election_to_end(monkeypatch: pytest.MonkeyPatch) -> None:
     seen = iter([answers(n1=0, n2=0, n3=2), answers(n1=0, n2=2, n3=2), answers(n1=2, n2=2, n3=2)])
     monkeypatch.setattr(target_module.probe, "statuses", lambda _endpoints, **_: next(seen))
@@ -42,6 +43,7 @@ def test_a_drill_waits_for_an_election_to_end(monkeypatch: pytest.MonkeyPatch) -
     assert require_healthy(TARGET) == "n2"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("leaders", "says"),
     [
@@ -63,6 +65,7 @@ def test_a_drill_refuses_a_cluster_whose_election_does_not_end(
     assert str(refused.value).endswith(f": {says}")
 
 
+@pytest.mark.long
 def test_the_time_that_a_drill_waits_for_an_election_is_configurable(monkeypatch: pytest.MonkeyPatch) -> None:
     seen = iter([answers(n1=0, n2=0, n3=0)] * 3 + [answers(n1=2, n2=2, n3=2)])
     monkeypatch.setattr(target_module.probe, "statuses", lambda _endpoints, **_: next(seen))

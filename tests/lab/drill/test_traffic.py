@@ -31,6 +31,7 @@ def acknowledge(traffic: Traffic, count: int) -> None:
     assert wait_until(lambda: traffic.counts.acknowledged >= already + count, WAIT_S)
 
 
+@pytest.mark.long
 def test_acknowledged_writes_are_read_back(traffic: Traffic) -> None:
     traffic.start()
     acknowledge(traffic, 50)

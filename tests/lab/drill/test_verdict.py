@@ -15,6 +15,7 @@ def test_a_drill_round_without_findings_passes() -> None:
     assert judge(good_round(), max_outage_s=0.05) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("changes", "says"),
     [

@@ -52,6 +52,7 @@ async def test_a_writer_raises_the_exception_that_ended_a_caller() -> None:
         await eventually(writer.check)
 
 
+@pytest.mark.long
 async def test_a_writer_with_a_low_rate_stops_without_waiting_for_the_next_write() -> None:
     async def put(_number: int) -> None:
         pass

@@ -116,6 +116,7 @@ BAD: dict[str, Callable[[], Script]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", GOOD)
 def test_linearizable_histories_are_accepted(name: str) -> None:
     verdict = verdict_on(GOOD[name]())
@@ -124,6 +125,7 @@ def test_linearizable_histories_are_accepted(name: str) -> None:
     assert verdict.explanation == ""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", BAD)
 def test_histories_without_a_valid_order_are_rejected(name: str) -> None:
     verdict = verdict_on(BAD[name]())
@@ -133,6 +135,7 @@ def test_histories_without_a_valid_order_are_rejected(name: str) -> None:
     assert "does not fit" in verdict.explanation
 
 
+@pytest.mark.long
 def test_a_read_that_sees_half_of_a_txn_is_rejected() -> None:
     both = [{"op": "put", "args": {"key": "a", "value": "1"}}, {"op": "put", "args": {"key": "b", "value": "2"}}]
     txn = {"when": [], "then": both, "otherwise": []}
@@ -205,6 +208,7 @@ BAD_REVISIONS: dict[str, Callable[[], Script]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", BAD_REVISIONS)
 def test_contradicting_revisions_are_rejected(name: str) -> None:
     verdict = verdict_on(BAD_REVISIONS[name]())
@@ -224,6 +228,7 @@ def test_a_write_applied_twice_leaves_a_revision_without_an_operation() -> None:
     assert verdict_on(script.put("c", "3", (0, None)), sole_writer=True).ok, "the unknown write is its owner"
 
 
+@pytest.mark.long
 def test_a_violation_is_explained_with_the_conflicting_operations_only() -> None:
     script = Script()
     for number in range(60):
@@ -295,6 +300,7 @@ def run_module(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, timeout=30)
 
 
+@pytest.mark.long
 def test_the_linearizability_command_prints_the_verdict_and_sets_the_exit_status(tmp_path: Path) -> None:
     good, bad, odd = (tmp_path / f"{name}.jsonl" for name in ("good", "bad", "odd"))
     dump(good, GOOD["revisions in order"]().operations)

@@ -18,6 +18,7 @@ from tests.lab.linearizability.histories import any_order_fits, execution, mutat
 SEEDS = st.integers(min_value=0, max_value=2**32)
 
 
+@pytest.mark.long
 @settings(max_examples=150, deadline=None)
 @given(seed=SEEDS, count=st.integers(1, 60), spread=st.sampled_from([0.0, 1.0, 4.0]), lost=st.sampled_from([0.0, 0.2]))
 def test_histories_of_real_executions_are_accepted(seed: int, count: int, spread: float, lost: float) -> None:
@@ -28,6 +29,7 @@ def test_histories_of_real_executions_are_accepted(seed: int, count: int, spread
     assert verdict.ok, str(verdict)
 
 
+@pytest.mark.long
 @settings(max_examples=250, deadline=None)
 @given(seed=SEEDS, count=st.integers(2, 6))
 def test_the_search_agrees_with_trying_every_order(seed: int, count: int) -> None:
@@ -43,6 +45,7 @@ def test_the_search_agrees_with_trying_every_order(seed: int, count: int) -> Non
     assert verdict.by_search is wanted, str(verdict)
 
 
+@pytest.mark.long
 def test_random_changes_often_make_a_history_invalid() -> None:
     """Otherwise the previous test would prove little."""
     lies = 0
@@ -54,6 +57,7 @@ def test_random_changes_often_make_a_history_invalid() -> None:
     assert lies >= 60
 
 
+@pytest.mark.long
 @settings(max_examples=100, deadline=None)
 @given(seed=SEEDS)
 def test_the_revision_check_rejects_no_history_that_has_a_valid_order(seed: int) -> None:
@@ -71,6 +75,7 @@ def acknowledged_puts(operations: list[Operation]) -> list[int]:
     return [n for n, operation in enumerate(operations) if operation.known and operation.op == "put"]
 
 
+@pytest.mark.long
 @settings(max_examples=100, deadline=None)
 @given(seed=SEEDS)
 def test_writes_with_swapped_revisions_are_rejected(seed: int) -> None:

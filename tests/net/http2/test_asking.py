@@ -5,6 +5,7 @@ from __future__ import annotations
 import h2.config
 import h2.connection
 import h2.events
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -27,6 +28,7 @@ class Echo(Request):
         self.carrier.send(self, piece)
 
 
+@pytest.mark.long
 @given(
     sizes=st.lists(st.integers(0, 3_000) | st.integers(0, 200_000), min_size=1, max_size=6),
     window=st.integers(1_000, 200_000),
@@ -90,6 +92,7 @@ def test_an_http2_request_fails_when_its_connection_is_lost() -> None:
     assert other.is_lost
 
 
+@pytest.mark.long
 def test_an_answered_ping_shows_that_the_server_is_alive() -> None:
     client, server = Client(), Server()
     server.connection.receive(client.take())

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import h2.config
 import h2.connection
 import h2.events
+import pytest
 from h2.settings import SettingCodes
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -117,6 +118,7 @@ def body_of(size: int) -> bytes:
     return (b"%07d " % size + bytes(range(256)) * (size // 256 + 1))[:size]
 
 
+@pytest.mark.long
 @settings(deadline=None, max_examples=150)
 @given(TERMS)
 def test_http2_bodies_are_complete_in_both_directions(terms: Terms) -> None:

@@ -64,6 +64,7 @@ def test_an_unread_http2_body_gets_no_larger_window() -> None:
     assert (more.stream_id, more.window_increment) == (1, 70_000)
 
 
+@pytest.mark.long
 def test_a_client_that_pings_and_never_reads_is_disconnected() -> None:
     peer = Peer()
     peer.server.connection.pause()
@@ -76,6 +77,7 @@ def test_a_client_that_pings_and_never_reads_is_disconnected() -> None:
     assert caught.value.code == ErrorCode.ENHANCE_YOUR_CALM
 
 
+@pytest.mark.long
 def test_a_client_that_reads_may_ping_without_limit() -> None:
     peer = Peer()
 
@@ -130,6 +132,7 @@ def test_a_window_update_before_an_invalid_frame_is_used() -> None:
     assert isinstance(goodbye, GoAwayFrame)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "grant", [WindowUpdateFrame(0, 1), SettingsFrame(0, {4: 1}), SettingsFrame(0, {4: 0, 5: 1 << 14})]
 )
@@ -203,6 +206,7 @@ def test_a_graceful_http2_shutdown_of_an_idle_connection_ends() -> None:
     assert peer.server.is_done
 
 
+@pytest.mark.long
 def test_a_lost_http2_connection_ends_its_streams() -> None:
     peer = Peer()
     peer.say(headers(1), headers(3, WHOLE))

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+import pytest
+
 from raftkv.net.listeners.closing import LOOK_S, close
 
 
@@ -32,6 +34,7 @@ async def test_a_transport_is_closed_only_once() -> None:
     assert transport.close_count == 1
 
 
+@pytest.mark.long
 async def test_closing_a_lost_connection_logs_no_error() -> None:
     troubles: list[dict[str, Any]] = []
     asyncio.get_running_loop().set_exception_handler(lambda _loop, trouble: troubles.append(trouble))

@@ -181,6 +181,7 @@ async def test_connections_without_a_tls_handshake_are_closed_and_block_no_other
     await served.close(0.0)
 
 
+@pytest.mark.long
 async def test_an_idle_grpc_stream_is_never_timed_out(monkeypatch: pytest.MonkeyPatch) -> None:
     for module, name in (
         (listener, "SILENCE_S"),
@@ -221,6 +222,7 @@ async def test_a_grpc_method_is_cancelled_when_its_client_disconnects() -> None:
         await eventually(ended.is_set)
 
 
+@pytest.mark.long
 async def test_a_client_that_reads_nothing_of_a_long_response_loses_its_call(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its host acknowledges the data, so TCP does not time out, and the response would stay in memory for ever."""
     monkeypatch.setattr(grpc_call, "STALLED_S", 0.1)

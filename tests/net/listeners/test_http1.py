@@ -84,6 +84,7 @@ def get(path: str, *headers: str) -> bytes:
 LAST = "Connection: close"
 
 
+@pytest.mark.long
 async def test_pipelined_http_requests_are_answered_in_order() -> None:
     async def answer(exchange: Exchange) -> None:
         await asyncio.sleep(0.02 if exchange.path == "/1" else 0)
@@ -251,6 +252,7 @@ async def test_an_http_connection_continues_after_an_unread_body() -> None:
 # Slow and disconnected clients
 
 
+@pytest.mark.long
 async def test_an_http_response_waits_for_a_client_that_does_not_read() -> None:
     written = 0
 
@@ -271,6 +273,7 @@ async def test_an_http_response_waits_for_a_client_that_does_not_read() -> None:
     assert written * 65_536 < 32 * 1024 * 1024
 
 
+@pytest.mark.long
 async def test_unread_http_responses_are_limited() -> None:
     answered = 0
 
@@ -289,6 +292,7 @@ async def test_unread_http_responses_are_limited() -> None:
     assert answered < 32
 
 
+@pytest.mark.long
 async def test_an_unread_http_body_makes_its_client_wait() -> None:
     go_on = asyncio.Event()
     sizes: list[int] = []
@@ -340,6 +344,7 @@ async def test_a_half_closed_http_connection_still_gets_its_response(
     assert told.endswith(b"\r\n\r\n" if ask.startswith(b"HEAD") else bytes(3 << 20))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_body", [False, True])
 async def test_an_http_request_is_cancelled_when_its_client_disconnects(
     monkeypatch: pytest.MonkeyPatch, *, has_body: bool
@@ -378,6 +383,7 @@ async def test_an_idle_http_connection_is_closed() -> None:
         assert (await port.told(get("/") + b"GET")).startswith(b"HTTP/1.1 200 OK\r\n")
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("_short_times")
 async def test_slowly_sent_http_headers_get_no_extra_time() -> None:
     async with served(echo) as port, port.client(b"GET / HTTP/1.1\r\nX: ") as (reader, writer):

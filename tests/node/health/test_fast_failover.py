@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 
+import pytest
+
 from raftkv.node.health.fast_failover import TRIES_MAX, TURN_S, FastFailover
 from raftkv.node.inbox import Inbox
 from raftkv.raft import HeartbeatRequest, PreVoteRequest, PreVoteResponse, RoleName
@@ -74,6 +76,7 @@ async def test_a_dead_leaders_successor_does_not_wait_for_the_election_timeout()
         assert first.raft.role is RoleName.PRE_CANDIDATE
 
 
+@pytest.mark.long
 async def test_a_dead_follower_causes_no_campaign() -> None:
     async with heir(1) as first:
         first.succession.leader_died(3)
@@ -82,6 +85,7 @@ async def test_a_dead_follower_causes_no_campaign() -> None:
         assert first.campaigns == 0
 
 
+@pytest.mark.long
 async def test_a_learner_does_not_campaign_after_the_leaders_death() -> None:
     async with heir(4) as learner:
         learner.succession.leader_died(2)
@@ -105,6 +109,7 @@ async def test_a_voter_that_detected_the_death_grants_its_vote() -> None:
         assert answer()
 
 
+@pytest.mark.long
 async def test_a_successor_tries_several_times() -> None:
     """A voter that has not seen the evidence yet refuses the first time."""
     async with heir(1) as only:
@@ -116,6 +121,7 @@ async def test_a_successor_tries_several_times() -> None:
         assert only.campaigns == TRIES_MAX
 
 
+@pytest.mark.long
 async def test_a_successor_stops_in_a_later_term() -> None:
     async with heir(3) as second:
         second.succession.leader_died(2)
@@ -126,6 +132,7 @@ async def test_a_successor_stops_in_a_later_term() -> None:
         assert second.raft.leader == 1
 
 
+@pytest.mark.long
 async def test_a_successor_stops_when_another_node_was_elected() -> None:
     async with heir(1) as first:
         first.succession.leader_died(2)
@@ -137,6 +144,7 @@ async def test_a_successor_stops_when_another_node_was_elected() -> None:
         assert first.campaigns == before
 
 
+@pytest.mark.long
 async def test_a_cancelled_failover_causes_no_campaign() -> None:
     async with heir(1) as first:
         first.succession.leader_died(2)
@@ -146,6 +154,7 @@ async def test_a_cancelled_failover_causes_no_campaign() -> None:
         assert first.campaigns == 0
 
 
+@pytest.mark.long
 async def test_repeated_evidence_starts_one_campaign() -> None:
     async with heir(1) as only:
         only.succession.leader_died(2)

@@ -264,6 +264,7 @@ async def test_a_member_that_asks_to_be_replaced_counts_for_the_cluster_version_
         assert bench.changes[leader].rebuilding == {3}
 
 
+@pytest.mark.long
 async def test_a_member_is_added_once_although_the_response_was_lost(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:
         bench = await ready(members)
@@ -275,6 +276,7 @@ async def test_a_member_is_added_once_although_the_response_was_lost(tmp_path: P
         assert bench.forwarded == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("change", [add(7, learner=True), remove(3)], ids=["an addition", "a removal"])
 async def test_a_late_success_of_the_first_attempt_is_no_error(tmp_path: Path, change: store_pb2.MemberChange) -> None:
     """The member that a retry finds may be the one that the first attempt added."""
@@ -303,6 +305,7 @@ async def test_a_late_success_of_the_first_attempt_is_no_error(tmp_path: Path, c
             assert isinstance(members[3].node.stopped.exception(), MemberRemovedError)
 
 
+@pytest.mark.long
 async def test_a_change_interrupted_by_a_stop_has_an_unknown_outcome(
     tmp_path: Path,
 ) -> None:

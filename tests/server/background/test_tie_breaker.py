@@ -47,6 +47,7 @@ class NewLeader:
         return job(self)
 
 
+@pytest.mark.long
 async def test_a_new_leader_does_not_replace_a_tie_breaker_that_it_has_not_applied_yet(tmp_path: Path) -> None:
     chosen = store_pb2.TieBreaker(address="file:///elsewhere", id=9)
     node: Any = NewLeader(MemberTable((), tie_breaker=chosen))

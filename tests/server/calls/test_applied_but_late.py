@@ -66,6 +66,7 @@ class Done(Members):
         return MemberTable((rpc_pb2.Member(ID=7),))
 
 
+@pytest.mark.long
 async def test_a_membership_change_succeeds_although_this_node_applies_it_late(tmp_path: Path) -> None:
     async with member(tmp_path) as this:
         await this.leads()
@@ -77,6 +78,7 @@ async def test_a_membership_change_succeeds_although_this_node_applies_it_late(t
         assert [one.ID for one in answer.members] == [7]
 
 
+@pytest.mark.long
 async def test_an_alarm_whose_response_cannot_be_built_is_not_raised(tmp_path: Path) -> None:
     async with member(tmp_path) as this:
         await this.leads()

@@ -89,6 +89,7 @@ def test_compacting_to_revision_zero_is_refused_after_a_compaction(kept: Beside,
     assert_kept(kept)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [-(2**31), -1, 3, 5, 2**31 - 1])
 def test_unknown_sort_options_are_refused(node: Api, number: int) -> None:
     """As in etcd 3.5; they crash etcd 3.4."""
@@ -126,6 +127,7 @@ def test_hashing_a_future_revision_is_refused(node: Api, etcd: Api, revision: in
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("revision", [-(2**63), -1])
 def test_hashing_a_negative_revision_does_not_stop_the_node(node: Api, revision: int) -> None:
     node.call("etcdserverpb.Maintenance", "HashKV", rpc_pb2.HashKVRequest(revision=revision))
@@ -166,6 +168,7 @@ def test_only_requests_over_the_size_limit_are_refused(kept: Beside) -> None:
     assert len(kept.both(kept.one(b"large")).kvs[0].value) == 3 * MEGABYTE // 2 - 600
 
 
+@pytest.mark.long
 def test_a_message_over_the_grpc_limit_is_refused_without_reading_it(node: Api) -> None:
     refusal = node.put(b"huge", b"x" * (20 * MEGABYTE))
 
@@ -174,6 +177,7 @@ def test_a_message_over_the_grpc_limit_is_refused_without_reading_it(node: Api) 
     assert not node.get(b"huge").kvs
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [511, 512, 2000, 1_000_000])
 def test_a_key_may_be_as_large_as_a_request(node: Api, size: int) -> None:
     key = b"K" * size
@@ -257,6 +261,7 @@ def ask(api: Api, service: str, name: str, request: bytes) -> Any:
     return api.batch(request) if name == "Batches" else api.call(service, name, request)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("garbage", GARBAGE)
 def test_a_malformed_protobuf_request_is_refused_and_the_node_continues(node: Api, garbage: str) -> None:
     before = node.get(b"-").header.revision
@@ -290,6 +295,7 @@ def varint(number: int) -> bytes:
     return bytes([*out, number])
 
 
+@pytest.mark.long
 def test_txns_nested_too_deeply_are_refused(nodes: dict[str, Api]) -> None:
     """Log entries and responses add levels to a request, and protobuf reads 100 levels."""
     for depth in (1, 31, 32, 33, *range(45, 55), 100, 5000):
@@ -314,6 +320,7 @@ def unknown_groups(depth: int) -> bytes:
     return varint(tag | 3) * depth + varint(tag | 4) * depth
 
 
+@pytest.mark.long
 def test_deeply_nested_unknown_fields_never_reach_the_log(nodes: dict[str, Api]) -> None:
     """A log entry adds levels of nesting. One that can no longer be parsed stops every node, again after each
     restart.

@@ -34,6 +34,7 @@ def queue_of(api: Api, lock: bytes) -> int:
     return int(api.kv(rpc_pb2.RangeRequest(key=lock + b"/", range_end=lock + b"0", count_only=True)).count)
 
 
+@pytest.mark.long
 def test_a_grpc_call_ends_at_its_deadline_and_releases_its_resources(alone: Serving, api: Api, held: bytes) -> None:
     began = time.monotonic()
 
@@ -45,6 +46,7 @@ def test_a_grpc_call_ends_at_its_deadline_and_releases_its_resources(alone: Serv
     wait_for(lambda: queue_of(api, held) == 1)
 
 
+@pytest.mark.long
 def test_a_cancelled_grpc_call_releases_its_resources(alone: Serving, api: Api, held: bytes) -> None:
     lock = api.channel.unary_unary("/v3lockpb.Lock/Lock")
     waiting = lock.future(lock_pb2.LockRequest(name=held).SerializeToString())
@@ -56,6 +58,7 @@ def test_a_cancelled_grpc_call_releases_its_resources(alone: Serving, api: Api, 
     wait_for(lambda: queue_of(api, held) == 1)
 
 
+@pytest.mark.long
 def test_the_node_ends_a_grpc_stream_at_its_deadline(alone: Serving) -> None:
     began = time.monotonic()
     with speaking_http2(alone.endpoint) as client:
@@ -67,6 +70,7 @@ def test_the_node_ends_a_grpc_stream_at_its_deadline(alone: Serving) -> None:
     assert calls_under_way(alone.endpoint, "Watch") == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("timeout", ["99999999H", "99999999M", "20S"])
 def test_a_very_long_grpc_timeout_is_accepted(alone: Serving, timeout: str) -> None:
     with speaking_http2(alone.endpoint) as client:
@@ -78,6 +82,7 @@ def test_a_very_long_grpc_timeout_is_accepted(alone: Serving, timeout: str) -> N
     assert client.statuses == {1: "0"}
 
 
+@pytest.mark.long
 def test_an_oversized_message_ends_its_stream_for_client_and_server(alone: Serving, api: Api) -> None:
     with watching(api) as stream:
         assert stream.created(b"k").created
@@ -100,6 +105,7 @@ def test_a_stream_to_an_unknown_method_is_refused_at_once(api: Api, etcd: Api, p
     assert refusals[0].code == "UNIMPLEMENTED"
 
 
+@pytest.mark.long
 def test_a_compressed_grpc_request_is_accepted(api: Api) -> None:
     put = api.channel.unary_unary("/etcdserverpb.KV/Put")
     request = rpc_pb2.PutRequest(key=b"compressed", value=b"v" * 100_000)
@@ -153,6 +159,7 @@ def test_a_grpc_health_watch_reports_that_the_node_stops(servers: Servers) -> No
     api.close()
 
 
+@pytest.mark.long
 def test_the_grpc_health_of_a_single_service_is_unknown(api: Api) -> None:
     watch = health_watch(api, "etcdserverpb.KV")
     assert next(watch).status == health_pb2.HealthCheckResponse.SERVICE_UNKNOWN

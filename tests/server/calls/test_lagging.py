@@ -77,6 +77,7 @@ async def test_a_write_succeeds_at_every_member_after_an_alarm_has_ended(
     assert await answer_of(members[2], write(members[2], call))
 
 
+@pytest.mark.long
 async def test_a_snapshot_of_any_member_contains_every_acknowledged_write(
     members: dict[int, Member], tmp_path: Path
 ) -> None:

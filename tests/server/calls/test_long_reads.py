@@ -69,6 +69,7 @@ async def test_a_long_read_does_not_start_after_half_of_its_timeout(monkeypatch:
             assert 0 < late.left_s <= 600
 
 
+@pytest.mark.long
 async def test_long_reads_wait_while_too_many_responses_are_unread() -> None:
     untaken = [UNTAKEN_BYTES_MAX + 1]
     turns = LongReadLimit(lambda: untaken[0], at_once=1)

@@ -79,6 +79,7 @@ async def ending(call: Any) -> grpc.StatusCode:
     return await call.code()
 
 
+@pytest.mark.long
 async def test_a_streaming_call_whose_client_stops_reading_is_cancelled(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dispatch, "STALLED_S", 0.2)
     endless = Endless()

@@ -40,6 +40,7 @@ async def test_a_txn_of_serializable_ranges_needs_no_quorum(kv: KvService) -> No
     assert [one.response_range.count for one in answer.responses] == [0, 0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "request_",
     [

@@ -210,6 +210,7 @@ async def test_a_json_request_is_cancelled_when_its_client_disconnects() -> None
             await ended.wait()
 
 
+@pytest.mark.long
 async def test_a_json_stream_waits_for_a_slow_client() -> None:
     """Only as much is written as the sockets' buffers hold."""
     sent = 0

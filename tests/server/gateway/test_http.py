@@ -34,6 +34,7 @@ def test_http_methods_and_paths_get_etcds_answers(both: Both, method: str, path:
     both.ask(method, path, "{}" if method in ("POST", "PUT", "PATCH") else None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE", "PATCH"])
 def test_a_json_route_with_another_method_gets_an_error_as_json(ours: Http, method: str) -> None:
     """As since etcd 3.6. Older versions answer 405 with text."""
@@ -43,6 +44,7 @@ def test_a_json_route_with_another_method_gets_an_error_as_json(ours: Http, meth
     assert answer.json == {"error": "Method Not Allowed", "message": "Method Not Allowed", "code": 12}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["GET", "POST"])
 @pytest.mark.parametrize(
     "path", ["/v3/nothing", "/v3/", "/v3/kv/range/", "/v3/kv/range:foo", "/v3/kv/rangestream", "/v3beta/x"]
@@ -54,6 +56,7 @@ def test_an_unknown_json_route_gets_an_error_as_json(ours: Http, method: str, pa
     assert answer.json == {"error": "Not Found", "message": "Not Found", "code": 5}
 
 
+@pytest.mark.long
 def test_the_version_endpoint_reports_etcds_and_raftkvs_version(ours: Http) -> None:
     answer = ours.get("/version")
 
@@ -95,6 +98,7 @@ SIZES = {1_000_000: 200, 1_600_000: 400, 2_200_000: 429}
 """The server's limit is 1.5 MiB. The last size exceeds that of gRPC, which is half a megabyte larger."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", SIZES)
 def test_json_requests_have_a_size_limit(ours: Http, size: int) -> None:
     assert ours.post("/v3/kv/put", put_of(size)).status == SIZES[size]
@@ -105,6 +109,7 @@ def test_the_size_limit_of_json_requests_is_etcds(both: Both, size: int) -> None
     both.post("/v3/kv/put", put_of(size))
 
 
+@pytest.mark.long
 def test_an_oversized_http_body_is_refused_before_it_is_read(ours: Http) -> None:
     host, port = ours.address.split(":")
     with socket.create_connection((host, int(port)), timeout=20.0) as connection:
@@ -115,6 +120,7 @@ def test_an_oversized_http_body_is_refused_before_it_is_read(ours: Http) -> None
     assert b"grpc: received message larger than max (9000000000 vs. 2097152)" in answer
 
 
+@pytest.mark.long
 def test_an_http_client_that_expects_100_continue_gets_it(ours: Http) -> None:
     """curl sends this header before a large body, and then waits for a second."""
     body = json.dumps({"key": b64(b"http/expected")}).encode()
@@ -154,6 +160,7 @@ def asked_over_http2(http: Http, path: str) -> int:
         return client.first_status(("POST", path), ("expect", "100-continue"), ("content-length", "2"))
 
 
+@pytest.mark.long
 def test_an_oversized_http_body_is_refused_without_100_continue(ours: Http) -> None:
     host, port = ours.address.split(":")
     head = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 9000000000\r\n\r\n"
@@ -178,6 +185,7 @@ def test_an_endless_chunked_body_is_refused_at_the_size_limit(ours: Http) -> Non
     assert b"vs. 2097152)" in answer
 
 
+@pytest.mark.long
 def test_a_long_json_response_is_complete(ours: Http) -> None:
     """It is built on another thread."""
     for number in range(20):
@@ -188,6 +196,7 @@ def test_a_long_json_response_is_complete(ours: Http) -> None:
     assert [one["value"] for one in answer.json["kvs"]] == [b64(b"v" * 10_000)] * 20
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "raw",
     [
@@ -242,6 +251,7 @@ PATIENT = {"Watch", "Observe", "Campaign", "Lock", "LeaseKeepAlive", "Snapshot"}
 UNARY = sorted({(method.service, method.name) for method in routes().values() if method.name not in PATIENT})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("service", "name"), UNARY, ids=lambda part: part)
 def test_an_empty_json_request_gets_the_same_answer_as_over_grpc(
     ours: Http, over_grpc: Api, service: str, name: str
@@ -262,12 +272,14 @@ def test_an_empty_json_request_gets_the_same_answer_as_over_grpc(
         assert set(answer.json) <= {field.name for field in method.response_type.DESCRIPTOR.fields}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", sorted(PATIENT))
 def test_every_json_route_is_known(ours: Http, name: str) -> None:
     path = next(path for path, method in routes().items() if method.name == name)
     assert ours.post(path, "{").status != 404
 
 
+@pytest.mark.long
 def test_raftkvs_own_services_have_no_json_route(ours: Http) -> None:
     for path in chain(
         ("/raftkv.store.Store/Batches", "/raftkv.store.Store/OpenSession", "/etcdserverpb.KV/Range"),

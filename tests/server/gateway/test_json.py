@@ -67,6 +67,7 @@ def test_a_json_request_is_read_with_its_exact_meaning(text, meaning):
     assert message == meaning
 
 
+@pytest.mark.long
 def test_a_node_accepts_floats_and_base64_for_urls_without_padding(ours: Http):
     lease = ours.post("/v3/lease/grant", {"TTL": 30.0}).json
     key = base64.urlsafe_b64encode(b"???json").decode().rstrip("=")
@@ -102,6 +103,7 @@ WRONG = [
 NOT_UTF8 = [b"\xff", b'{"key":\xff}', b'{"\xff":1', b"{\xe2\x82\xac", b"\xef\xbb\xbf{}", b'{"key":"YQ\xff"}']
 
 
+@pytest.mark.long
 def test_malformed_json_is_refused(ours: Http):
     for body in WRONG + NOT_UTF8:
         refusal(ours, "/v3/kv/range", body)
@@ -122,12 +124,14 @@ MISFITS = {
 }  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("field", MISFITS)
 def test_a_json_value_that_does_not_fit_is_refused_with_the_name_of_its_field(ours: Http, field):
     for value in MISFITS[field]:
         assert field in refusal(ours, "/v3/kv/range", f'{{"key":"YQ==","{field}":{value}}}'), value
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("path", "text", "reason"),
     [
@@ -151,6 +155,7 @@ def nested(levels: int) -> str:
     return '{"success":[{"request_txn":' * levels + "{}" + "}]}" * levels
 
 
+@pytest.mark.long
 def test_deeply_nested_json_is_refused(ours: Http):
     assert ours.post("/v3/kv/txn", nested(32)).status == 200
     for levels in (33, 49):

@@ -6,6 +6,8 @@ import base64
 import hashlib
 import json
 
+import pytest
+
 from tests.server.gateway.http import Both, Http
 
 
@@ -27,6 +29,7 @@ def test_json_alarm_requests_and_health_probes_get_etcds_answers(both: Both) -> 
     assert both.ask("GET", "/health").status == 200
 
 
+@pytest.mark.long
 def test_a_snapshot_over_json_is_complete(ours: Http) -> None:
     """Its last 32 bytes are the digest of the rest, as etcdctl expects."""
     ours.put_key(b"snapshot", b"x" * 300_000)

@@ -10,6 +10,8 @@ from tests.server.gateway.http import Http
 from tests.server.process import Servers
 from tests.support import wait_for
 
+pytestmark = pytest.mark.long
+
 READY = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\nok\n"  # The text of etcd 3.6
 
 
@@ -39,7 +41,6 @@ def test_an_unknown_health_check_is_not_found(ours: Http, path: str) -> None:
     assert ours.get(path).status == 404
 
 
-@pytest.mark.long
 def test_a_node_without_a_quorum_is_live_but_not_ready(servers: Servers) -> None:
     (port,) = servers.ports(1)
     url = f"http://127.0.0.1:{port}"
@@ -73,7 +74,6 @@ def test_a_node_without_a_quorum_is_live_but_not_ready(servers: Servers) -> None
     assert refused.json["code"] in (14, 4)
 
 
-@pytest.mark.long
 def test_the_cluster_version_is_reported_without_a_leader() -> None:
     """Patroni ignores a node that does not report it."""
     with LocalCluster.temporary(nodes=3, proxy=False, gateway=True) as cluster:

@@ -28,6 +28,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Servers, 
         yield servers, *started(servers)
 
 
+@pytest.mark.long
 def test_the_metrics_port_serves_only_metrics_and_probes(
     shared: tuple[Servers, Serving, list[Http]],
 ) -> None:
@@ -42,6 +43,7 @@ def test_the_metrics_port_serves_only_metrics_and_probes(
     assert metrics.post("/v3/kv/range", {}).status == 404
 
 
+@pytest.mark.long
 def test_a_node_serves_http_on_several_urls(shared: tuple[Servers, Serving, list[Http]]) -> None:
     first, second, _ = shared[2]
 

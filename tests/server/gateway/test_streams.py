@@ -48,6 +48,7 @@ def events_of(response: HTTPResponse, count: int) -> list[Any]:
     return events
 
 
+@pytest.mark.long
 def test_several_requests_on_one_json_stream_are_answered_in_order(ours: Http) -> None:
     """They follow each other in the body, with or without spaces. An invalid request ends them silently."""
     body = (
@@ -72,6 +73,7 @@ def test_a_json_watch_from_a_compacted_revision_is_canceled_as_by_etcd(both: Bot
     assert lines[1]["result"]["canceled"] is True
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", ["{", "[]", '{"create_request":5}', '{"create_request":{"key":"x"}}', "zz"])
 def test_a_json_stream_with_an_invalid_first_request_is_refused(ours: Http, text: str) -> None:
     """etcd 3.7 only logs the error, and the client waits."""
@@ -96,6 +98,7 @@ def test_a_json_stream_ends_at_its_deadline_with_an_error(ours: Http) -> None:
     }
 
 
+@pytest.mark.long
 def test_a_json_stream_starts_before_its_request_body_ends(ours: Http) -> None:
     """With an open chunked body, the first request is answered at once, and the second when it arrives."""
     host, port = ours.address.split(":")
@@ -119,6 +122,7 @@ def result_of(file: Any) -> Any:
     return json.loads(line)["result"]
 
 
+@pytest.mark.long
 def test_a_json_watch_ends_when_its_client_disconnects(ours: Http) -> None:
     wait_for(lambda: watchers(ours) == 0)  # The watches of other tests have ended.
     with ours.open("POST", "/v3/watch", create(b"stream/gone")) as response:
@@ -128,6 +132,7 @@ def test_a_json_watch_ends_when_its_client_disconnects(ours: Http) -> None:
     wait_for(lambda: watchers(ours) == 0)
 
 
+@pytest.mark.long
 def test_clients_that_disconnect_from_busy_json_streams_leave_nothing_behind(
     ours: Http, cluster_log: Iterable[str]
 ) -> None:

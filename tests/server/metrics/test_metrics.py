@@ -74,6 +74,7 @@ def test_etcds_metrics_have_the_same_labels(both: Both) -> None:
     }
 
 
+@pytest.mark.long
 def test_metrics_have_the_content_type_of_prometheus(ours: Http) -> None:
     assert ours.get("/metrics").content_type == "text/plain; version=0.0.4; charset=utf-8"
 
@@ -99,6 +100,7 @@ def test_the_metrics_of_a_new_leader_equal_etcds(both: Both) -> None:
     assert ours["etcd_server_id", frozenset({("server_id", f"{member:x}")})] == 1
 
 
+@pytest.mark.long
 def test_metrics_count_committed_and_applied_proposals(ours: Http) -> None:
     before = samples_of(ours)
     for _ in range(5):
@@ -184,6 +186,7 @@ def test_metrics_count_json_requests_by_method_and_code(
     assert grown(both.ours) == grown(both.theirs)
 
 
+@pytest.mark.long
 def test_metrics_count_grpc_calls_and_streams(ours: Http, over_grpc: Api) -> None:
     watch = {"grpc_service": "etcdserverpb.Watch", "grpc_method": "Watch", "grpc_type": "bidi_stream"}
     put = {"grpc_service": "etcdserverpb.KV", "grpc_method": "Put", "grpc_type": "unary"}
@@ -239,6 +242,7 @@ def test_disk_histograms_have_etcds_buckets(both: Both, name: str) -> None:
     assert samples[f"{name}_sum", frozenset()] > 0
 
 
+@pytest.mark.long
 def test_database_sizes_in_metrics_equal_those_of_status(ours: Http) -> None:
     ours.put_key(b"size", b"v" * 10_000)
     status = ours.post("/v3/maintenance/status", {}).json
@@ -258,6 +262,7 @@ def test_process_metrics_equal_etcds(both: Both) -> None:
     assert 1e7 < value(both.ours, "process_resident_memory_bytes") < 1e9
 
 
+@pytest.mark.long
 def test_metrics_count_health_checks(ours: Http) -> None:
     before = value(ours, "etcd_server_health_success")
     ours.get("/health")

@@ -18,6 +18,7 @@ from tests.server.metrics.test_metrics import samples_of, value
 from tests.support import wait_for
 
 
+@pytest.mark.long
 def test_the_metrics_of_raftkv_are_served_and_documented(ours: Http) -> None:
     ours.put_key(b"any", b"v")
 
@@ -26,6 +27,7 @@ def test_the_metrics_of_raftkv_are_served_and_documented(ours: Http) -> None:
     assert served == {name for name in OUR_HELP if name.startswith("raftkv_")}
 
 
+@pytest.mark.long
 def test_a_cluster_of_one_reports_no_tolerated_failure(ours: Http) -> None:
     ours.put_key(b"any", b"v")
 
@@ -49,6 +51,7 @@ def test_a_tie_breaker_counts_only_for_two_or_four_voters_and_without_a_later_te
     )
 
 
+@pytest.mark.long
 def test_every_put_counts_in_the_latency_histogram(ours: Http) -> None:
     labels = {"grpc_type": "unary", "grpc_service": "etcdserverpb.KV", "grpc_method": "Put"}
     ours.put_key(b"any", b"v")
@@ -64,6 +67,7 @@ def test_every_put_counts_in_the_latency_histogram(ours: Http) -> None:
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("nonsense", [b"", b"{", b"[]", b'{"at":"now"}', b'{"at":1e999}', b"\xff", b"[" * 5000])
 def test_metrics_report_the_last_drill_and_ignore_an_invalid_record(ours: Http, nonsense: bytes) -> None:
     """A put may be answered a moment before it is applied."""

@@ -58,6 +58,7 @@ def ask(
     return answer.status, found, {name.lower(): value for name, value in answer.getheaders()}
 
 
+@pytest.mark.long
 def test_the_page_forbids_foreign_scripts(cluster: LocalCluster) -> None:
     status, text, headers = ask(cluster, "GET", "/")
 
@@ -69,6 +70,7 @@ def test_the_page_forbids_foreign_scripts(cluster: LocalCluster) -> None:
     assert "access-control-allow-origin" not in headers
 
 
+@pytest.mark.long
 def test_a_node_refuses_dns_rebinding_and_cross_site_requests(cluster: LocalCluster) -> None:
     drill = json.dumps({"member": "n1", "fault": "crash"})
 
@@ -78,12 +80,14 @@ def test_a_node_refuses_dns_rebinding_and_cross_site_requests(cluster: LocalClus
     assert ask(cluster, "GET", "/page/nothing")[0] == 404
 
 
+@pytest.mark.long
 def test_the_host_of_an_absolute_request_url_is_checked(cluster: LocalCluster) -> None:
     """RFC 9112, section 3.2.2: it replaces the `Host` header."""
     assert ask(cluster, "GET", "http://kitchen.example/", Host="127.0.0.1")[0] == 403
     assert ask(cluster, "GET", "http://127.0.0.1/", Host="kitchen.example")[0] == 200
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("body", "message"),
     [

@@ -108,5 +108,6 @@ def test_a_login_on_the_page_survives_a_failover(browser: Browser, tmp_path: Pat
         assert re.fullmatch(r"http://[^/]+/#elections", browser.url)
 
 
+@pytest.mark.long
 def test_metrics_show_the_last_drill_without_a_login(guarded: str) -> None:
     assert "raftkv_last_drill_passed_timestamp_seconds 200.0" in Http(guarded).get("/metrics").text

@@ -68,6 +68,7 @@ async def test_each_new_or_returned_job_wakes_one_worker(tmp_path, monkeypatch):
         assert (waiting.woken(), waiting.watches.watch_count) == ([2, 3, 4], 1)
 
 
+@pytest.mark.long
 async def test_the_next_worker_is_woken_if_a_woken_one_claims_nothing(tmp_path):
     async with waiting_at(tmp_path) as waiting:
         await waiting.add(2)
@@ -97,6 +98,7 @@ async def test_the_workers_of_a_failed_host_are_passed_over_in_a_few_rounds(tmp_
         assert list(filter(None, rounds)) == [1, 2, 4, 8, 16, 32]
 
 
+@pytest.mark.long
 async def test_a_delayed_job_wakes_one_worker_by_the_clock_of_this_worker(tmp_path, monkeypatch):
     monkeypatch.setattr(idle_workers, "CLAIM_S", 600)
     async with waiting_at(tmp_path) as waiting:

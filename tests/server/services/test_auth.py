@@ -41,6 +41,7 @@ def test_auth_requests_of_an_empty_store_get_etcds_answers(beside: Beside, name:
         assert beside.plain(beside.ours, ours) == beside.plain(beside.theirs, theirs), request
 
 
+@pytest.mark.long
 def test_a_grant_without_a_permission_is_refused_before_its_role_is_looked_up(node: Api) -> None:
     """As in etcd 3.7. etcd 3.4 reports the role."""
     answer = node.call(AUTH, "RoleGrantPermission", rpc_pb2.AuthRoleGrantPermissionRequest(name="unknown"))
@@ -48,6 +49,7 @@ def test_a_grant_without_a_permission_is_refused_before_its_role_is_looked_up(no
     assert answer == Failed("INVALID_ARGUMENT", "etcdserver: permission not given")
 
 
+@pytest.mark.long
 def test_authentication_is_off_by_default(node: Api) -> None:
     """etcd 3.4 does not have this method."""
     status = node.call(AUTH, "AuthStatus", rpc_pb2.AuthStatusRequest())

@@ -185,6 +185,7 @@ async def test_long_batches_of_reads_do_not_block_other_requests(
     assert (of_gets, jobs) == (4, 16)
 
 
+@pytest.mark.long
 async def test_the_ranges_of_a_batch_share_one_deadline(leader: Member, store: StoreService) -> None:
     await leader.put(b"k", b"v")
     raw = store_pb2.BatchRequest(commands=[get(b"k")] * 1000).SerializeToString()

@@ -242,6 +242,7 @@ async def test_a_client_that_reads_a_long_response_slowly_stays_connected(monkey
         assert await asyncio.to_thread(read_slowly) == ["0"]
 
 
+@pytest.mark.long
 async def test_a_client_that_never_reads_its_batch_responses_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dispatch, "STALLED_S", 0.2)
     work = Work()
@@ -342,6 +343,7 @@ async def test_a_stopping_server_answers_accepted_batches_and_refuses_others() -
         await asyncio.wait_for(listener.close(60.0), 30.0)
 
 
+@pytest.mark.long
 async def test_a_closing_port_waits_for_the_last_batch() -> None:
     work = Work()
     async with serving(work) as (listener, batches, channel):

@@ -70,6 +70,7 @@ def test_range_reads_old_revisions(beside: Beside) -> None:
         beside.both(lambda base, o=offset: beside.one(b"a", revision=base + o))
 
 
+@pytest.mark.long
 def test_a_serializable_range_sees_the_nodes_own_writes(node: Api) -> None:
     written = node.put(b"own", b"v").header.revision
 
@@ -188,6 +189,7 @@ def test_compacted_revisions_cannot_be_read(beside: Beside, physical: bool) -> N
 # Headers
 
 
+@pytest.mark.long
 def test_every_kv_response_has_a_complete_header(nodes: dict[str, Api]) -> None:
     clusters, members = set(), {}
     for name, api in nodes.items():
@@ -213,6 +215,7 @@ def test_every_kv_response_has_a_complete_header(nodes: dict[str, Api]) -> None:
     assert len(set.union(*members.values())) == 3
 
 
+@pytest.mark.long
 def test_a_write_through_one_node_is_visible_through_every_other(nodes: dict[str, Api]) -> None:
     for number, (writer, reader) in enumerate(itertools.permutations(nodes, 2)):
         written = nodes[writer].put(b"shared", b"%d" % number)
@@ -307,6 +310,7 @@ def test_a_long_key_can_be_put_when_all_members_support_it() -> None:
         api.close()
 
 
+@pytest.mark.long
 def test_simultaneous_reads_of_large_values_are_all_answered(api: Api) -> None:
     """The node reads some of them in each step."""
     for number in range(5):

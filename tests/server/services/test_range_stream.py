@@ -112,6 +112,7 @@ async def test_the_header_is_in_the_last_message_wherever_a_step_ends(
     assert len(whole.kvs) == whole.count == 250
 
 
+@pytest.mark.long
 def test_messages_with_only_keys_stay_below_the_limit_of_grpc(alone: Serving) -> None:
     with closing(Api(alone.endpoint)) as api:
         for number in range(5):
@@ -260,6 +261,7 @@ async def test_a_stream_with_only_a_sort_target_is_sorted_like_range(one: Member
         assert max(sizes) < GRPC_BYTES_MAX
 
 
+@pytest.mark.long
 def test_a_grpc_client_reads_a_long_range_as_a_stream(alone: Serving, api: Api) -> None:
     for number in range(6):
         api.put(b"stream/%d" % number, b"v" * 1_500_000)

@@ -23,6 +23,7 @@ LIMITS = Limits(request_bytes_max=1024, txn_ops_max=1)
 EMPTY = store_pb2.BatchRequest().SerializeToString()
 
 
+@pytest.mark.long
 async def test_a_batch_refused_by_a_closing_node_is_reported_as_not_applied() -> None:
     """gRPC cancels calls that a closing server has not started, and then the client cannot know whether a write was
     applied.
@@ -38,6 +39,7 @@ async def test_a_batch_refused_by_a_closing_node_is_reported_as_not_applied() ->
     await going
 
 
+@pytest.mark.long
 async def test_a_closing_node_waits_a_limited_time_for_its_clients_to_leave(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(store_service, "QUIET_S", 0.9 * SEND_AWAY_MAX_S)  # Longer than a pause of a busy host.
     store = StoreService(STOPPING, LIMITS, LongReadLimit())

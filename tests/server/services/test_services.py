@@ -21,6 +21,7 @@ def status_of(api: Api) -> rpc_pb2.StatusResponse:
     return api.call("etcdserverpb.Maintenance", "Status", rpc_pb2.StatusRequest())
 
 
+@pytest.mark.long
 def test_every_node_reports_the_same_leader_and_term(nodes: dict[str, Api]) -> None:
     answers: list[rpc_pb2.StatusResponse] = []
 
@@ -48,12 +49,14 @@ def test_every_node_reports_the_same_leader_and_term(nodes: dict[str, Api]) -> N
         assert answer.HasField("downgradeInfo"), "etcdctl 3.6 looks into it"
 
 
+@pytest.mark.long
 def test_status_includes_the_last_acknowledged_write(node: Api) -> None:
     written = node.put(b"status", b"v")
 
     assert status_of(node).header.revision >= written.header.revision
 
 
+@pytest.mark.long
 def test_the_member_list_has_every_node_in_order_of_ids(cluster: LocalCluster, nodes: dict[str, Api]) -> None:
     def members(api: Api) -> list[rpc_pb2.Member]:
         return list(api.call("etcdserverpb.Cluster", "MemberList", rpc_pb2.MemberListRequest()).members)
@@ -78,6 +81,7 @@ def test_the_header_of_the_member_list_has_no_revision_as_in_etcd(node: Api, etc
         assert header.raft_term
 
 
+@pytest.mark.long
 def test_every_node_reports_the_same_hash_after_a_write(nodes: dict[str, Api]) -> None:
     def hashes(revision: int) -> set[tuple[int, int]]:
         answers = []
@@ -100,6 +104,7 @@ def test_every_node_reports_the_same_hash_after_a_write(nodes: dict[str, Api]) -
 # Downgrade
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("action", ["VALIDATE", "ENABLE"])
 @pytest.mark.parametrize(
     ("version", "text"),
@@ -116,6 +121,7 @@ def test_a_downgrade_is_refused_for_every_version(node: Api, action: str, versio
     assert node.call("etcdserverpb.Maintenance", "Downgrade", request) == Failed("INVALID_ARGUMENT", text)
 
 
+@pytest.mark.long
 def test_cancelling_a_downgrade_succeeds_and_returns_the_cluster_version(node: Api) -> None:
     answer = node.call(
         "etcdserverpb.Maintenance", "Downgrade", rpc_pb2.DowngradeRequest(action=rpc_pb2.DowngradeRequest.CANCEL)
@@ -127,6 +133,7 @@ def test_cancelling_a_downgrade_succeeds_and_returns_the_cluster_version(node: A
 # Unknown methods
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("path", ["/raftkv.peer.Peer/Stream", "/nobody.Knows/This", "/", "/etcdserverpb.KV/Nothing"])
 def test_an_unknown_grpc_path_is_unimplemented(nodes: dict[str, Api], path: str) -> None:
     with pytest.raises(grpc.RpcError) as refused:
@@ -147,6 +154,7 @@ def health_of(api: Api, service: str = "") -> int:
     return check(health_pb2.HealthCheckRequest(service=service), timeout=10.0, wait_for_ready=True).status
 
 
+@pytest.mark.long
 def test_a_node_with_a_leader_reports_that_it_is_serving(node: Api) -> None:
     wait_for(lambda: health_of(node) == health_pb2.HealthCheckResponse.SERVING)
 
@@ -159,6 +167,7 @@ def test_a_node_without_a_quorum_reports_that_it_is_not_serving(servers: Servers
     api.close()
 
 
+@pytest.mark.long
 def test_a_request_that_requires_a_leader_succeeds_with_one(node: Api) -> None:
     assert not isinstance(node.put(b"leader", b"v", metadata=(("hasleader", "true"),)), Failed)
 
@@ -178,6 +187,7 @@ def batch(api: Api, *commands: Command) -> list[store_pb2.Answer]:
     return list(answer.answers)
 
 
+@pytest.mark.long
 def test_a_batch_answers_its_commands_in_order(node: Api) -> None:
     node.put(b"batch/old", b"old")
 
@@ -205,6 +215,7 @@ def test_a_batch_answers_its_commands_in_order(node: Api) -> None:
     assert node.get(b"batch/a").kvs[0].value == b"1"
 
 
+@pytest.mark.long
 def test_an_invalid_command_fails_alone_in_its_batch(node: Api) -> None:
     answers = batch(
         node,
@@ -236,10 +247,12 @@ def test_an_invalid_command_fails_alone_in_its_batch(node: Api) -> None:
     assert node.get(b"batch/first").count == node.get(b"batch/last").count == 1
 
 
+@pytest.mark.long
 def test_an_empty_batch_gets_an_empty_response(node: Api) -> None:
     assert batch(node) == []
 
 
+@pytest.mark.long
 def test_simultaneous_batches_are_applied_exactly_once(nodes: dict[str, Api]) -> None:
     """Every command adds a version to one key, so there must be as many versions as commands, whichever node received
     them.
@@ -258,6 +271,7 @@ def test_simultaneous_batches_are_applied_exactly_once(nodes: dict[str, Api]) ->
     assert version - (before.kvs[0].version if before.kvs else 0) == 1200
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("position", ["before", "after"])
 def test_a_batch_cannot_set_internal_fields_of_a_log_entry(node: Api, position: str) -> None:
     """Fields that only log entries have (origin, incarnation, sequence, settled_below) are dropped. Otherwise a client
@@ -284,6 +298,7 @@ def test_a_batch_cannot_set_internal_fields_of_a_log_entry(node: Api, position: 
     assert node.get(count).kvs[0].version - before == 6
 
 
+@pytest.mark.long
 def test_unknown_fields_in_a_command_are_ignored(node: Api) -> None:
     unknown = b"\xf8\x3f\x01" + b"\xfa\x3f\x03abc"  # Fields 1023, as a number and as bytes.
     put = Put(key=b"unknown/field", value=b"v").SerializeToString() + unknown

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from raftkv.errors import SESSION_EXPIRED
 from raftkv.pb import rpc_pb2, store_pb2
 from tests.server.grpc_api import Api
+
+pytestmark = pytest.mark.long
 
 
 def open_session(api: Api) -> int:

@@ -18,6 +18,7 @@ def change(api: Api, **fields: int) -> Any:
     return api.call(SERVICE, "Change", SettingsChange(fields=ClusterSettings(**fields)))
 
 
+@pytest.mark.long
 def test_settings_changed_at_one_node_are_read_at_another(nodes: dict[str, Api]) -> None:
     first, *others = nodes.values()
     wait_for(lambda: not isinstance(change(first, replace_after_ms=600_000), Failed))
@@ -26,6 +27,7 @@ def test_settings_changed_at_one_node_are_read_at_another(nodes: dict[str, Api])
         assert api.call(SERVICE, "Get", SettingsRequest()).settings.replace_after_ms == 600_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fields", [{"voters": 100}, {"replace_after_ms": 1}])
 def test_cluster_settings_out_of_range_are_refused(node: Api, fields: dict[str, int]) -> None:
     answer = change(node, **fields)

@@ -121,6 +121,7 @@ def test_watch_streams_get_etcds_answers(script: Script, node: Api, etcd: Api) -
     beside(script, Beside(node, etcd))
 
 
+@pytest.mark.long
 def test_a_stream_without_watches_answers_a_request_for_progress(api: Api) -> None:
     """etcd 3.7 does not answer."""
     revision = api.put(b"progress", b"").header.revision
@@ -150,6 +151,7 @@ def test_watches_from_compacted_revisions_get_etcds_answers(servers: Servers, et
     api.close()
 
 
+@pytest.mark.long
 def test_a_watch_on_any_node_gets_the_writes_through_every_other(nodes: dict[str, Api]) -> None:
     prefix = uuid.uuid4().hex.encode()
     streams = {name: WatchStream(api) for name, api in nodes.items()}
@@ -164,6 +166,7 @@ def test_a_watch_on_any_node_gets_the_writes_through_every_other(nodes: dict[str
         stream.close()
 
 
+@pytest.mark.long
 def test_a_new_watch_gets_no_event_of_an_earlier_acknowledged_write(node: Api) -> None:
     key = uuid.uuid4().hex.encode()
     with watching(node) as stream:
@@ -202,6 +205,7 @@ async def test_a_watch_gets_a_put_that_is_sent_before_its_creation_is_confirmed(
             stream.cancel()
 
 
+@pytest.mark.long
 def test_a_malformed_watch_request_ends_only_its_own_stream(node: Api) -> None:
     with watching(node) as stream, watching(node) as other:
         stream.send(b"\xff\xff\xff")

@@ -28,6 +28,7 @@ async def waits_after(sizes, profiles):
     return write.cancel()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("sizes", "is_slow", "waits"),
     [([90], False, False), ([81, 90], True, False), ([81, 90], False, True)],

@@ -106,12 +106,14 @@ def test_scratch_directories_in_other_places_and_of_earlier_releases_count_too(
     assert (names_in(tmp_path), names_in(data)) == (["data"], COMPLETE)
 
 
+@pytest.mark.long
 def test_raftkv_serve_refuses_an_unfinished_restore_in_one_line(servers: Servers) -> None:
     (servers.directory / "data/.restoring").mkdir(parents=True)
 
     assert UNFINISHED in servers.run("--data-dir", "data").refusal()
 
 
+@pytest.mark.long
 def test_raftkv_member_refuses_an_unfinished_restore(tmp_path: Path) -> None:
     (tmp_path / "node/.restoring").mkdir(parents=True)
 

@@ -114,6 +114,7 @@ def test_new_keys_in_the_file_are_used_without_a_restart(s3: FakeS3, tmp_path: P
         assert signer(s3) == (key, "us-east-1")
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("no_key_variables")
 def test_keys_come_from_a_credential_process(s3: FakeS3, tmp_path: Path) -> None:
     (tmp_path / "keys").write_text(json.dumps({"Version": 1, **ROLE}))
@@ -176,6 +177,7 @@ def test_a_write_follows_the_redirect_to_the_region_of_the_bucket(s3: FakeS3) ->
     assert s3.objects == {"/bucket/tie": b"won"}
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("no_key_variables")
 @pytest.mark.parametrize(
     "text",
@@ -239,6 +241,7 @@ def test_an_unknown_ca_is_refused_even_if_the_bundle_is_empty(private_ca: str, m
         read()
 
 
+@pytest.mark.long
 def test_a_node_imports_botocore_and_pyjwt_only_when_it_uses_them() -> None:
     code = (
         "import sys, raftkv.server.server, raftkv.server.tie_breakers.s3 as s3; s3.S3Object('bucket', 'tie');"

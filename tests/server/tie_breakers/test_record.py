@@ -50,6 +50,7 @@ def open_record(request: pytest.FixtureRequest, tmp_path: Path) -> Open:
     return lambda record_id: Record(place(f"7-{record_id}"), cluster_id=7, record_id=record_id)
 
 
+@pytest.mark.long
 async def test_a_created_record_is_read_by_every_member(open_record: Open) -> None:
     mine, other = open_record(1), open_record(1)
 
@@ -58,11 +59,13 @@ async def test_a_created_record_is_read_by_every_member(open_record: Open) -> No
     assert await mine.read() == await other.read() == SEALED
 
 
+@pytest.mark.long
 async def test_a_missing_record_is_unreachable_and_not_empty(open_record: Open) -> None:
     with pytest.raises(Unavailable, match="does not exist"):
         await open_record(1).read()
 
 
+@pytest.mark.long
 async def test_a_record_is_never_created_twice(open_record: Open) -> None:
     await open_record(1).create(SEALED)
 
@@ -72,6 +75,7 @@ async def test_a_record_is_never_created_twice(open_record: Open) -> None:
     assert await open_record(1).read() == SEALED
 
 
+@pytest.mark.long
 async def test_of_two_halves_that_swap_the_same_content_one_wins(open_record: Open) -> None:
     one, other = open_record(1), open_record(1)
     await one.create(SEALED)
@@ -83,6 +87,7 @@ async def test_of_two_halves_that_swap_the_same_content_one_wins(open_record: Op
     assert await one.read() == await other.read() == (WON if results[0] else LOST)
 
 
+@pytest.mark.long
 async def test_a_swap_works_after_another_member_has_written_in_between(open_record: Open) -> None:
     one, other = open_record(1), open_record(1)
     await one.create(SEALED)
@@ -92,6 +97,7 @@ async def test_a_swap_works_after_another_member_has_written_in_between(open_rec
     assert await one.swap(WON, TieBreakerRecord(5))
 
 
+@pytest.mark.long
 async def test_records_with_other_ids_are_independent(open_record: Open) -> None:
     await open_record(1).create(SEALED)
     await open_record(2).create(WON)
@@ -99,6 +105,7 @@ async def test_records_with_other_ids_are_independent(open_record: Open) -> None
     assert await open_record(1).read() == SEALED
 
 
+@pytest.mark.long
 async def test_the_records_of_a_cluster_are_found_without_their_random_ids(open_record: Open) -> None:
     """A member without data does not know the random ID."""
     assert not await open_record(0).has_cluster()
@@ -144,6 +151,7 @@ async def test_nothing_is_created_where_a_file_server_is_not_mounted(tmp_path: P
         await record.read()
 
 
+@pytest.mark.long
 async def test_a_place_that_hangs_does_not_block_the_event_loop_or_the_end() -> None:
     class Hanging:
         def __init__(self) -> None:
@@ -202,6 +210,7 @@ async def test_a_record_with_other_content_is_unreachable(tmp_path: Path, conten
         await Record(SharedDirectory(tmp_path, "tie"), cluster_id=7, record_id=1).read()
 
 
+@pytest.mark.long
 async def test_a_damaged_login_file_makes_the_record_unreachable(alone: Serving, tmp_path: Path) -> None:
     login = tmp_path / "login"
     login.write_bytes(b"root:\xff\n")
@@ -227,6 +236,7 @@ async def test_a_malformed_answer_makes_the_record_unreachable() -> None:
     await listener.close(0.0)
 
 
+@pytest.mark.long
 async def test_a_cluster_is_refused_as_its_own_tie_breaker(alone: Serving) -> None:
     with raftkv.connect(alone.endpoint) as kv:
         cluster_id = kv.status().cluster_id

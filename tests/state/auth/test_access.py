@@ -140,6 +140,7 @@ SERVED = sorted(path for path, access in ACCESS.items() if path in ALL and acces
 DISABLE = "/etcdserverpb.Auth/AuthDisable"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("access", "role"), PREDEFINED_ROLES.items(), ids=PREDEFINED_ROLES.values())
 def test_a_predefined_role_allows_only_its_own_methods(side: Side, access: Access, role: str) -> None:
     restricted = [path for path in SERVED if ACCESS[path] in (Access.ROOT, *PREDEFINED_ROLES)]
@@ -149,6 +150,7 @@ def test_a_predefined_role_allows_only_its_own_methods(side: Side, access: Acces
     assert allowed == {path for path in SERVED if ACCESS[path] is access}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("path", SERVED)
 def test_every_rpc_checks_the_permissions_of_its_caller(side: Side, path: str) -> None:
     access = ACCESS[path]
@@ -172,6 +174,7 @@ def test_every_rpc_checks_the_permissions_of_its_caller(side: Side, path: str) -
     }
 
 
+@pytest.mark.long
 def test_methods_for_members_are_not_served_to_clients(side: Side) -> None:
     for path in (path for path, access in ACCESS.items() if access is Access.MEMBERS):
         with pytest.raises(grpc.RpcError, match="unknown service"):

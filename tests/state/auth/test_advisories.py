@@ -32,6 +32,8 @@ from tests.server.grpc_api import Failed
 from tests.server.process import Serving, servers_in
 from tests.state.auth.signing_in import BOTH, WRITE, Side, put_op
 
+pytestmark = pytest.mark.long
+
 LEASE = 7
 MARKER = "Zw1eback-und-Tee"
 DENIED = Failed("PERMISSION_DENIED", "etcdserver: permission denied")
@@ -86,7 +88,6 @@ def test_keys_of_a_lease_are_hidden_without_permission_to_read_them(side: Side) 
     assert not side.call(*asked, ID=LEASE).keys
 
 
-@pytest.mark.long
 def test_passwords_and_tokens_never_appear_in_logs_state_or_metrics(side: Side, serving: Serving) -> None:
     """CVE-2021-28235, GHSA-gmph-wf7j-9gcm and GHSA-528j-9r78-wffx; for tokens in logs, etcd#20943."""
     assert not isinstance(side.auth("UserAdd", "root", name="marked", password=MARKER), Failed)

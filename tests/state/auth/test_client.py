@@ -33,6 +33,7 @@ def side(request: pytest.FixtureRequest) -> Side:
     return with_bob(request.getfixturevalue(request.param))
 
 
+@pytest.mark.long
 def test_a_client_has_the_permissions_of_its_user(side: Side) -> None:
     with raftkv.connect(side.api.endpoint, **BOB, timeout=WAIT_S) as kv:
         with kv.watch(prefix="bob/") as watch:

@@ -12,6 +12,8 @@ from tests.server.grpc_api import Failed
 from tests.server.watching import watching
 from tests.state.auth.signing_in import BOTH, READ, Side
 
+pytestmark = pytest.mark.long
+
 DENIED = "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
 EMPTY = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty"
 

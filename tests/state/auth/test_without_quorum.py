@@ -84,6 +84,7 @@ def test_a_python_client_with_a_login_reads_without_a_quorum(survivor: Side, tmp
         assert kv.snapshot(tmp_path / "soup.db")
 
 
+@pytest.mark.long
 def test_the_page_accepts_a_login_without_a_quorum(survivor: Side) -> None:
     http = Http(f"http://{survivor.api.endpoint}")
     assert http.get("/page/live").status == 401
@@ -94,6 +95,7 @@ def test_the_page_accepts_a_login_without_a_quorum(survivor: Side) -> None:
         assert (page.status, page.readline()) == (200, b"event: stories\n")
 
 
+@pytest.mark.long
 def test_without_a_quorum_every_user_keeps_the_same_rights(survivor: Side) -> None:
     assert survivor.sign_in("bob", "wrong").code == "INVALID_ARGUMENT"
     assert survivor.sign_in("eve").code == "INVALID_ARGUMENT"
@@ -106,6 +108,7 @@ def test_without_a_quorum_every_user_keeps_the_same_rights(survivor: Side) -> No
     assert read(survivor, "unknown", b"soup").text == UNKNOWN_LOGIN
 
 
+@pytest.mark.long
 def test_a_refused_watch_does_not_end_the_other_watches_without_a_quorum(survivor: Side) -> None:
     assert not isinstance(survivor.sign_in("bob"), Failed)
 

@@ -51,6 +51,7 @@ def test_a_store_grows_and_starts_again_in_a_small_address_space(
         assert max(running_bytes, mapped_bytes(tmp_path)) - before < 32 * MIB
 
 
+@pytest.mark.long
 def test_the_error_names_the_limit_of_the_address_space(tmp_path: Path) -> None:
     ended = subprocess.run(
         [sys.executable, "-c", OPEN_WITHOUT_ROOM, tmp_path], capture_output=True, text=True, timeout=60

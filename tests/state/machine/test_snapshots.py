@@ -264,6 +264,7 @@ def open_elsewhere(path: Path) -> Iterator[None]:
         reader.stdin.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("commits", [1, 2])
 @pytest.mark.parametrize("how", ["defragment", "install"])
 def test_a_snapshot_can_be_installed_while_another_process_reads_the_state(

@@ -83,6 +83,7 @@ def test_long_reads_over_the_limit_are_refused_before_the_store_runs_out_of_read
     store.close()
 
 
+@pytest.mark.long
 def test_a_reader_table_filled_by_other_processes_is_a_request_error(tmp_path: Path) -> None:
     environment = Environment(tmp_path, map_bytes=1 << 20)
     others = [environment.reader() for _ in range(VIEWS_MAX - 1)]
@@ -111,6 +112,7 @@ time.sleep(60)
 """
 
 
+@pytest.mark.long
 def test_the_next_commit_frees_the_slot_of_a_killed_reader(tmp_path: Path) -> None:
     """A stale slot would keep all pages that were freed since."""
     store = Store(tmp_path, map_bytes=1 << 20)
@@ -145,6 +147,7 @@ while True:
 """
 
 
+@pytest.mark.long
 def test_a_killed_writer_leaves_the_last_commit_complete(tmp_path: Path) -> None:
     """After repeated kills, data and records are of one commit, and no reported commit is lost."""
     reported = 0
@@ -186,6 +189,7 @@ store.close()
 """
 
 
+@pytest.mark.long
 def test_the_database_file_has_the_format_of_lmdb_0_9(tmp_path: Path) -> None:
     command = [sys.executable, "-c", OPEN, str(tmp_path)]
 
