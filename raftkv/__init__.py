@@ -12,6 +12,8 @@ the client and its exceptions, which are imported on first use, so that `import 
 
 from __future__ import annotations
 
+import atexit
+import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
@@ -164,3 +166,11 @@ if not TYPE_CHECKING:  # Hide this function from type checkers, which would othe
 
 def __dir__() -> list[str]:
     return __all__
+
+
+@atexit.register
+def _close_clients() -> None:
+    """Registered now and not with the first client, so that the program's later exit handlers can use their clients."""
+    for name in ("raftkv.adapters.clients", "raftkv.client.threads.runner"):
+        if (close_all := getattr(sys.modules.get(name), "close_all", None)) is not None:
+            close_all()

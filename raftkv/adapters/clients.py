@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import atexit
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pkgutil import resolve_name
@@ -74,7 +73,7 @@ class Store:
         leases, end = sender.evictable if is_evictable else sender.expiry, time.monotonic() + sender.timeout
         while True:
             lease = (leases.at_hand(ttl) if keys == 1 else 0) or finished(
-                sender.run(lambda _: leases.take(ttl, keys=keys, timeout=sender.timeout), is_repeatable=True)
+                sender.run(lambda _: leases.take(ttl, keys=keys, timeout=sender.timeout))
             )
             try:
                 return write(lease)
@@ -89,9 +88,15 @@ def _shared_client(arguments: Mapping[str, Any]) -> Client:
     if name not in _clients:
         # If two threads get here, one of the clients is never used, and therefore never connects.
         new = connect(**arguments)
-        atexit.register(new.close)
-        _clients.setdefault(name, new)
+        if _clients.setdefault(name, new) is not new:
+            new.close()
     return _clients[name]
+
+
+def close_all() -> None:
+    """Close the shared clients at the end of the program."""
+    for client in list(_clients.values()):
+        client.close()
 
 
 def _imported(name: str) -> object:

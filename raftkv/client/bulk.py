@@ -138,7 +138,7 @@ async def put_many(
         if lifetime is None:
             return 0
         taken = sender.expiry.take
-        return await sender.run(lambda _: taken(lifetime, keys=keys, timeout=seconds), seconds, is_repeatable=True)
+        return await sender.run(lambda _: taken(lifetime, keys=keys, timeout=seconds), seconds)
 
     try:
         for chunk in chunks(rows, lease):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from os import PathLike
@@ -21,9 +21,10 @@ from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.interface import GrpcCall
 from raftkv.client.transport.outcomes import CallFailed, failure_of
 from raftkv.client.transport.pool import cannot_connect
-from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, RequestError, Unavailable
+from raftkv.errors import DeadlineExceeded, Outcome, RequestError, Unavailable
 from raftkv.net.grpc_status import CallEnded
 from raftkv.pb import paths, rpc_pb2
+from raftkv.system.daemon_call import DaemonCall
 
 ALARMS: Final = Kind(name="alarms", path=paths.ALARM, parse=rpc_pb2.AlarmResponse.FromString, reads=True)
 DISARM: Final = Kind(name="disarm", path=paths.ALARM, parse=rpc_pb2.AlarmResponse.FromString)
@@ -78,16 +79,7 @@ class AsyncMaintenance:
         seconds, access = sender.seconds(timeout), sender.access
         if endpoint is not None:
             access = replace(access, endpoints=(access.address_of(endpoint),))
-        has_begun = False
-
-        async def save(_engine: object) -> int:
-            nonlocal has_begun
-            if has_begun:  # A second attempt would write the beginning of the snapshot to the file again.
-                raise Cancelled("a fork of this process has interrupted the snapshot")
-            has_begun = True
-            return await save_snapshot(access, target, seconds)
-
-        return await sender.run(save)
+        return await sender.run(lambda _: save_snapshot(access, target, seconds))
 
 
 class Maintenance:
@@ -176,14 +168,19 @@ async def _opened(target: Target) -> AsyncIterator[Writable]:
     except BaseException as error:
         writing.__exit__(type(error), error, error.__traceback__)
         raise
-    await asyncio.to_thread(writing.__exit__, None, None, None)  # Writing the file to the disk can take long.
+    await _on_thread(writing.__exit__, None, None, None)  # Writing the file to the disk can take long.
+
+
+def _on_thread(function: Callable[..., object], *arguments: object) -> asyncio.Future[object]:
+    """`asyncio.to_thread` fails after the main thread has ended."""
+    return asyncio.wrap_future(DaemonCall(lambda: function(*arguments), name="raftkv-snapshot").start())
 
 
 async def _receive(connection: Connection, file: SnapshotFile, timeout_s: float) -> int:
     try:
         call, piece = await _begin(connection, timeout_s)
         while piece is not None:
-            await asyncio.to_thread(file.write, rpc_pb2.SnapshotResponse.FromString(piece).blob)
+            await _on_thread(file.write, rpc_pb2.SnapshotResponse.FromString(piece).blob)
             async with asyncio.timeout(timeout_s):
                 piece = await call.read()
         return file.finish()

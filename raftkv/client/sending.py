@@ -77,7 +77,7 @@ class Sender:
 
     home: EngineProvider
 
-    def __init__(self, access: Access, timeout: float, limits: Limits | None, home: EngineProvider) -> None:
+    def __init__(self, access: Access, timeout: float, limits: Limits | None, home: AsyncHome | Runner) -> None:
         self.access = access
         self.timeout = checked_timeout(timeout)
         self.limits = limits or Limits()
@@ -86,7 +86,7 @@ class Sender:
         self.backoff: Final = Backoff()
         self.counters: Final = Counters(self.expiry, self.backoff)
         self.schedules: Final = WeakValueDictionary[str, object]()
-        self.dispatchers: Final = WeakValueDictionary[bytes, Any]()
+        self.dispatchers: Final = home.dispatchers
         self.contention: Final = Contention()
 
     @property
@@ -125,7 +125,7 @@ class Sender:
     async def _write_expiring(self, make: Callable[[int], Operation[T]], ttl: int, end: float) -> T:
         while True:
             lease = self.expiry.at_hand(ttl) or await self.run(
-                lambda _: self.expiry.take(ttl, timeout=_left_s(end)), _left_s(end), is_repeatable=True
+                lambda _: self.expiry.take(ttl, timeout=_left_s(end)), _left_s(end)
             )
             try:
                 return await self.send(make(lease), _left_s(end))
@@ -182,18 +182,8 @@ class Sender:
         """Send a request without waiting for its result."""
         raise NotImplementedError
 
-    async def run(
-        self,
-        work: Callable[[Engine], Coroutine[Any, Any, T]],
-        timeout: float | None = None,
-        *,
-        is_repeatable: bool = False,
-    ) -> T:
-        """Run the coroutine that `work` creates on the client's event loop.
-
-        If a fork stops it, it runs again, provided that it had no effect or `is_repeatable` is set. For `timeout`, see
-        `Runner.run`.
-        """
+    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None = None) -> T:
+        """Run the coroutine that `work` creates on the client's event loop. For `timeout`, see `Runner.run`."""
         raise NotImplementedError
 
 
@@ -222,13 +212,7 @@ class AsyncSender(Sender):
         task.add_done_callback(take_error)
         return task
 
-    async def run(
-        self,
-        work: Callable[[Engine], Coroutine[Any, Any, T]],
-        timeout: float | None = None,
-        *,
-        is_repeatable: bool = False,
-    ) -> T:
+    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None = None) -> T:
         return await work(self.engine())
 
     def engine(self) -> Engine:
@@ -307,14 +291,8 @@ class BlockingSender(Sender):
     def begin(self, operation: Operation[T], seconds: float) -> Sent[T]:
         return _BlockingResult(self.runner.begin(operation, seconds))
 
-    async def run(
-        self,
-        work: Callable[[Engine], Coroutine[Any, Any, T]],
-        timeout: float | None = None,
-        *,
-        is_repeatable: bool = False,
-    ) -> T:
-        return self.runner.run_anew(work, timeout, is_repeatable=is_repeatable)
+    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None = None) -> T:
+        return self.runner.run(work, timeout)
 
 
 class _BlockingResult(Generic[T]):

@@ -191,7 +191,7 @@ class _Transaction:
         """If other clients also change this key, pause before the first attempt."""
         pause_s = min(self._sender.backoff.pause_s(key), self.left_s / 2)
         if pause_s and not self._has_lost:
-            await self._sender.run(lambda _: asyncio.sleep(pause_s), is_repeatable=True)
+            await self._sender.run(lambda _: asyncio.sleep(pause_s))
 
     async def prepare_again(self) -> None:
         """Prepare the next attempt after a conflict, and wait for this client's other conflicting transactions.
@@ -220,7 +220,7 @@ class _Transaction:
                 return await turn.take(caller, lambda: (transaction := alive()) is None or transaction.is_over)
 
         try:
-            self._turn = await self._sender.run(take, self.left_s, is_repeatable=True)
+            self._turn = await self._sender.run(take, self.left_s)
         except TimeoutError:
             raise DeadlineExceeded(
                 "the deadline passed: this client's other transactions were still using these keys",
@@ -235,7 +235,7 @@ class _Transaction:
             async def give_back(_: object) -> None:
                 turn.give_back(number)
 
-            await self._sender.run(give_back, is_repeatable=True)
+            await self._sender.run(give_back)
 
 
 async def transact(

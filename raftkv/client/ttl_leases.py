@@ -12,6 +12,7 @@ time in which the store is stopped (`raftkv.state.lease`).
 from __future__ import annotations
 
 import asyncio
+import os
 import secrets
 from bisect import bisect_left, insort
 from contextlib import suppress
@@ -65,7 +66,8 @@ class ExpiryLeases:
         """The leases in the order in which they expire. The list is never changed, because other threads read it."""
         self._least_ttl = 0
         """The shortest TTL that the servers grant, as far as this client knows."""
-        self._granting: WeakValueDictionary[int, asyncio.Lock] = WeakValueDictionary()
+        self._granting: WeakValueDictionary[tuple[int, int], asyncio.Lock] = WeakValueDictionary()
+        """By process and TTL, because a fork can copy a lock that is held."""
         self._next_leases = set[asyncio.Task[None]]()
         """Requests for leases that will be needed soon."""
 
@@ -87,7 +89,7 @@ class ExpiryLeases:
         asked_at = now()
         end = asked_at + timeout
         while (lease := self._find(ttl, keys, asked_at)) is None:
-            granting = self._granting.setdefault(ttl, asyncio.Lock())
+            granting = self._granting.setdefault((os.getpid(), ttl), asyncio.Lock())
             try:
                 async with asyncio.timeout(end - now()):
                     await granting.acquire()
@@ -134,7 +136,7 @@ class ExpiryLeases:
 
     async def _grant_next(self, ttl: int, asked_at: float) -> None:
         """Request the next lease in advance, unless a waiting write has already requested one."""
-        granting = self._granting.setdefault(ttl, asyncio.Lock())
+        granting = self._granting.setdefault((os.getpid(), ttl), asyncio.Lock())
         with suppress(RequestError):
             # If this request fails, the next write that needs a lease repeats the request, and reports any error.
             async with granting:

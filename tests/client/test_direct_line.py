@@ -274,9 +274,9 @@ def test_direct_calls_work_with_tls_and_log_in_again(tmp_path: Path, monkeypatch
 FORKING = """
 import os, signal, sys, threading, uuid, raftkv
 from raftkv.client.coordination import ownership
-from raftkv.client.threads import direct_line, runner
+from raftkv.client.threads import direct_line
 
-direct_line.CALLS_BEFORE, runner.PARK_S, ownership.WATCH_AFTER_S = 0, 60, 0
+direct_line.CALLS_BEFORE, ownership.WATCH_AFTER_S = 0, 0
 kv, name = raftkv.connect(sys.argv[1], timeout=60), uuid.uuid4().hex
 
 def count(times):

@@ -126,7 +126,9 @@ async def test_an_acquire_ended_by_the_server_deletes_its_key(queue: FakeQueue, 
 
 
 @pytest.mark.long
-async def test_a_waiting_lock_keeps_its_place_in_the_queue_through_a_fork(queue: FakeQueue, lock: AsyncLock) -> None:
+async def test_a_waiting_lock_keeps_its_place_in_the_queue_on_the_next_event_loop(
+    queue: FakeQueue, lock: AsyncLock
+) -> None:
     """asyncio cancels the tasks that still run when a loop ends. This must not count as giving up the place in the
     queue.
     """

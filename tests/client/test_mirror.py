@@ -7,12 +7,14 @@ import gc
 import json
 import os
 import threading
+import time
 import uuid
 
 import pytest
 
 import raftkv
 import raftkv.aio
+from raftkv.client.threads import loop_calls
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -149,3 +151,12 @@ def test_the_first_values_of_a_mirror_are_no_change(kv, prefix):
         wait_for(lambda: seen, "the call", timeout_s=WAIT_S)
 
     assert seen == [frozenset("b")]
+
+
+@pytest.mark.long
+def test_a_mirror_starts_although_its_codec_takes_longer_than_the_timeout(node, prefix, monkeypatch):
+    monkeypatch.setattr(loop_calls, "SIGNALS_S", 0.05)
+    with raftkv.connect(node) as kv:
+        kv.put(prefix + "rule", "x")
+
+        assert len(kv.mirror(prefix, codec=lambda _: time.sleep(2.5), timeout=2)) == 1

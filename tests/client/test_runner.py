@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 import warnings
 from collections.abc import Callable
 from types import FrameType
@@ -22,7 +23,7 @@ from raftkv.client import operation as client_operation
 from raftkv.client.coordination.lease_validity import LeaseValidity
 from raftkv.client.coordination.lease_validity import now as validity_clock
 from raftkv.client.coordination.leasing_sync import LeaseLostEvent
-from raftkv.client.threads import loop_calls
+from raftkv.client.threads import client_loop, loop_calls
 from raftkv.client.threads import runner as client_runner
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.access import Access
@@ -32,14 +33,12 @@ from raftkv.client.watches.watching import AsyncWatch, Watch
 from tests.client.fakes import FakeStore
 from tests.support import WAIT_S, free_port, wait_for
 
-LINGER_S = 0.2
-"""How long a closing engine takes after it has ended its callers, so that they could react wrongly."""
-
 ASLEEP_S = 0.05
 """A waiting thread normally sleeps after this time. If it does not yet, it handles a signal anyway."""
 
 INTERRUPTED_FILES = {
-    module.__file__ for module in (client_runner, loop_calls, client_operation, asyncio.base_events, threading)
+    module.__file__
+    for module in (client_runner, client_loop, loop_calls, client_operation, asyncio.base_events, threading)
 }
 """Without the files of callbacks for garbage-collected objects: exceptions raised there are ignored by Python."""
 
@@ -52,10 +51,11 @@ def cursor(revision: int = 0) -> WatchCursor:
 def watches(runner: Runner) -> int:
     """The number of watches on the current event loop."""
 
-    async def count(_: Engine) -> int:
-        return sum(getattr(task.get_coro(), "__qualname__", "") == "WatchTask._run" for task in asyncio.all_tasks())
+    async def loop(_: Engine) -> asyncio.AbstractEventLoop:
+        return asyncio.get_running_loop()
 
-    return runner.run(count)
+    tasks = asyncio.all_tasks(runner.run(loop))  # On the loop, Python 3.14 omits the tasks of its earlier threads.
+    return sum(getattr(task.get_coro(), "__qualname__", "") == "WatchTask._run" for task in tasks)
 
 
 SLOW_EXIT = """
@@ -91,7 +91,7 @@ def test_a_fork_waits_for_the_destructors_of_the_clients_thread() -> None:
 @pytest.mark.parametrize(
     "waiting",
     [
-        lambda runner: runner.run_anew(lambda engine: AsyncWatch(engine.watch_pool, cursor(), 60).next()),
+        lambda runner: runner.run(lambda engine: AsyncWatch(engine.watch_pool, cursor(), 60).next()),
         lambda runner: Watch(runner, cursor(), 60).next(),
     ],
     ids=["anything", "watch"],
@@ -111,18 +111,6 @@ def test_waiting_calls_continue_after_a_fork(waiting: Callable[[Runner], Any]) -
 
     thread = threading.Thread(target=wait)
 
-    async def close_slowly(engine: Engine) -> None:
-        pool = engine.watch_pool()
-        try:
-            await asyncio.Event().wait()
-        finally:
-            await pool.close()
-            await asyncio.to_thread(thread.join, LINGER_S)
-
-    async def prepare(engine: Engine) -> None:
-        engine.spawn(close_slowly(engine))
-
-    runner.run(prepare)
     thread.start()
     wait_for(lambda: watches(runner) == 1, "it does not wait")
 
@@ -155,7 +143,7 @@ def test_a_watch_closed_while_it_starts_ends(monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.long
-def test_calls_repeated_after_a_fork_end_when_the_client_is_closed() -> None:
+def test_calls_end_when_the_client_is_closed() -> None:
     runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
     began = threading.Event()
     ended: list[BaseException] = []
@@ -165,9 +153,9 @@ def test_calls_repeated_after_a_fork_end_when_the_client_is_closed() -> None:
         await asyncio.Event().wait()
 
     def wait() -> None:
-        for run in (runner.run, runner.run_anew):
+        for _ in range(2):
             try:
-                run(forever)
+                runner.run(forever)
             except raftkv.Cancelled as error:
                 ended.append(error)
 
@@ -264,8 +252,7 @@ def test_a_client_interrupted_during_its_start_can_start_again(monkeypatch: pyte
 
 
 @pytest.mark.long
-def test_tasks_that_restart_after_a_fork_can_send_requests() -> None:
-    """For example, a lease that was revoked during the fork sends its request then."""
+def test_forks_do_not_restart_the_tasks_of_the_parent() -> None:
     runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
     usable: list[bool] = []
 
@@ -288,7 +275,7 @@ def test_tasks_that_restart_after_a_fork_can_send_requests() -> None:
         runner.resume()
         runner.run(lambda _: asyncio.sleep(0))
     runner.close()
-    assert usable == [True] * 11
+    assert usable == [True]
 
 
 async def test_a_write_interrupted_before_it_was_queued_is_never_sent(store: FakeStore) -> None:
@@ -470,14 +457,12 @@ def test_a_fork_while_a_client_looks_up_a_host_name_does_not_hang() -> None:
 def test_a_client_can_be_garbage_collected_on_a_thread_that_a_fork_waits_for() -> None:
     runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
 
-    async def collect_at_the_end() -> None:
-        try:
-            await asyncio.Event().wait()
-        finally:
-            runner.forget()
+    def collect_during_the_fork() -> None:
+        time.sleep(4 * ASLEEP_S)
+        runner.forget()
 
-    async def prepare(engine: Engine) -> None:
-        engine.spawn(collect_at_the_end())
+    async def prepare(_: Engine) -> None:
+        asyncio.get_running_loop().call_soon(collect_during_the_fork)
 
     runner.run(prepare)
     parking = threading.Thread(target=lambda: (runner.park(), runner.resume()), daemon=True)
@@ -513,7 +498,6 @@ def test_a_client_without_a_file_for_its_event_loop_raises_an_error() -> None:
 
 
 def test_a_call_is_not_repeated_forever_if_no_thread_can_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only a call that a fork has interrupted is repeated."""
     starts = itertools.count(1)
 
     def start(_: threading.Thread) -> None:

@@ -1,7 +1,7 @@
 """Takes and releases a free lock on the calling thread. A lock that is held briefly needs no renewal and no watch.
 
     thread        take ──────────────► held ──────────────► release
-                    │ not free,          │ after `DEFER_S`, a fork,
+                    │ not free,          │ after `DEFER_S`,
                     ▼ or failed          ▼ or a call of another thread
     event loop    waits in the queue   renews, watches and releases
 

@@ -246,7 +246,7 @@ class Election(QueueMember[AsyncElection]):
         if self._inner.leads(caller):
             self.proclaim(value, timeout=checked_wait(timeout))
             return
-        self._stand(lambda left_s: self._inner.campaign_for(caller, value, left_s), timeout)
+        self._stand(lambda: self._inner.campaign_for(caller, value, timeout), timeout)
 
     @described_by(AsyncElection.proclaim)
     def proclaim(self, value: Value, *, timeout: float | None = None) -> None:

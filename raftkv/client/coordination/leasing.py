@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import secrets
 import weakref
 from collections.abc import Awaitable, Callable, Generator
@@ -113,8 +114,8 @@ class AsyncLease:
         self._timeout = timeout
         self._on_lost = with_reported_errors(on_lost)
         self._given: LeaseValidity | None = None
-        self._starting = asyncio.Lock()
-        """Lock that is held during the request for the lease, so that several callers of `start` get the same lease."""
+        self._starting: dict[int, asyncio.Lock] = {}
+        """Held during the request for the lease, so that all callers of `start` in a process get the same lease."""
         self._keeper: asyncio.Task[None] | asyncio.TimerHandle | None = None
         self._turns: weakref.WeakValueDictionary[bytes, LocalTurn] | None = None
         self.unanswered = UnansweredWrites(home)
@@ -185,7 +186,7 @@ class AsyncLease:
 
     async def start(self) -> None:
         """Request the lease, and renew it from then on. Can be called several times, even concurrently."""
-        async with self._starting:
+        async with self._starting.setdefault(os.getpid(), asyncio.Lock()):
             if self._given is None:
                 await self._start()
 
@@ -260,9 +261,7 @@ class AsyncLease:
     def revoke_soon(self, why: str) -> None:
         """Revoke the lease in the background. Call this method on the client's event loop."""
         self.stop_renewing(why)
-        # While the process forks, the client has no event loop. After the fork, the client starts a new event loop,
-        # which revokes the lease.
-        with contextlib.suppress(Cancelled):
+        with contextlib.suppress(Cancelled):  # The client is closed.
             self.use(self._home.usable())
 
     async def while_ours(self, work: Awaitable[T]) -> T:

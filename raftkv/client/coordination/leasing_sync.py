@@ -19,7 +19,6 @@ from raftkv.client.operation import SIGNALS_S
 from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import described_by, forwarded, on_loop
-from raftkv.client.threads.loop_calls import countdown
 from raftkv.client.threads.runner import Runner
 
 _GRAIN_S: Final = 0.001
@@ -82,7 +81,7 @@ class Lease:
         # key depends on the lease, so it can end with this object.
         self._inner.only_user = weakref.ref(self)
         try:
-            runner.run_anew(lambda _: self._inner.start(), timeout)
+            runner.run(lambda _: self._inner.start(), timeout)
         except BaseException:  # With `on_lost`, this object would never be collected.
             self._inner.let_expire()
             raise
@@ -113,9 +112,7 @@ class Lease:
     @described_by(AsyncLease.revoke)
     def revoke(self, *, timeout: float | None = None) -> None:
         seconds = self._timeout if timeout is None else checked_timeout(timeout)
-        left_s = countdown(seconds)
-        while not self._runner.finish(lambda _: self._inner.revoke(timeout=left_s()), seconds):
-            pass
+        self._runner.finish(lambda _: self._inner.revoke(timeout=seconds), seconds)
 
     @described_by(AsyncLease.__index__)
     def __index__(self) -> int:

@@ -83,6 +83,8 @@ class LocalTurn:
 
         `is_over` returns whether the lock or election of this turn is lost.
         """
+        while self._waiting and self._waiting[0][1].get_loop().is_closed():  # It waits in the parent process.
+            self._waiting.popleft()
         if self.holder is not caller and not (self.is_free and not self._waiting):
             await self._wait(caller)
         return self.begin(caller, is_over)
@@ -121,7 +123,7 @@ class LocalTurn:
             caller, given = self._waiting.popleft()
             if not given.done():
                 self._holder = weakref.ref(caller)
-                self._is_over = lambda: False
+                self._is_over = given.get_loop().is_closed
                 given.set_result(None)
                 return
 

@@ -287,8 +287,8 @@ class Lock(QueueMember[_ThreadsLock]):
         if self._inner.is_in_hands_of(caller):
             raise RuntimeError(f"the lock {self.name!r} is held already: release it first")
 
-        async def acquire(left_s: float | None) -> bool:
-            is_held = await self._inner.acquire_for(caller, blocking, left_s or timeout)
+        async def acquire() -> bool:
+            is_held = await self._inner.acquire_for(caller, blocking, timeout)
             if block is not None:
                 self._inner.enter_block(caller, has_turn=True, block=block)
             return is_held

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, Final, Protocol, TypeVar
+from weakref import WeakValueDictionary
 
 from raftkv.client.coordination.local_turn import running_task
 from raftkv.client.operation import Operation
@@ -37,7 +38,7 @@ background.
 
 
 class LoopTask(Protocol):
-    """A background task of a client. `use` starts it on each new event loop, for example in the parent after a fork.
+    """A background task of a client. `use` starts it on each new event loop of an asyncio client.
 
     A forked child calls `leave_to_parent`, and runs the task too if that returns True.
     """
@@ -48,11 +49,15 @@ class LoopTask(Protocol):
 
 
 class EngineProvider(Protocol):
-    """Provides the client's current `Engine`, which is replaced after a fork or on another event loop."""
+    """Provides the client's current `Engine`, which is replaced in a forked child or on another event loop."""
 
     def usable(self) -> Engine: ...
     def add(self, user: LoopTask) -> None: ...
     def discard(self, user: LoopTask) -> None: ...
+
+
+class Dispatchers(WeakValueDictionary[bytes, Any]):
+    """The objects that take jobs for one client, by the name of their queue."""
 
 
 class AsyncHome:
@@ -60,6 +65,7 @@ class AsyncHome:
 
     def __init__(self, usable: Callable[[], Engine]) -> None:
         self.usable = usable
+        self.dispatchers: Final = Dispatchers()
         self.loop: asyncio.AbstractEventLoop | None = None
         self._users: set[LoopTask] = set()
 

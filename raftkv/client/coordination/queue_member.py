@@ -162,11 +162,6 @@ class AsyncQueueMember:
             await asyncio.wait((standing,))
         if self.is_in_hands_of(caller):  # The interrupted thread had just received the lock or election.
             await self._give_up()
-        elif self._entering is not None and self._turn.is_free:
-            # This process was forked while a task waited for the lock or election. The fork has ended the task, but the
-            # key of the task is still in the queue.
-            self._turn_number = await self._turn.take(caller, lambda: True)
-            await self._give_up()
 
     def seconds(self, timeout: float | None) -> float:
         """Return the time limit of a call; by default, that of the client."""
@@ -284,9 +279,7 @@ class AsyncQueueMember:
                     if not has_stood:
                         raise Unreachable(f"{NO_ANSWER} within {wait:g} s", outcome=Outcome.NOT_APPLIED) from None
                 raise StillTaken(f"{otherwise} within {wait:g} s", outcome=Outcome.NOT_APPLIED) from None
-            # A closed engine cannot delete the key. If it was closed only for a fork, the client uses the same key
-            # afterwards, and keeps its place in the queue.
-            if number and not engine.is_closed:
+            if number and not engine.is_closed:  # A closed engine cannot delete the key.
                 await self._give_up()
             else:
                 self._turn.give_back(number)
@@ -375,7 +368,7 @@ class AsyncQueueMember:
             owned.end("it was released")
         if self._lends is None:
             self._lease = self._make_lease()
-            if lease.is_granted:  # At once, because a fork can keep `leave` from running.
+            if lease.is_granted:  # At once, because closing can keep `leave` from running.
                 lease.stop_renewing("it was released")
         elif entering is not None and is_valid:
             self._turn.left_behind = entering

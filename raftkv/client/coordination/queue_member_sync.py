@@ -14,7 +14,7 @@ from raftkv.client.coordination.queue_member import AsyncQueueMember, Block
 from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import described_by, forwarded
-from raftkv.client.threads.loop_calls import LoopBlocked, countdown
+from raftkv.client.threads.loop_calls import LoopBlocked
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transaction import Condition
 from raftkv.errors import RequestError
@@ -51,7 +51,7 @@ class QueueMember(Generic[Inner]):
 
     def _stand(
         self,
-        standing: Callable[[float | None], Coroutine[Any, Any, T]],
+        standing: Callable[[], Coroutine[Any, Any, T]],
         wait: float | None,
         directly: Callable[[], T] | None = None,
     ) -> T:
@@ -59,16 +59,16 @@ class QueueMember(Generic[Inner]):
         interrupted thread leaves the queue before it raises.
         """
         tasks: list[asyncio.Task[Any] | None] = [None]
-        caller, left_s = threading.current_thread(), countdown(wait)
+        caller = threading.current_thread()
 
         async def stand(_: object) -> T:
             tasks.append(asyncio.current_task())
-            return await standing(left_s())
+            return await standing()
 
         try:
             if directly is not None and (result := directly()):
                 return result
-            return self._runner.run_anew(stand, self._inner.seconds(None) if wait == 0 else wait)
+            return self._runner.run(stand, self._inner.seconds(None) if wait == 0 else wait)
         except BaseException as error:  # Signal handlers can raise any exception.
             if isinstance(error, LoopBlocked) or not isinstance(error, RequestError):
                 self._runner.run_if_open(lambda _: self._inner.settled(tasks[-1], caller))

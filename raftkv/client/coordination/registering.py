@@ -164,7 +164,7 @@ class Registration:
         runner, presence = self._runner, self._presence
         presence.enter_once()
         if_interrupted(self, lambda: runner.run_if_open(lambda _: presence.abandon()))
-        runner.run_anew(lambda _: presence.start(), presence.timeout)
+        runner.run(lambda _: presence.start(), presence.timeout)
 
     @guarded
     def __exit__(self, *_: object) -> None:

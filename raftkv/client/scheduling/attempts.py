@@ -142,7 +142,7 @@ async def retried_while_busy(
 
 
 def is_outage(error: RequestError) -> bool:
-    """Return whether a request has failed for lack of a response or of space. A fork can also cut a response off."""
+    """Return whether a request has failed for lack of a response or of space. Closing can also cut a response off."""
     is_cut_off = isinstance(error, Cancelled) and error.outcome is Outcome.UNKNOWN
     return is_cut_off or isinstance(error, Unavailable | DeadlineExceeded) or error.message in _PASSING
 

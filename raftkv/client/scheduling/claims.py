@@ -282,7 +282,7 @@ class Claim:
         self.is_left = True
 
     async def end_with(self, work: Callable[[], Awaitable[None]]) -> None:
-        """Send the end of the attempt. If a fork interrupts this, the next event loop repeats it."""
+        """Send the end of the attempt. If this is cancelled, `HeldJobs` repeats it."""
         self._is_sending = True
         try:
             await work()

@@ -37,7 +37,7 @@ class HeldJobs:
     """A `LoopTask` while it has bids, orders or claims. It calls `on_tick` before each check.
 
     Attributes:
-        bids: those whose result is unknown. If a fork interrupts them, they are sent again.
+        bids: those whose result is unknown. They are sent again until it is known.
         orders: those whose result is unknown, each with the task that clears the doubt.
     """
 
@@ -136,7 +136,7 @@ class HeldJobs:
         try:
             await work()
         except Cancelled:
-            return  # The client is closed, or `use` starts this task again after a fork.
+            return  # The client is closed.
         except RequestError as error:
             job = f"job {subject.job.id}" if isinstance(subject, Claim) else "a job"
             log.warning("a request for %s of %r has failed: %s", job, self._requests.store.label, error)
@@ -172,7 +172,6 @@ def is_recent(claim: Claim) -> bool:
 
 
 def _is_running(task: asyncio.Task[None] | None) -> bool:
-    """A fork ends all tasks."""
     return task is not None and not task.done() and not task.get_loop().is_closed()
 
 

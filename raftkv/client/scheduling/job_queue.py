@@ -23,7 +23,6 @@ from raftkv.client.scheduling.worker import Worker
 from raftkv.client.sending import Requester, SendingClient
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import blocking, described_by, finished
-from raftkv.client.threads.loop_calls import countdown
 from raftkv.client.transaction import TxnOperation
 from raftkv.errors import ConfigError
 from raftkv.pb import rpc_pb2
@@ -64,12 +63,10 @@ class Jobs:
         sender, worker = self._client.sender, self._worker
         if is_loop and worker.is_stopped:
             return None
-        ticket, left_s = Ticket(), countdown(timeout)
+        ticket = Ticket()
         try:
             claim = worker.begin_next(ticket) or await sender.run(
-                lambda _: self._dispatcher().take(worker, ticket, left_s(), is_loop=is_loop),
-                timeout,
-                is_repeatable=True,
+                lambda _: self._dispatcher().take(worker, ticket, timeout, is_loop=is_loop), timeout
             )
         except BaseException as error:
             ticket.is_void = True
@@ -80,9 +77,11 @@ class Jobs:
 
     def _dispatcher(self) -> Dispatcher:
         """Return the client's dispatcher for this queue. Call this method on the client's event loop."""
-        if self._shared is None:
-            sender = self._client.sender
-            self._shared = sender.dispatchers.setdefault(self._store.name, Dispatcher(sender, self._store))
+        sender, name = self._client.sender, self._store.name
+        # A forked child finds none of its parent's dispatchers.
+        self._shared = sender.dispatchers.get(name) or sender.dispatchers.setdefault(
+            name, Dispatcher(sender, self._store)
+        )
         return self._shared
 
     async def _get(self, timeout: float | None) -> tuple[Any, ...]:

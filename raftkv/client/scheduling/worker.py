@@ -106,7 +106,7 @@ class Worker:
             lease.only_user = worker
             return lease
 
-        if self._granting is None or self._granting.done():
+        if self._granting is None or self._granting.done() or self._granting.get_loop().is_closed():
             self._granting = asyncio.ensure_future(retried_while_busy(new_lease))
             self._granting.add_done_callback(take_error)
         await asyncio.shield(self._granting)

@@ -20,7 +20,9 @@ UWSGI_ADVICE: Final = "in uWSGI's master process can make its workers hang; star
 class Parkable(Protocol):
     """An object with a thread."""
 
-    def park(self) -> None: ...
+    def park(self) -> Iterable[threading.Thread] | None:
+        """End the thread. Returns any threads that were started for this."""
+
     def resume(self) -> None: ...
     def resume_in_child(self) -> None: ...
 
@@ -47,6 +49,15 @@ def wait_until_gone(thread: threading.Thread) -> None:
         time.sleep(0.0002)
 
 
+def _await_lookups() -> list[threading.Thread]:
+    """Wait for the threads that might hold a lock of the resolver, and return them."""
+    lookups = [thread for thread in threading.enumerate() if thread.name == THREAD_NAME and thread.is_alive()]
+    end = time.monotonic() + LOOKUP_S
+    for thread in lookups:
+        thread.join(end - time.monotonic())
+    return lookups
+
+
 def park_during_forks(find: Callable[[], Iterable[Parkable]]) -> None:
     """Park the objects that `find` returns during every fork. Objects that were registered later are parked first."""
     forking = threading.Lock()  # Two threads can fork at the same time.
@@ -56,13 +67,10 @@ def park_during_forks(find: Callable[[], Iterable[Parkable]]) -> None:
         forking.acquire()
         parked.extend(find())
         threads = threading.enumerate()
+        _await_lookups()  # Also before parking, so that leases are renewed during the wait.
         for one in parked:
-            one.park()
-        for thread in threading.enumerate():
-            if thread.name == THREAD_NAME and thread.is_alive():  # It might hold a lock of the resolver.
-                threads.append(thread)
-                thread.join(LOOKUP_S)
-        for thread in threads:
+            threads += one.park() or ()
+        for thread in (*threads, *_await_lookups()):
             if not thread.is_alive():
                 wait_until_gone(thread)
 

@@ -14,8 +14,6 @@ from collections.abc import Callable, Coroutine
 from functools import update_wrapper
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from raftkv.client.threads.loop_calls import countdown
-
 P = ParamSpec("P")
 S = TypeVar("S")
 T = TypeVar("T")
@@ -32,16 +30,11 @@ def blocking(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> C
 
 
 def on_loop(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
-    """Run a coroutine method of `self._inner` on the event loop of `self._runner`, and again if a fork interrupts it.
-    The method must accept `timeout`.
-    """
+    """Run a coroutine method of `self._inner` on the event loop of `self._runner`. It must accept `timeout`."""
 
     def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        timeout: Any = kwargs.pop("timeout", None)
-        left_s = countdown(timeout)
-        result: T = self._runner.run_anew(
-            lambda _: _begun(method, self._inner, *args, **kwargs, timeout=left_s()), timeout
-        )
+        timeout: Any = kwargs.get("timeout")
+        result: T = self._runner.run(lambda _: _begun(method, self._inner, *args, **kwargs), timeout)
         return result
 
     update_wrapper(call, method)

@@ -11,8 +11,9 @@ from concurrent.futures import CancelledError
 from typing import Any, Final, Generic, TypeVar
 
 from raftkv.client.operation import SIGNALS_S, ThreadWaiter
+from raftkv.client.threads.client_loop import ClientLoop
 from raftkv.client.transport.engine import Engine
-from raftkv.errors import DeadlineExceeded, Outcome
+from raftkv.errors import Cancelled, DeadlineExceeded, Outcome
 
 T = TypeVar("T")
 
@@ -28,6 +29,8 @@ def result_of(waiter: ThreadWaiter, loop: asyncio.AbstractEventLoop | None, dead
     """Sleep until the event loop has set a result. After the deadline, wait only while the loop responds."""
     unanswered: list[None] = []
     while not waiter.sleep(SIGNALS_S):
+        if loop is not None and loop.is_closed() and not waiter.done():
+            raise Cancelled("the call began before a fork, and belongs to the parent process", outcome=Outcome.UNKNOWN)
         if len(unanswered) >= BLOCKED_WAITS:
             message = "the deadline passed: the client's thread is blocked, for example by a finalizer or a codec"
             raise LoopBlocked(message, outcome=Outcome.UNKNOWN)
@@ -40,7 +43,7 @@ def result_of(waiter: ThreadWaiter, loop: asyncio.AbstractEventLoop | None, dead
 
 
 def countdown(timeout: float | None) -> Callable[[], float | None]:
-    """Return a function that gives the time limit of each attempt of a call that forks can interrupt."""
+    """Return a function that gives the time limit of each step of a call, from its first step on."""
     began: list[float] = []
 
     def left_s() -> float | None:
@@ -67,13 +70,11 @@ class LoopCall(Generic[T]):
         """
         self._work = work
         self.waiter = ThreadWaiter()
-        self.engine: Engine | None = None
         self._task: asyncio.Task[T] | None = None
         self._is_given_up = False
 
     def begin(self, engine: Engine) -> None:
         """Start the coroutine, and cancel it at once if the thread has given up. Call this on the event loop."""
-        self.engine = engine
         self._task = asyncio.get_running_loop().create_task(self._run(engine))
         self._task.add_done_callback(self._tell)
         if self._is_given_up:  # The waiting thread gave up before this task was created.
@@ -117,16 +118,16 @@ class LoopStart:
     def __init__(self) -> None:
         self.is_there = threading.Lock()
         self.is_there.acquire()
-        self.loop: asyncio.AbstractEventLoop | None = None
+        self.loop: ClientLoop | None = None
         self.engine: Engine | None = None
         self.stop: asyncio.Event | None = None
         self.error: OSError | None = None
         self.is_given_up = False
 
-    def tell(self, engine: Engine, stop: asyncio.Event) -> None:
+    def tell(self, loop: ClientLoop, engine: Engine, stop: asyncio.Event) -> None:
         """Tell the waiting thread that the event loop has started. Call this method on the event loop."""
         self.engine, self.stop = engine, stop
-        self.loop = asyncio.get_running_loop()
+        self.loop = loop
         if self.is_given_up:  # The waiting thread gave up before the event loop had started.
             stop.set()
         self.is_there.release()

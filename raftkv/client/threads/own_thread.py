@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import threading
+from collections.abc import Callable
 from typing import Final
 
 from raftkv.client.threads.ordered_calls import OrderedCalls
@@ -21,16 +22,24 @@ _this_thread: Final = threading.local()
 
 
 class ClientThread(threading.Thread):
-    """Runs the event loop of a blocking client."""
+    """Runs the event loop of a blocking client, which `owner` identifies."""
+
+    def __init__(self, target: Callable[[], None], owner: object) -> None:
+        super().__init__(target=target, name="raftkv-client", daemon=True)
+        self.owner = owner
 
     def run(self) -> None:
-        _this_thread.is_of_client = True
+        _this_thread.owner = self.owner
         super().run()
+
+
+def is_thread_of(owner: object) -> bool:
+    return getattr(_this_thread, "owner", None) is owner
 
 
 def is_client_thread() -> bool:
     """Return whether the caller runs on the thread of any blocking client."""
-    return hasattr(_this_thread, "is_of_client")
+    return hasattr(_this_thread, "owner")
 
 
 def _is_handled_here(record: logging.LogRecord) -> bool:

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -55,7 +55,6 @@ T = TypeVar("T")
 _RETRY_FIRST_S: Final = 0.02
 _RETRY_MAX_S: Final = 0.25
 _TIMER_GRAIN_S: Final = 0.001
-_DRAIN_STEP_S: Final = 0.002
 READING_S: Final = 0.1
 """A timer that is late by more than this shows that the process was paused. The client then waits this long before it
 considers a server silent, because responses might have arrived during the pause.
@@ -104,6 +103,10 @@ class Engine:
     @property
     def is_closed(self) -> bool:
         return self._closed
+
+    @property
+    def has_operations(self) -> bool:
+        return bool(self._queue or self._in_flight)
 
     @property
     def cluster_version(self) -> int:
@@ -230,12 +233,6 @@ class Engine:
         if self._watch_pool is None:
             self._watch_pool = WatchPool(self._pool.another())
         return self._watch_pool
-
-    async def drain(self, timeout: float, is_busy: Callable[[], bool] = bool) -> None:
-        """Wait until no operation is queued or in flight, and until not `is_busy`, for at most `timeout` seconds."""
-        end = time.monotonic() + timeout
-        while (self._queue or self._in_flight or self._others or is_busy()) and time.monotonic() < end:  # noqa: ASYNC110 - rare
-            await asyncio.sleep(_DRAIN_STEP_S)
 
     async def close(self, last: Sequence[Operation[Any]] = ()) -> None:
         """Stop the engine. Can be called several times.

@@ -95,7 +95,7 @@ class AsyncFollow(AsyncFeed[WatchBatch]):
                 raise Cancelled("the follow is closed")
             try:
                 revision, items = await self._client.sender.run(
-                    lambda engine: self._reading.wait(engine, state.read_at, left_s()), timeout, is_repeatable=True
+                    lambda engine: self._reading.wait(engine, state.read_at, left_s()), timeout
                 )
                 break
             except Compacted:
@@ -163,7 +163,7 @@ class StateReading:
         """
         limit = checked_patience(timeout)
         task = self._task
-        if task is None or self._engine is not engine:  # After a fork, the old task cannot continue.
+        if task is None or self._engine is not engine:  # In a forked child, the old task cannot continue.
             task = self._task = asyncio.get_running_loop().create_task(self._read(engine, revision))
             task.add_done_callback(take_error)
             self._engine = engine

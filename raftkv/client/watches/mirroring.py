@@ -24,7 +24,6 @@ from raftkv.client.limits import checked_patience
 from raftkv.client.operation import Operation
 from raftkv.client.pages import Pages
 from raftkv.client.threads.forwarding import described_by
-from raftkv.client.threads.loop_calls import countdown
 from raftkv.client.threads.ordered_calls import OrderedCalls
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.engine import Engine
@@ -152,12 +151,12 @@ class MirrorTask:
         return None
 
     def leave_to_parent(self) -> bool:
-        """Return True, because the mirror is updated in both processes after a fork."""
-        return True
+        """Both processes update the mirror after a fork, unless the parent is still creating it."""
+        return self._first_read is None or self._first_read.done()
 
     def stop_soon(self) -> None:
         """End the task. This method can be called on any thread."""
-        self._is_dropped = True  # During a fork, there is no event loop.
+        self._is_dropped = True  # A forked child might not have started its task yet.
         if self._task is not None:
             with contextlib.suppress(RuntimeError):  # If the event loop is closed, the task has already ended.
                 self._task.get_loop().call_soon_threadsafe(self.stop)
@@ -360,8 +359,7 @@ class Mirror(_MirrorValues, Closing):
 
     @described_by(AsyncMirror.wait)
     def wait(self, *, revision: int | None = None, timeout: float | None = None) -> int:
-        left_s = countdown(timeout)
-        return self._runner.run_anew(lambda _: self._task.wait(revision, left_s()), timeout)
+        return self._runner.run(lambda _: self._task.wait(revision, timeout), timeout)
 
     def close(self) -> None:
         """Stop updating. After this call, the dictionary keeps its last values."""
@@ -398,7 +396,7 @@ def mirror_in_thread(
         await task.start()
         return Mirror(task, runner)
 
-    return runner.run_anew(start, timeout)
+    return runner.run(start)  # `timeout` limits each request, but not the codec.
 
 
 class _OnEngine:
@@ -409,9 +407,7 @@ class _OnEngine:
         self.sender: Any = self
         self.last_watch: AsyncWatch | None = None
 
-    async def run(
-        self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None, *, is_repeatable: bool = False
-    ) -> T:
+    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None) -> T:
         return await work(self._engine)
 
     def watch(self, *, prefix: bytes, revision: int, timeout: float) -> AsyncWatch:

@@ -13,7 +13,6 @@ from raftkv.client.closing import AsyncFeed, Feed
 from raftkv.client.limits import checked_patience
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import described_by
-from raftkv.client.threads.loop_calls import countdown
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.engine import Engine
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor
@@ -187,7 +186,7 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
 class Watch(Feed[WatchBatch]):
     """A watch. Create it with `Client.watch`. Only one thread may use it at a time, but any thread may call `close`.
 
-    It uses an `AsyncWatch` on the client's event loop, and a new one after a fork.
+    It uses an `AsyncWatch` on the client's event loop, and a new one in a forked child.
     """
 
     client: object = None
@@ -204,7 +203,7 @@ class Watch(Feed[WatchBatch]):
         self._watch: AsyncWatch | None = None
         if not cursor.knows_beginning:
             with contextlib.suppress(RequestError):  # The `with` block of the watch raises the same error later.
-                runner.run_anew(self._see_beginning, timeout)
+                runner.run(self._see_beginning, timeout)
 
     async def _see_beginning(self, engine: Engine) -> None:
         """Read the revision after which the watch begins, within `BEGINNING_S`. This is done now, because the `with`
@@ -223,10 +222,9 @@ class Watch(Feed[WatchBatch]):
     @described_by(AsyncWatch.next)
     def next(self, *, timeout: float | None = None) -> WatchBatch:
         if not self._batches:
-            left_s = countdown(timeout)
 
             async def fetch(watch: AsyncWatch) -> None:
-                first = await watch.next(timeout=left_s())
+                first = await watch.next(timeout=timeout)
                 # Store the batches in this object instead of returning them. If a signal interrupted the waiting
                 # thread, returned batches would be lost.
                 self._batches.extend((first, *watch.buffered()))
@@ -277,13 +275,7 @@ class Watch(Feed[WatchBatch]):
                 raise Cancelled("the watch is closed", outcome=Outcome.NOT_APPLIED)
             return await work(self._on(engine))
 
-        while True:
-            try:
-                return self._runner.run(with_watch, timeout)
-            except Cancelled:
-                # If a fork has ended the event loop during this call, repeat the call on the new event loop.
-                if self._closed or not self._runner.goes_on_after([self._engine]):
-                    raise
+        return self._runner.run(with_watch, timeout)
 
     def _on(self, engine: Engine) -> AsyncWatch:
         """Return the asynchronous watch on this event loop, which continues the watch of an earlier event loop."""

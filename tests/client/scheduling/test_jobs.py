@@ -214,10 +214,10 @@ async def test_a_cancelled_get_keeps_no_job(endpoint: str, name: str) -> None:
         assert await queue.count() == 0
 
 
-async def test_a_job_that_was_taken_during_a_fork_is_not_lost(
+async def test_a_job_whose_claim_had_no_response_is_not_lost(
     endpoint: str, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A fork can close the connection before the client knows that it has the job. The next call returns this job."""
+    """The next call returns this job."""
     perform = Engine.perform
 
     async def lose_response(engine: Engine, operation: Operation[Any], timeout: float) -> Any:
