@@ -115,7 +115,18 @@ async def put_many(
     timeout: float | None,
 ) -> int:
     """Store many values; see `AsyncClient.put_many`."""
-    seconds, lifetime, window = sender.seconds(timeout), checked_lifetime(ttl, lease), Window()
+    return await store_chunks(sender, chunks(rows, lease), progress, checked_lifetime(ttl, lease), timeout)
+
+
+async def store_chunks(
+    sender: Sender,
+    parts: Iterable[Chunk],
+    progress: Callable[[int], object] | None,
+    lifetime: int | None,
+    timeout: float | None,
+) -> int:
+    """Send chunks, and return the number of their rows."""
+    seconds, window = sender.seconds(timeout), Window()
 
     async def settle() -> None:
         chunk, result = window.oldest()
@@ -141,7 +152,7 @@ async def put_many(
         return await sender.run(lambda _: taken(lifetime, keys=keys, timeout=seconds), seconds)
 
     try:
-        for chunk in chunks(rows, lease):
+        for chunk in parts:
             while window.must_settle(chunk):
                 await settle()
             window.add(chunk, sender.begin(chunk.operation(await shared_lease(len(chunk.keys))), seconds))

@@ -349,6 +349,12 @@ class Claim:
         else:
             await self._or_release(requests.transact(requests.store.postpone(job, paused)))
 
+    async def postpone(self, due_ns: int) -> None:
+        """Move the job to the delayed jobs, as if this attempt had not begun."""
+        job, requests = self.job, self._requests
+        notes = replace(job.ended(), earlier=job.notes.earlier - 1, due_ns=due_ns)
+        await self._or_release(requests.transact(requests.store.postpone(job, notes)))
+
     async def give_back(self) -> None:
         """Return a job that has not failed. This does not use up an attempt."""
         job, requests, notes = self.job, self._requests, self.job.ended()

@@ -6,11 +6,12 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 from typing import Any, Final, TypeVar
 
 from raftkv.client import calls
+from raftkv.client.bulk import CHUNK_BYTES, CHUNK_ROWS, Chunk, store_chunks
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.coordination.leasing import checked_ttl, checked_wait, not_in_time
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, DURATION_MAX_S, PAUSES_S, AttemptRules, Duration, seconds_of
@@ -131,6 +132,26 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
             await self._add(self._store.add(key, to_bytes(value, "value"), due_ns), timeout)
         return id_of(key).decode()
 
+    async def put_many(
+        self,
+        values: Iterable[Value],
+        *,
+        delay: Duration | None = None,
+        at: datetime | None = None,
+        progress: Callable[[int], object] | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Add any number of jobs in order, and return their number. They are sent in transactions, as by
+        `AsyncClient.put_many`, which describes `progress` and `timeout`. `delay` and `at` apply to all jobs.
+
+        Raises:
+            RequestError: some jobs were not added. The notes of the exception contain the number of added ones.
+        """
+        if isinstance(values, str | bytes | bytearray | Mapping):
+            raise TypeError(f"values is a {type(values).__name__}; it must be an iterable of values, such as a list")
+        parts = _chunks(self._store, values, _due_ns(delay, at))
+        return await store_chunks(self._client.sender, parts, progress, None, timeout)
+
     async def create(
         self,
         value: Value,
@@ -213,6 +234,7 @@ class JobQueue(Jobs, Iterator[Job]):
     """A queue of jobs. Create it with `Client.queue`."""
 
     put = blocking(AsyncJobQueue.put)
+    put_many = blocking(AsyncJobQueue.put_many)
     create = blocking(AsyncJobQueue.create)
     count = blocking(AsyncJobQueue.count)
     counts = blocking(AsyncJobQueue.counts)
@@ -260,6 +282,24 @@ def _delivered(kind: type[J], arguments: tuple[Any, ...]) -> J:
     job, (*_, claim, ticket, _) = kind(*arguments), arguments
     claim.kept, claim.is_delivered = ticket, True
     return job
+
+
+def _chunks(store: JobStore, values: Iterable[Value], due_ns: int) -> Iterator[Chunk]:
+    """Split new jobs into transactions. The times in their KEYs increase, so that they are distinct and in order."""
+    request, keys, size, at_ns = rpc_pb2.TxnRequest(), set[bytes](), 0, 0
+    for value in values:
+        data, at_ns = to_bytes(value, "value"), max(at_ns + 1, due_ns or time.time_ns())
+        key = new_key(None, at_ns)
+        puts = store.add(key, data, due_ns).success
+        job_bytes = sum(put.ByteSize() for put in puts)
+        if keys and (len(request.success) + len(puts) > CHUNK_ROWS or size + job_bytes > CHUNK_BYTES):
+            yield Chunk(frozenset(keys), request)
+            request, keys, size = rpc_pb2.TxnRequest(), set(), 0
+        request.success.extend(puts)
+        keys.add(key)
+        size += job_bytes
+    if keys:
+        yield Chunk(frozenset(keys), request)
 
 
 def _due_ns(delay: Duration | None, at: datetime | None) -> int:

@@ -305,6 +305,16 @@ class AsyncJob(TakenJob):
         reason = "the worker called fail()" if error is None else error
         await self._return(partial(self._claim.fail, reason, pause_s=pause_s, retry=retry), timeout)
 
+    async def postpone(self, delay: Duration, *, timeout: float | None = None) -> None:
+        """Return the job to the queue without using an attempt, for example because a service is busy.
+
+        Args:
+            delay: seconds, a `timedelta` or a text such as "5m", before which the job does not begin again.
+            timeout: seconds after which the client continues to send the request in the background.
+        """
+        due_ns = time.time_ns() + int(seconds_of("delay", delay) * 1e9)
+        await self._return(partial(self._claim.postpone, due_ns), timeout)
+
     async def __aenter__(self) -> Self:
         self._claim.kept = None
         self._entered_by = os.getpid()
@@ -346,6 +356,7 @@ class Job(TakenJob):
 
     done = blocking(AsyncJob.done)
     fail = blocking(AsyncJob.fail)
+    postpone = blocking(AsyncJob.postpone)
 
     def __enter__(self) -> Self:
         if_interrupted(self, self._claim.leave)

@@ -607,3 +607,29 @@ def test_errors_name_the_limits_that_the_server_was_started_with() -> None:
 def test_a_queue_cannot_be_pickled() -> None:
     with raftkv.connect() as kv, pytest.raises(TypeError, match="belongs to this process"):
         pickle.dumps(kv.queue("mails"))
+
+
+@pytest.mark.parametrize("delay", [None, "1h"])
+def test_put_many_adds_more_jobs_than_a_transaction_holds_in_order(
+    kv: raftkv.Client, name: str, delay: str | None
+) -> None:
+    queue = kv.queue(name)
+
+    assert queue.put_many(range(300), delay=delay) == 300
+
+    assert [job.json() for job in queue.jobs("delayed" if delay else "waiting")] == list(range(300))
+    with pytest.raises(TypeError, match="values is a str"):
+        queue.put_many("one job")
+
+
+async def test_a_postponed_job_keeps_its_only_attempt(endpoint: str, name: str) -> None:
+    async with raftkv.aio.connect(endpoint, timeout=WAIT_S) as kv:
+        queue = kv.queue(name, attempts=1)
+        await queue.put_many(["mail"])
+
+        for delay in (0, 0.01, "1h"):
+            async with await queue.get(timeout=WAIT_S) as job:
+                await job.postpone(delay)
+
+        assert job.attempt == 1
+        assert [(one.state, one.attempts, one.text) async for one in queue.jobs()] == [("delayed", 0, "mail")]
