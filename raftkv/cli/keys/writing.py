@@ -149,7 +149,7 @@ class Writer:
         ttl, is_evictable = expiry
         sender = self._sender
         leases = sender.evictable if is_evictable else sender.expiry
-        return leases.at_hand(ttl) or sender.runner.run_anew(
+        return leases.at_hand(ttl) or sender.runner.run(
             lambda _: leases.take(ttl, timeout=sender.timeout), sender.timeout, is_repeatable=True
         )
 
