@@ -251,7 +251,14 @@ class AsyncSender(Sender):
         return self._engine is not None and not self._is_closed
 
     async def close(self) -> None:
-        """Close the connections."""
+        """Return the jobs that have not begun, and close the connections."""
+        try:
+            if self.dispatchers and self.is_unclosed and self._loop is asyncio.get_running_loop():
+                await outwait(asyncio.ensure_future(self.dispatchers.close()))
+        finally:
+            await self._close_engine()
+
+    async def _close_engine(self) -> None:
         self._is_closed = True
         last = self.home.close()
         engine, loop = self._engine, self._loop

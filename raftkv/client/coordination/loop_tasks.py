@@ -59,6 +59,16 @@ class EngineProvider(Protocol):
 class Dispatchers(WeakValueDictionary[bytes, Any]):
     """The objects that take jobs for one client, by the name of their queue."""
 
+    is_closed = False
+
+    async def close(self) -> None:
+        """Take no more jobs, and return those that the program has not received. The leases must still exist, or other
+        workers would count the attempts of these jobs as failed.
+        """
+        self.is_closed = True
+        with suppress(Cancelled):  # The engine is already closed.
+            await asyncio.gather(*(one.close() for one in list(self.values())))
+
 
 class AsyncHome:
     """The engine and the background tasks of an `AsyncClient`."""

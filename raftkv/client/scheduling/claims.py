@@ -200,7 +200,6 @@ class Claim:
         is_ending: whether a request that finishes or returns the job was sent, and has not failed.
         is_ended: whether the worker has finished the job, or has decided to return it.
         is_settled: whether this has reached the store, or was refused.
-        is_delivered: whether the call that took the job has returned it to the program.
         kept: the ticket, while the job belongs to the program even without a reference: outside a `with` block.
         is_left: whether the job's block has ended without ending the job.
         leftover: what must still be sent for a job that the program has abandoned.
@@ -216,12 +215,14 @@ class Claim:
         self.began_at: float | None = None
         self.is_ending = self.is_ended = self.is_timed_out = self.is_on_thread = False
         self._requests = requests
-        self.is_settled = self.is_delivered = self.is_left = self._is_deleted = self._is_sending = False
+        self.is_settled = self.is_left = self._is_deleted = self._is_sending = False
         self._ending: Callable[[], Awaitable[None]] | None = None
         self.kept: Ticket | None = None
         self.leftover: Callable[[], Awaitable[None]] | None = None
         self._holder: dict[None, weakref.ref[Ticket] | None] = {}
         """The ticket, or None after a withdrawal. `setdefault` decides between threads in one step."""
+        self._delivery: dict[None, bool] = {}
+        """Decides likewise between `deliver` and `recall`."""
         self._listeners: set[Callable[[], None]] = set()
 
     @property
@@ -262,6 +263,20 @@ class Claim:
             return False
         self.began_at = time.monotonic()
         return True
+
+    @property
+    def is_delivered(self) -> bool:
+        """Whether the call that took the job has returned it to the program."""
+        return self._delivery.get(None, False)
+
+    def deliver(self) -> bool:
+        """Returns False if the job was recalled."""
+        return self._delivery.setdefault(None, True)
+
+    def recall(self) -> bool:
+        """Keep the job from the program, because the client closes. Returns False if the program has it."""
+        self.withdraw()
+        return not self._delivery.setdefault(None, False)
 
     def offer_again(self) -> None:
         self.began_at = None

@@ -28,6 +28,7 @@ from raftkv.client.scheduling.job_search import JobSearch
 from raftkv.client.scheduling.job_store import DUE_PAGE, NO_NOTES, JobStore, StoredJob
 from raftkv.client.scheduling.worker import TICK_S, Worker, bid_for, runs_alone
 from raftkv.client.sending import Sender
+from raftkv.client.transport.engine import closed_error
 from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, RequestError, Unavailable
 from raftkv.pb.job_keys import AHEAD_SHARE, CLAIMED_BYTES, CLAIMS_MAX
 
@@ -78,6 +79,8 @@ class Dispatcher:
         self._loop = loop = asyncio.get_running_loop()
         if is_loop and worker.is_stopped:
             return None
+        if self._all.is_closed:
+            raise closed_error()
         if (claim := worker.begin_next(ticket)) is not None:
             return claim
         call = _Call(worker, ticket, loop.create_future(), is_loop)
@@ -108,6 +111,8 @@ class Dispatcher:
         has_backlog = orders.is_offered and orders.free_count >= AHEAD_SHARE and not orders.is_held_up
         if not has_backlog or worker.ready or not worker.is_looping() or self._has_chores() or not is_recent(claim):
             return False
+        if self._all.is_closed:
+            return False
         # While this job runs, no other can begin alone. `valuerefs` is safe on any thread.
         if claim.bid.is_alone or any((queue := one()) and queue.waits_to_be_alone for one in self._all.valuerefs()):
             return False
@@ -129,6 +134,11 @@ class Dispatcher:
         """Call `HeldJobs.settle` from an interrupted thread or task."""
         with contextlib.suppress(RequestError):  # The client is closed.
             await sender.run(lambda _: self.held.settle())
+
+    async def close(self) -> None:
+        """End the waiting calls, and return the jobs that the program has not received."""
+        self._fail_calls(closed_error())
+        await self.held.return_unused()
 
     def wake_stopped(self) -> None:
         """End the loops of stopped workers. Can be called on any thread, and in a signal handler."""

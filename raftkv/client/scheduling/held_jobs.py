@@ -27,6 +27,8 @@ from raftkv.pb import rpc_pb2
 
 UNDO_MAX: Final = 90
 """Maximum number of unused claims that the last transaction of a client returns. Others use up an attempt."""
+RETURN_S: Final = 2.0
+"""Maximum time for which a closing client waits for the claims in flight, and returns unused ones."""
 ALONE_S: Final = 300.0
 """A job that has run for this long neither delays a job that must be alone, nor is it left alone any longer."""
 GUARD_AFTER_S: Final = 0.3
@@ -94,6 +96,27 @@ class HeldJobs:
         if orders := list(self.orders):
             await outwait(self._home.usable().spawn(until_known()))
 
+    async def return_unused(self) -> None:
+        """Before the client closes, return all jobs that the program has not received, also those still in flight."""
+        engine, end = self._home.usable(), time.monotonic() + RETURN_S
+        returning: dict[Claim | Order, asyncio.Task[None]] = {}
+
+        async def undo(order: Order) -> None:
+            await self._ordering.undo(order)
+
+        self._on_tick()
+        while not engine.is_closed and time.monotonic() < end:
+            is_known = not self.in_flight()  # First, because a thread adds its claims before its order ends.
+            for order in list(self.orders):
+                if not order.is_in_flight and order in self.orders and order not in returning:
+                    returning[order] = engine.spawn(self._see_through(order, partial(undo, order)))
+            for claim in list(self._claims):
+                if claim not in returning and claim.recall():
+                    returning[claim] = engine.spawn(self._see_through(claim, claim.give_back))
+            if is_known and all(task.done() for task in returning.values()):
+                return
+            await asyncio.sleep(0.002)
+
     def start(self) -> None:
         if self._tending is None or self._tending.done():
             self._home.add(self)
@@ -154,7 +177,7 @@ class HeldJobs:
                 "finish each job with `with job:`, job.done() or job.fail()",
                 *(self._requests.store.label, len(unfinished), unfinished[0]),
             )
-        unused = [claim.bid for claim in list(self._claims) if claim.withdraw() or not claim.is_delivered]
+        unused = [claim.bid for claim in list(self._claims) if claim.recall()]
         undo = [self._requests.store.undo_claim(bid.job, bid.token) for bid in (*self.bids, *unused)]
         self.bids, self.orders, self._claims = [], {}, {}
         if not undo:

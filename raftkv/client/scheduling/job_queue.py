@@ -25,6 +25,7 @@ from raftkv.client.sending import Requester, SendingClient
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import blocking, described_by, finished
 from raftkv.client.transaction import TxnOperation
+from raftkv.client.transport.engine import closed_error
 from raftkv.errors import ConfigError
 from raftkv.pb import rpc_pb2
 
@@ -280,7 +281,9 @@ async def _add(sender: Requester, store: JobStore, request: rpc_pb2.TxnRequest, 
 def _delivered(kind: type[J], arguments: tuple[Any, ...]) -> J:
     """Create a job. Up to the last step, an interrupt returns it to the queue."""
     job, (*_, claim, ticket, _) = kind(*arguments), arguments
-    claim.kept, claim.is_delivered = ticket, True
+    if not claim.deliver():
+        raise closed_error()
+    claim.kept = ticket
     return job
 
 

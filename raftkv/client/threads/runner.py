@@ -283,10 +283,14 @@ class Runner:
 
     def close(self) -> None:
         """Stop the thread. This method can be called several times."""
-        if self.can_wait:
-            self._close()
-        else:
+        if not self.can_wait:
             self.forget()
+            return
+        try:
+            if self.dispatchers:
+                self.run_if_open(lambda _: self.dispatchers.close())
+        finally:
+            self._close()
 
     @_locked
     def _end_for_good(self) -> None:

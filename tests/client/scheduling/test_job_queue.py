@@ -17,7 +17,11 @@ import raftkv
 import raftkv.aio
 import raftkv.testing
 from raftkv.client.coordination import lease_calls, loop_tasks
+from raftkv.client.operation import TXN
+from raftkv.client.scheduling.job_orders import CLAIM
 from raftkv.client.scheduling.job_store import DIED
+from raftkv.client.scheduling.leading import this_process
+from raftkv.client.transport.engine import Engine
 from tests.support import WAIT_S, free_port, wait_for
 
 pytestmark = pytest.mark.usefixtures("patient_leaving")
@@ -633,3 +637,33 @@ async def test_a_postponed_job_keeps_its_only_attempt(endpoint: str, name: str) 
 
         assert job.attempt == 1
         assert [(one.state, one.attempts, one.text) async for one in queue.jobs()] == [("delayed", 0, "mail")]
+
+
+@pytest.mark.parametrize("is_blocking", [True, False])
+async def test_a_job_whose_claim_is_in_flight_when_the_client_closes_keeps_its_attempt(
+    endpoint: str, name: str, is_blocking: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    perform, is_claimed = Engine.perform, threading.Event()
+
+    async def respond_late(engine: Engine, operation: Any, timeout: float) -> Any:
+        response = await perform(engine, operation, timeout)
+        if operation.kind in (TXN, CLAIM) and this_process().encode() in operation.request:
+            monkeypatch.setattr(Engine, "perform", perform)
+            is_claimed.set()
+            await asyncio.sleep(0.2)
+        return response
+
+    monkeypatch.setattr("raftkv.client.scheduling.held_jobs.RETURN_S", WAIT_S)
+    async with raftkv.aio.connect(endpoint, timeout=WAIT_S) as kv:
+        await kv.queue(name).put("mail")
+        monkeypatch.setattr(Engine, "perform", respond_late)
+        closing: Any = (raftkv.connect if is_blocking else raftkv.aio.connect)(endpoint, timeout=WAIT_S)
+        get = closing.queue(name, attempts=1).get
+        taking = asyncio.create_task(asyncio.to_thread(get) if is_blocking else get())
+        assert await asyncio.to_thread(is_claimed.wait, WAIT_S)
+
+        await (asyncio.to_thread(closing.close) if is_blocking else closing.close())
+
+        with pytest.raises(raftkv.Cancelled):
+            await taking
+        assert [(one.state, one.attempts) async for one in kv.queue(name).jobs()] == [("waiting", 0)]
