@@ -150,7 +150,7 @@ class Writer:
         sender = self._sender
         leases = sender.evictable if is_evictable else sender.expiry
         return leases.at_hand(ttl) or sender.runner.run(
-            lambda _: leases.take(ttl, timeout=sender.timeout), sender.timeout, is_repeatable=True
+            lambda _: leases.take(ttl, timeout=sender.timeout), sender.timeout
         )
 
 
