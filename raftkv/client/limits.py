@@ -53,9 +53,10 @@ class Limits:
         queue_operations_max: maximum number of operations in the queue. If the queue is full, new callers wait.
         queue_bytes_max: maximum total size of the operations in the queue.
         stall_s: if a server sends nothing for this number of seconds while calls wait for a response, the client
-            switches to the next endpoint, or connects again to its only one. It waits longer after slow responses,
-            and less after a move to the leader.
-        connect_timeout_s: time limit of an attempt to connect, in seconds.
+            tries to connect to the next endpoint, or again to its only one. It moves if the new connection answers
+            first. It waits longer on a slow link and after slow responses, and less after a move to the leader.
+        connect_timeout_s: time limit of the first attempt to connect, in seconds. It doubles after each timeout, up
+            to 8 s.
     """
 
     flights_max: int = 4

@@ -29,6 +29,7 @@ async def test_the_first_of_several_endpoints_that_connect_together_is_used(monk
         return await all_at_once.wait()
 
     monkeypatch.setattr(Connection, "connect", connect)
+    monkeypatch.setattr(Connection, "is_ready", True)
     monkeypatch.setattr(pool_module, "STAGGER_S", 0.001)
     addresses = [f"127.0.0.1:{port}" for port in range(1, 21)]
     pool = Pool(Access(tuple(addresses)), Limits(connect_timeout_s=WAIT_S))

@@ -15,7 +15,7 @@ from raftkv.errors import TIMED_OUT, Code
 from tests.client.balancer import one_address
 from tests.client.fakes import failure
 from tests.client.test_direct_line import warm
-from tests.support import WAIT_S, eventually
+from tests.support import WAIT_S
 
 
 @pytest.fixture
@@ -44,7 +44,16 @@ def test_a_slow_response_extends_the_wait_for_a_while_up_to_half_of_the_timeout(
     assert [wait_s(silence, 3), wait_s(silence, 3, timeout=2), wait_s(silence, 3 + SLOW_MEMORY_S)] == [4, 1, 0.5]
     for _ in range(10):
         silence.answered(3, 3.001)
-    assert wait_s(silence, 4) == 0.5
+    assert wait_s(silence, 4) == 0.501
+
+
+def test_a_slow_link_extends_the_wait_however_rare_the_calls_are():
+    silence = Silence(0.5, 3)
+    silence.connected(1.6)
+    assert wait_s(silence, 1) == 2.1
+
+    silence.answered(1, 1.8)
+    assert wait_s(silence, 1000) == 1.3
 
 
 def test_responses_just_within_the_wait_extend_it_also_at_the_leader():
@@ -67,8 +76,12 @@ def test_short_timeouts_reconnect_less_often_once_all_endpoints_were_silent():
     assert waits == [-0.3, -0.3, 0.2, 0.2, 0.5]
 
 
-def test_a_large_request_gets_time_to_reach_a_single_endpoint():
-    assert [wait_s(Silence(0.5, count), 1, size=10**6) for count in (1, 3)] == [10.5, 0.5]
+def test_a_large_request_gets_time_to_travel_but_only_half_of_its_timeout_with_several_endpoints():
+    assert [wait_s(Silence(0.5, count), 1, size=10**6, timeout=6) for count in (1, 3)] == [10.5, 3.5]
+
+
+def test_many_small_requests_do_not_keep_a_client_at_one_of_several_endpoints():
+    assert [Silence(0.5, count).upload_bytes([100] * 2000 + [50_000]) for count in (1, 3)] == [250_000, 50_000]
 
 
 def test_a_client_that_has_moved_to_the_leader_waits_for_one_election_timeout():
@@ -175,7 +188,7 @@ async def test_leases_watches_and_connecting_leave_a_paused_member_behind_one_ad
 
 
 @pytest.mark.long
-async def test_a_quiet_watch_from_before_a_compaction_survives_a_pause_of_its_server(monkeypatch, caplog):
+async def test_a_quiet_watch_from_before_a_compaction_survives_a_pause_of_its_server(monkeypatch):
     monkeypatch.setattr("raftkv.client.watches.watch_pool.LIFE_S", WAIT_S)
     with raftkv.testing.cluster(1) as cluster:
         async with cluster.connect_async(timeout=WAIT_S) as kv, kv.watch("quiet") as watch:
@@ -183,7 +196,7 @@ async def test_a_quiet_watch_from_before_a_compaction_survives_a_pause_of_its_se
             await kv.compact((await kv.put("other", 2)).revision)
             cluster.pause("n1")
             counting = asyncio.create_task(kv.increment("count"))
-            await eventually(lambda: caplog.text.count("lost ") >= 2)
+            await asyncio.wait([counting], timeout=2)  # Long enough for calls and watches to doubt the server.
             cluster.resume("n1")
 
             assert (await counting, await kv.increment("count")) == (1, 2)

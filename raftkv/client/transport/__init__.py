@@ -19,11 +19,10 @@ NOT_APPLIED, or UNKNOWN if the deadline has passed while the write was in flight
 server has no sessions, as with etcd, the client sends a write again only if the first attempt was certainly not
 applied.
 
-**Endpoints.** The client uses one endpoint until this endpoint fails. When the connection to the current endpoint
-breaks, the client tries the other endpoints at once. If the endpoint sends nothing for half a second while calls are
-waiting, the client sends new operations to another endpoint. If an operation still waits for a response and can be
-repeated safely, the client sends the operation to the new endpoint, too (`silence.py`, `pool.py`). A client that writes
-often moves to the leader (`leader_search.py`).
+**Endpoints.** The client keeps its connection until it is broken, or another one has answered (`pool.py`). If the server
+sends nothing for half a second while calls are waiting (`silence.py`), the client tries the other endpoints beside it.
+If one of them answers first, it gets the new operations, and those unanswered ones that can be repeated safely. A client
+that writes often moves to the leader (`leader_search.py`).
 
 **Connections** use HTTP/2 on the event loop (`raftkv.net.http2`, `channel.py`), or the program's grpcio channels
 (`grpcio_channel.py`). `interface.py` has what the two have in common.

@@ -181,6 +181,7 @@ class Channel(asyncio.Protocol):
 
     Attributes:
         trouble: why the connection has ended.
+        is_kept: whether the client has no other connection. It then sends no pings, and never ends this one for silence.
     """
 
     def __init__(self, authority: str, *, is_secure: bool) -> None:
@@ -196,6 +197,7 @@ class Channel(asyncio.Protocol):
         self._timer: asyncio.TimerHandle | None = None
         self.trouble = "the connection broke"
         self.answered_at = 0.0
+        self.is_kept = False
         self._has_failed = False
         self.on_end: Callable[[], None] = lambda: None
         """Called at least once when the server accepts no further calls."""
@@ -317,8 +319,12 @@ class Channel(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._carrier = Connection(self._outgoing.append, None, LIMITS, on_done=lambda: None)
+        self._carrier.on_incomplete = self._note_data  # On a narrow link, one frame can take seconds.
         self._carrier.greet()
         self.flush()
+
+    def _note_data(self) -> None:
+        self.answered_at = time.monotonic()
 
     def data_received(self, data: bytes) -> None:
         try:
@@ -362,7 +368,7 @@ class Channel(asyncio.Protocol):
             self._timer = self._loop.call_later(ASK_AFTER_S, self._look, self._carrier.signs_of_life)
 
     def _look(self, signs: int) -> None:
-        if self._carrier.streams and self._carrier.signs_of_life == signs:
+        if self._carrier.streams and self._carrier.signs_of_life == signs and not self.is_kept:
             self._carrier.ping()
             self.flush()
             self._timer = self._loop.call_later(SIGN_S, self._give_up, signs)

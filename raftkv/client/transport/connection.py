@@ -22,7 +22,7 @@ from raftkv.client.operation import Kind
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.batch_stream import Answer, BatchStream
 from raftkv.client.transport.channel import Channel
-from raftkv.client.transport.interface import GrpcCall, GrpcChannel
+from raftkv.client.transport.interface import HEALTH_CHECK, GrpcCall, GrpcChannel
 from raftkv.client.transport.login import AUTHENTICATE, Login, is_over, needs_none
 from raftkv.client.transport.outcomes import CLOSED, CallFailed, failure_of, unreadable
 from raftkv.client.transport.silence import Silence
@@ -48,6 +48,7 @@ class Connection:
         silence: decides when to leave the server; shared by the connections of a pool.
         loop: the event loop to which the connection belongs.
         refusal: why the attempt to connect failed; empty if unknown.
+        connect_s: how long it took to connect.
         batches: whether the server supports batches; None: unknown.
         sessions: whether the server has sessions; None: unknown.
         cluster_version: as the last response to a batch has reported it; 0: unknown.
@@ -62,6 +63,7 @@ class Connection:
         self.silence = silence or Silence(Limits().stall_s, 1)
         self.loop = asyncio.get_running_loop()
         self.refusal = ""
+        self.connect_s = 0.0
         self.batches: bool | None = None
         self.sessions: bool | None = None
         self.cluster_version = 0
@@ -102,11 +104,13 @@ class Connection:
 
     async def connect(self) -> bool:
         """Connect. Returns False if the server refused the connection. The caller must limit the time to connect."""
+        began = time.monotonic()
         try:
             self._channels.append(await self._dial())
         except NotConnected as error:
             self.refusal = str(error)
             return False
+        self.connect_s = time.monotonic() - began
         return True
 
     async def _dial(self) -> GrpcChannel:
@@ -116,6 +120,23 @@ class Connection:
             await channel.close()
             raise NotConnected(CLOSED.message)
         return channel
+
+    async def probe(self, timeout: float) -> bool:
+        """Return whether a server answers a call that needs no login. A lasting error is an answer, too."""
+        try:
+            channel = self._free_channel() or await self._another_channel()
+            await channel.ask(HEALTH_CHECK, b"", timeout)
+        except (CallEnded, CallFailed) as error:
+            failure = error.failure if isinstance(error, CallFailed) else failure_of(error.end)
+            if failure.is_silence or failure.is_transient:
+                self.refusal = failure.message
+                return False
+        return True
+
+    def keep(self, *, is_kept: bool) -> None:
+        """See `Channel.is_kept`."""
+        if self._channels and isinstance(first := self._channels[0], Channel):
+            first.is_kept = is_kept
 
     def call_at_end(self, function: Callable[[], None]) -> None:
         """Call a function when `is_ready` becomes false. It replaces an earlier one. grpcio reports no such event."""

@@ -34,6 +34,7 @@ from raftkv.client.transport.operation_queue import NEVER, InFlightCall, Operati
 from raftkv.client.transport.outcomes import CallFailed, Failure, failure_in_answer, is_unserved, too_late
 from raftkv.client.transport.pool import Pool, ask_one
 from raftkv.client.transport.session import Session
+from raftkv.client.transport.silence import RECHECK_S
 from raftkv.client.watches.watch_pool import WatchPool
 from raftkv.errors import (
     BATCH_ANSWERS_TOO_LARGE,
@@ -52,8 +53,6 @@ from raftkv.version import COMPOUND_COMMANDS
 
 T = TypeVar("T")
 
-_RETRY_FIRST_S: Final = 0.02
-_RETRY_MAX_S: Final = 0.25
 _TIMER_GRAIN_S: Final = 0.001
 READING_S: Final = 0.1
 """A timer that is late by more than this shows that the process was paused. The client then waits this long before it
@@ -77,6 +76,7 @@ class Engine:
         self._limits = limits
         self._loop = asyncio.get_running_loop()
         self._pool = Pool(access, limits)
+        self._pool.on_change, self._pool.on_replaced = self._flush_soon, self._leave
         self._search = LeaderSearch(self._pool, is_wanted=access.prefer_leader)
         self._moving: asyncio.Timeout | None = None
         """The time limit of a move to the leader, during which nothing is sent."""
@@ -89,14 +89,10 @@ class Engine:
         self._beside: set[asyncio.Task[None]] = set()
         self._first: set[asyncio.Future[Any]] = set()
         """Operations that were sent with `ask_first`, and that have no response yet."""
-        self._connecting: asyncio.Task[None] | None = None
-        self._is_reachable = False  # Whether the last attempt to connect succeeded.
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = NEVER
         self._awake_since = 0.0  # Time at which this process last continued after a pause.
         self._flush_due = False
-        self._failures = 0  # Number of consecutive failures of all endpoints together.
-        self._resume_at = 0.0
         self._trouble = ""  # Why no server has answered since the last response, for the text of a DeadlineExceeded.
         self._closed = False
 
@@ -151,7 +147,8 @@ class Engine:
         if operation.waiter.done():
             self._note_end(call, None)
         else:
-            self._leave_stalled(call)
+            self._doubt(call)
+            self._repeat(call)  # The engine's connection might work, although that of the caller does not.
         self._landed(call)
 
     async def perform(self, operation: Operation[T], timeout: float) -> T:
@@ -252,7 +249,7 @@ class Engine:
             for operation in call.operations:
                 operation.fail(unanswered_error(operation))
         await asyncio.sleep(0)  # Before the tasks are cancelled, let them process the results of their operations.
-        tasks = [*self._others, *self._beside, *([self._connecting] if self._connecting else [])]
+        tasks = [*self._others, *self._beside]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -265,10 +262,7 @@ class Engine:
         await self._pool.close()
 
     async def _send_last(self, operations: Sequence[Operation[Any]]) -> None:
-        connection = self._pool.current
-        if connection is None or not connection.is_ready:
-            connection = await self._pool.connect()
-        if connection is not None:
+        if (connection := await self._pool.connect()) is not None:
             calls = (connection.call_unary(one.kind, one.request, LAST_S) for one in operations)
             await asyncio.gather(*calls, return_exceptions=True)
 
@@ -282,9 +276,8 @@ class Engine:
             head = queue.first()
             if head is None:
                 break
-            connection = pool.current
-            if connection is None or not connection.is_ready:
-                self._reconnect(connection)
+            connection = pool.usable()
+            if connection is None:
                 break
             if self._search.is_due(connection):
                 self._search.begin(connection)
@@ -416,8 +409,13 @@ class Engine:
             if call.connection is self._pool.current:
                 silence.timed_out(call.started, min(now, call.latest))
                 self._arm(now)  # Other calls stall sooner now.
-        elif call.operations[0].kind.path not in NO_SIGN_OF_LIFE and not call.is_overtaken:
+        elif call.is_overtaken:
+            return
+        elif call.operations[0].kind.path not in NO_SIGN_OF_LIFE:
             silence.answered(call.started, now)
+        elif len(self._in_flight) == 1:  # No other call shows that the server hangs.
+            silence.measured(now - call.started, now)
+            self._pool.trust(call.connection)
 
     def _landed(self, call: InFlightCall) -> None:
         """Free the slot of a finished call. `_flush` is scheduled after the callers that were just woken, so that it
@@ -477,7 +475,7 @@ class Engine:
                     self._trouble = operation.trouble
         self._queue.put_back(too_large)
         if is_lost:
-            self._leave(call.connection)
+            self._pool.reject(call.connection)
         if again:
             self._queue.put_back(again)
         else:
@@ -485,7 +483,6 @@ class Engine:
 
     def _succeeded(self) -> None:
         """Record that a server has answered a call."""
-        self._failures = 0
         self._trouble = ""
 
     def _failure_in(self, answer: store_pb2.Answer, result: str | None) -> Failure:
@@ -507,7 +504,7 @@ class Engine:
             connection.sessions = False
         if failure.is_transient or (is_of_a_session and failure.is_silence):
             self._trouble = f"{connection.address}: {failure.message}"
-            self._leave(connection)
+            self._pool.reject(connection)
         self._queue.put_back(again)
 
     def _is_to_go_again(self, call: InFlightCall, operation: Operation[Any], failure: Failure) -> bool:
@@ -539,39 +536,6 @@ class Engine:
         operation.fail(failure.error(operation))
         return False
 
-    def _leave(self, connection: Connection) -> None:
-        """Switch to the next endpoint. The client pauses before the next attempt only if all endpoints have failed."""
-        if connection is self._pool.current:
-            self._failed(1)
-        self._pool.drop(connection)
-
-    def _failed(self, attempts: int) -> None:
-        self._failures += attempts
-        rounds = self._failures // len(self._pool.addresses)
-        if rounds:
-            self._resume_at = time.monotonic() + min(_RETRY_FIRST_S * 2 ** min(rounds - 1, 8), _RETRY_MAX_S)
-
-    def _reconnect(self, lost: Connection | None) -> None:
-        if lost is not None:
-            self._pool.drop(lost)
-        if self._connecting is not None:
-            return
-        if self._resume_at > time.monotonic():
-            self._arm(self._resume_at)
-        else:
-            self._connecting = self._own(self._connect())
-
-    async def _connect(self) -> None:
-        try:
-            connection = await self._pool.connect()
-        finally:
-            self._connecting = None
-        self._is_reachable = connection is not None
-        if connection is None:
-            self._trouble = self._pool.trouble
-            self._failed(len(self._pool.addresses))
-        self._flush_soon()
-
     # Deadlines.
 
     def _arm(self, at: float) -> None:
@@ -601,18 +565,20 @@ class Engine:
                 what = "it was sent and had no answer"
             elif operation.was_sent:
                 what, kind = "no server could execute it", Unserved
-            if not self._is_reachable:
-                why, kind = self._pool.trouble, Unreachable
             why = self._trouble or operation.trouble or why
+            if not self._pool.is_reachable:
+                why, kind = self._pool.trouble, Unreachable
             operation.fail(too_late(f"{what} ({why})", operation.outcome_unsent, kind=kind))
-        next_at = min(self._queue.earliest, self._resume_at if self._queue and self._resume_at > now else NEVER)
-        size = sum(len(o.request) for call in self._in_flight if not call.moved for o in call.operations)
+        next_at = self._queue.earliest
+        unanswered = (len(o.request) for call in self._in_flight if not call.moved for o in call.operations)
+        size = self._pool.silence.upload_bytes(unanswered)
         for call in list(self._in_flight):
             if call.earliest <= now:
                 self._expire(call, now)
-            if self._stall_check_at(call, size) <= now:
-                self._leave_stalled(call)
-            next_at = min(next_at, call.earliest, self._stall_check_at(call, size))
+            if (check_at := self._stall_check_at(call, size)) <= now:
+                self._doubt(call)
+                check_at = now + RECHECK_S
+            next_at = min(next_at, call.earliest, check_at)
         if next_at < NEVER:
             self._arm(next_at)
         self._flush_soon()
@@ -631,20 +597,32 @@ class Engine:
     def _stall_check_at(self, call: InFlightCall, size: int) -> float:
         return NEVER if call.moved else max(call.stalls_at(size), self._awake_since + READING_S)
 
-    def _leave_stalled(self, stalled: InFlightCall) -> None:
-        """Leave a silent server, and send its repeatable operations elsewhere."""
+    def _doubt(self, stalled: InFlightCall) -> None:
         self._trouble = f"{stalled.connection.address} accepts calls and does not answer"
-        self._leave(stalled.connection)
+        if stalled.connection is self._pool.current:
+            self._pool.doubt(stalled.connection, holds=not stalled.is_stalled)
+            stalled.is_stalled = True
+        else:
+            self._leave(stalled.connection, is_silent=True)
+
+    def _leave(self, connection: Connection, is_silent: bool) -> None:
+        """Send the repeatable operations of a replaced connection again, unless its server still answers."""
+        if not is_silent:
+            return
         if self._watch_pool is not None:
-            self._watch_pool.suspect(stalled.connection.address)
+            self._watch_pool.suspect(connection.address)
         for call in self._in_flight:
-            if call.connection is stalled.connection and not call.moved:
-                moving = [o for o in call.operations if o.is_repeatable and not o.waiter.done()]
-                for operation in moving:
-                    operation.moves += 1
-                    operation.in_doubt |= not operation.kind.reads
-                call.moved = True
-                self._queue.put_back(moving)
+            if call.connection is connection:
+                self._repeat(call)
+
+    def _repeat(self, call: InFlightCall) -> None:
+        if not call.moved:
+            moving = [o for o in call.operations if o.is_repeatable and not o.waiter.done()]
+            for operation in moving:
+                operation.moves += 1
+                operation.in_doubt |= not operation.kind.reads
+            call.moved = True
+            self._queue.put_back(moving)
 
 
 def _hurry(move: asyncio.Timeout, operation: Operation[Any]) -> None:

@@ -25,7 +25,7 @@ import grpc.aio
 
 from raftkv.client.cancelling import is_cancelled
 from raftkv.client.transport.channel import CLOSE_S
-from raftkv.client.transport.interface import NO_SIGN_OF_LIFE, Metadata
+from raftkv.client.transport.interface import HEALTH_CHECK, NO_SIGN_OF_LIFE, Metadata
 from raftkv.errors import Code, ConfigError
 from raftkv.net.grpc_messages import OUTCOME_KEY
 from raftkv.net.grpc_status import CallEnded, End, NotConnected
@@ -33,7 +33,6 @@ from raftkv.system.daemon_call import fill
 
 T = TypeVar("T")
 
-_HEALTH_CHECK: Final = "/grpc.health.v1.Health/Check"
 _HEALTH_CHECK_S: Final = 10.0
 _NEVER_SENT: Final = "failed to connect to all addresses"
 """Beginning of the text with which grpcio fails a call that has found no connection."""
@@ -73,7 +72,7 @@ class GrpcioChannels:
         """
         channel = GrpcioChannel(self._by_name[name])
         try:
-            await channel.ask(_HEALTH_CHECK, b"", _HEALTH_CHECK_S)
+            await channel.ask(HEALTH_CHECK, b"", _HEALTH_CHECK_S)
         except CallEnded as error:
             if not channel.is_open or error.end.code is Code.DEADLINE_EXCEEDED:
                 raise NotConnected(str(error)) from None

@@ -12,6 +12,7 @@ from raftkv.pb import paths
 
 Metadata = Sequence[tuple[str, str]]
 
+HEALTH_CHECK: Final = "/grpc.health.v1.Health/Check"
 NO_SIGN_OF_LIFE: Final = frozenset({paths.LEASE_KEEP_ALIVE})
 """Responses to these RPCs do not end a silence, because a member whose disk hangs still sends them."""
 

@@ -79,7 +79,7 @@ class LeaderSearch:
             self._next_at = time.monotonic() + self._pause_s
             for other in others:
                 if other is not self._pool.current:
-                    self._pool.drop(other)
+                    self._pool.retire(other)
 
 
 async def _leads(connection: Connection, cluster_id: int) -> bool:

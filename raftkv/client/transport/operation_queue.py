@@ -144,7 +144,7 @@ class OperationQueue:
 class InFlightCall:
     """A batch or a single operation that was sent, and has no response yet."""
 
-    __slots__ = ("batched", "connection", "earliest", "latest", "moved", "operations", "started")
+    __slots__ = ("batched", "connection", "earliest", "is_stalled", "latest", "moved", "operations", "started")
 
     def __init__(self, connection: Connection, operations: list[Operation[Any]], *, batched: bool) -> None:
         deadlines = [operation.deadline for operation in operations]
@@ -154,6 +154,7 @@ class InFlightCall:
         self.started = time.monotonic()
         self.earliest = min(deadlines)
         self.latest = max(deadlines)
+        self.is_stalled = False  # Whether this call has already caused a doubt.
         self.moved = False  # Whether repeatable operations of this call were queued again for another endpoint.
 
     def stalls_at(self, size: int = 0) -> float:

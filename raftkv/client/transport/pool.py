@@ -1,24 +1,30 @@
-"""Chooses the endpoint. The client keeps one until it fails, or until `leader_search.py` finds a better one.
+"""Chooses the connection, by one rule: the client keeps its connection until it is broken, or another one has answered.
 
-    current ──lost / stalled / rejects──► retired ──its last call ends──► closed
-       ▲
-       └── the first attempt that connects
+    current ──silent / rejects──► doubted ──another one answers──► retired ──its last call ends──► closed
+       ▲                             │                                ▲
+       └──it sends data, or no ──────┘          current ──broken──────┘
+          other one answers
 
-If an endpoint refuses the connection, or does not answer within `STAGGER_S`, the next one is tried, too. A single
-endpoint that does not answer gets a second attempt, which a load balancer can lead to another member.
+A doubt only starts attempts to connect, one for each endpoint. The next endpoint is tried when the previous one has
+refused, or has not answered within `STAGGER_S`. The doubted address comes last, because a load balancer can lead it to
+another member. `silence.py` decides when to doubt, and `endpoint.py` paces the attempts.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping, Sequence
+import math
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from typing import Final
 
 from raftkv.client.limits import Limits
 from raftkv.client.operation import Operation, T
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
+from raftkv.client.transport.endpoint import Endpoint
 from raftkv.client.transport.outcomes import CLOSED, CallFailed, too_late
 from raftkv.client.transport.silence import Silence
 from raftkv.errors import Outcome, Unavailable
@@ -29,84 +35,112 @@ log.addHandler(logging.NullHandler())
 
 STAGGER_S: Final = 0.15
 """If an endpoint has not answered after this time, the client tries the next endpoint in parallel."""
+HOLD_S: Final = 0.25
+"""Maximum time for which new calls wait for the result of a doubt. A write to a hanging server might stay unknown."""
 
 
 class Pool:
-    """The endpoints of one client.
+    """The connections of a client for one purpose.
 
     Attributes:
         addresses: "HOST:PORT" or "https://HOST:PORT", in order of preference.
-        current: the connection in use; None before `connect`, and after the connection was lost.
+        current: the connection in use; None before the first one, and after it has broken.
+        is_reachable: whether there is a connection, or no attempt has failed since the last one.
+        on_change: called when `usable` might have another result.
+        on_replaced: called with a doubted connection when another one has answered, and with whether it was silent.
     """
 
-    def __init__(self, access: Access, limits: Limits) -> None:
+    def __init__(self, access: Access, limits: Limits, endpoints: Mapping[str, Endpoint] | None = None) -> None:
         self.addresses = access.endpoints
         self.current: Connection | None = None
+        self.is_reachable = False
         self.silence = Silence(limits.stall_s, len(self.addresses))
+        self.on_change: Callable[[], None] = lambda: None
+        self.on_replaced: Callable[[Connection, bool], None] = lambda *_: None
         self._limits = limits
         self._access = access
-        self._refusals: dict[str, str] = {}
+        self._endpoints = endpoints or {address: Endpoint(address) for address in self.addresses}
         self._next = 0
+        self._attempts: dict[str, asyncio.Task[None]] = {}
+        self._has_tried = False
+        self._doubted_at = -math.inf
+        """Data that arrives later ends the doubt. Infinite if the server has rejected a call."""
+        self._hold: asyncio.TimerHandle | None = None
+        self._changed = asyncio.Event()
         self._open: set[Connection] = set()
-        self._closing: set[asyncio.Task[None]] = set()
+        self._ending: set[asyncio.Task[None]] = set()
         self._is_closed = False
 
     @property
     def trouble(self) -> str:
         """The reason why there is no connection, if known."""
-        return cannot_connect(self.addresses, self._refusals)
+        return cannot_connect(self.addresses, {address: one.refusal for address, one in self._endpoints.items()})
 
     def another(self) -> Pool:
         """Return a pool for the same endpoints with its own connections."""
-        return Pool(self._access, self._limits)
+        return Pool(self._access, self._limits, self._endpoints)
 
-    def drop(self, connection: Connection) -> None:
-        """Retire a failed connection, and advance to the next endpoint. Further calls for it do not advance again."""
+    def usable(self) -> Connection | None:
+        """Return the connection for new calls. After None, ask again at the next change."""
+        current = self.current
+        if current is not None and current.is_ready:
+            return None if self._hold is not None and self._wants_another else current
+        if current is not None:
+            self.reject(current)
+        self._search()
+        return None
+
+    async def connection(self) -> Connection:
+        """Wait for the connection for new calls. Raises CallFailed if the pool is closed."""
+        while (connection := self.usable()) is None:
+            self._require_open()
+            self._changed.clear()
+            await self._changed.wait()
+        return connection
+
+    async def connect(self) -> Connection | None:
+        """Return the current connection. If there is none, try each endpoint once. Raises as `connection` does."""
+        self._require_open()
+        if self.current is None or not self.current.is_ready:
+            self.usable()
+        while self.current is None and self._attempts:
+            self._changed.clear()
+            await self._changed.wait()
+        return self.current
+
+    def doubt(self, connection: Connection, *, holds: bool = True) -> None:
+        """Try once to replace a silent connection, unless it sends data first. With `holds`, new calls wait a moment."""
         if connection is self.current:
-            log.warning("lost %s", connection.address)
-            self.current = None
-            self.silence.left()
-            self._next = (self.addresses.index(connection.address) + 1) % len(self.addresses)
-        connection.retired = True
-        self.landed(connection)
+            self._doubted_at = max(self._doubted_at, time.monotonic())
+            self._search()
+            if holds:
+                self._end_hold()
+                self._hold = connection.loop.call_later(HOLD_S, self._release)
+
+    def trust(self, connection: Connection) -> None:
+        """End a doubt because of a response that `Connection.answered_at` does not show."""
+        if connection is self.current and self._doubted_at < math.inf:
+            self._doubted_at = -math.inf
+
+    def reject(self, connection: Connection) -> None:
+        """Retire a broken connection, or try once to replace one whose server cannot serve."""
+        if connection is not self.current:
+            return
+        if self._doubted_at < math.inf:
+            self._endpoints[connection.address].failed()
+        if connection.is_ready:
+            self._doubted_at = math.inf
+            self.doubt(connection)
+        else:
+            self._lose(connection)
 
     def move_to(self, leader: Connection) -> None:
         """Replace the current connection, which has not failed."""
-        former, self.current = self.current, leader
+        if self.current is not None:
+            self.retire(self.current)
+        self._use(leader)
         self.silence.moved_to_leader()
         log.info("moved to the leader at %s", leader.address)
-        if former is not None:
-            self.drop(former)
-
-    def landed(self, connection: Connection) -> None:
-        """Close a connection if it is retired and has no calls in flight."""
-        if connection.retired and not connection.batches_in_flight and not connection.unary_calls_in_flight:
-            self._close_later(connection)
-
-    async def connect(self) -> Connection | None:
-        """Connect to the first endpoint that answers; None if all refuse or do not answer in time."""
-        addresses = self.addresses[self._next :] + self.addresses[: self._next]
-        is_single, stagger_s = len(addresses) == 1, STAGGER_S
-        if is_single and self._limits.stall_s < self._limits.connect_timeout_s:
-            addresses, stagger_s = addresses * 2, self._limits.stall_s
-        attempts: dict[asyncio.Task[bool], Connection] = {}
-        try:
-            for position, address in enumerate(addresses):
-                connection = self.open(address)
-                attempts[asyncio.create_task(connection.connect())] = connection
-                last = position == len(addresses) - 1
-                limit_s = self._limits.connect_timeout_s if last else stagger_s
-                self.current = await self._first(attempts, limit_s, all_of=last)
-                if self.current is not None:
-                    log.info("connected to %s", self.current.address)
-                    self._refusals.clear()
-                    return self.current
-                if is_single and not attempts:
-                    break  # It has refused.
-            self._refusals |= {connection.address: "no answer" for connection in attempts.values()}
-            return None
-        finally:
-            await self._abandon(attempts)
 
     def open(self, address: str) -> Connection:
         """Create a connection for the caller to connect. It is closed with the pool, or when retired and idle.
@@ -114,53 +148,156 @@ class Pool:
         Raises:
             CallFailed: the pool is closed.
         """
-        if self._is_closed:
-            raise CallFailed(CLOSED)
+        self._require_open()
         connection = Connection(address, self._access, self.silence)
         self._open.add(connection)
         return connection
 
+    def retire(self, connection: Connection) -> None:
+        """Close a connection after its last call."""
+        connection.retired = True
+        connection.keep(is_kept=False)
+        self.landed(connection)
+
+    def landed(self, connection: Connection) -> None:
+        """Close a connection if it is retired and has no calls in flight."""
+        if connection.retired and not connection.batches_in_flight and not connection.unary_calls_in_flight:
+            self._close_later(connection)
+
     async def close(self) -> None:
         """Close every connection, and cancel its calls."""
         self.current, self._is_closed = None, True
+        self.on_change, self.on_replaced = lambda: None, lambda *_: None  # Break the reference cycle with the owner.
+        self._end_search()
         for connection in list(self._open):
             self._close_later(connection)
-        await asyncio.gather(*self._closing)
+        await asyncio.gather(*self._ending, return_exceptions=True)
 
-    async def _first(
-        self, attempts: dict[asyncio.Task[bool], Connection], limit_s: float, *, all_of: bool
-    ) -> Connection | None:
-        """Return the first connection that succeeds. Returns None after `limit_s`, or as soon as an endpoint refuses.
-        With `all_of`, all endpoints must refuse.
-        """
-        loop = asyncio.get_running_loop()
-        end = loop.time() + limit_s
-        while attempts:
-            done, _ = await asyncio.wait(attempts, timeout=end - loop.time(), return_when=asyncio.FIRST_COMPLETED)
-            winners = [connection for task, connection in attempts.items() if task in done and task.result()]
-            if winners:
-                return winners[0]
-            for task in done:
-                refused = attempts.pop(task)
-                self._refusals[refused.address] = refused.refusal
-                self._close_later(refused)
-            if not done or not all_of:
-                return None
-        return None
+    def _require_open(self) -> None:
+        if self._is_closed:
+            raise CallFailed(CLOSED)
 
-    async def _abandon(self, attempts: dict[asyncio.Task[bool], Connection]) -> None:
-        for task, connection in attempts.items():
-            if connection is not self.current:
+    # Attempts to connect.
+
+    @property
+    def _wants_another(self) -> bool:
+        current = self.current
+        return current is None or not current.is_ready or current.answered_at <= self._doubted_at
+
+    def _search(self) -> None:
+        """Begin an attempt for each endpoint that has none."""
+        if self._is_closed:
+            return
+        earlier: list[asyncio.Task[None]] = []
+        # A client's first watch does not wait until the connection for its first call is ready.
+        takes_turns, self._has_tried = self._has_tried, True
+        for address in self.addresses[self._next :] + self.addresses[: self._next]:
+            if address not in self._attempts:
+                attempt = self._attempt(self._endpoints[address], tuple(earlier), takes_turns=takes_turns)
+                task = self._attempts[address] = asyncio.create_task(attempt)
+                task.add_done_callback(self._attempt_ended)
+                earlier.append(task)
+
+    async def _attempt(self, endpoint: Endpoint, earlier: Sequence[asyncio.Task[None]], *, takes_turns: bool) -> None:
+        if earlier:
+            await asyncio.wait(earlier, timeout=STAGGER_S * len(earlier))
+        async with endpoint.turn if takes_turns or not endpoint.turn.locked() else nullcontext():
+            await asyncio.sleep(endpoint.pause_s())
+            if not self._wants_another:
+                return
+            connection = self.open(endpoint.address)
+            try:
+                if not await self._answers(connection, endpoint):
+                    self.is_reachable = self.current is not None
+                    return
+                for _ in earlier:  # If several have answered at once, the first one wins.
+                    await asyncio.sleep(0)
+                if self._wants_another:
+                    self._replace_by(connection)
+            finally:
+                if connection is not self.current:
+                    self._close_later(connection)
+
+    async def _answers(self, connection: Connection, endpoint: Endpoint) -> bool:
+        """Connect. A replacement must also answer a call, because a proxy accepts connections without a server."""
+        is_replacement = self.current is not None
+        least_s = self._limits.connect_timeout_s
+        limit_s = endpoint.limit_s(min(least_s, 2 * self._limits.stall_s) if is_replacement else least_s)
+        try:
+            async with asyncio.timeout(limit_s):
+                has_answered = await connection.connect() and (not is_replacement or await connection.probe(limit_s))
+        except TimeoutError:
+            endpoint.timed_out(limit_s)
+            return False
+        except Exception:
+            endpoint.failed()  # Otherwise, the attempt would be repeated without a pause.
+            raise
+        if has_answered:
+            endpoint.connected(connection.connect_s)
+        else:
+            endpoint.refusal = connection.refusal
+            endpoint.failed()
+        return has_answered
+
+    def _attempt_ended(self, task: asyncio.Task[None]) -> None:
+        self._attempts = {address: other for address, other in self._attempts.items() if other is not task}
+        if not task.cancelled() and (bug := task.exception()) is not None:
+            task.get_loop().call_exception_handler({"message": "raftkv client failed", "exception": bug, "task": task})
+        if not self._attempts:
+            self._end_search()
+        self._announce()
+
+    def _replace_by(self, connection: Connection) -> None:
+        former, was_silent = self.current, self._doubted_at < math.inf
+        if former is not None:
+            self._lose(former)
+        self._use(connection)
+        self.silence.connected(connection.connect_s)
+        log.info("connected to %s", connection.address)
+        if former is not None:
+            self.on_replaced(former, was_silent)
+
+    def _lose(self, connection: Connection) -> None:
+        log.warning("lost %s", connection.address)
+        self.current = None
+        self.silence.left()
+        self.retire(connection)
+
+    def _use(self, connection: Connection) -> None:
+        self.current, self.is_reachable = connection, True
+        connection.keep(is_kept=True)
+        self._next = (self.addresses.index(connection.address) + 1) % len(self.addresses)
+        self._end_search()
+
+    def _end_search(self) -> None:
+        attempts, self._attempts, self._doubted_at = self._attempts, {}, -math.inf
+        self._end_hold()
+        for task in attempts.values():
+            if task is not asyncio.current_task():
                 task.cancel()
-                self._close_later(connection)
-        await asyncio.gather(*attempts, return_exceptions=True)
+                self._await_at_close(task)
+
+    def _end_hold(self) -> None:
+        if self._hold is not None:
+            self._hold.cancel()
+            self._hold = None
+
+    def _release(self) -> None:
+        self._hold = None
+        self._announce()
+
+    def _announce(self) -> None:
+        self._changed.set()
+        self.on_change()
 
     def _close_later(self, connection: Connection) -> None:
         if connection in self._open:
             self._open.discard(connection)
-            task = asyncio.create_task(connection.close())
-            self._closing.add(task)
-            task.add_done_callback(self._closing.discard)
+            self._await_at_close(asyncio.create_task(connection.close()))
+
+    def _await_at_close(self, task: asyncio.Task[None]) -> None:
+        self._ending.add(task)
+        task.add_done_callback(self._ending.discard)
 
 
 def cannot_connect(addresses: Sequence[str], refusals: Mapping[str, str]) -> str:

@@ -1,15 +1,15 @@
-"""Decides when a client leaves a server that does not answer. The engine, the direct line and watches share this rule.
+"""Decides when a client doubts a server that does not answer. The engine, the direct line and watches share this rule.
 
-A server is *silent* if calls have waited for `Limits.stall_s` without a response. The waits of calls that gave up are
-added together, so the rule holds for any timeout. It holds for a single endpoint too, because a load balancer can lead
-the next connection to another member.
+A server is *silent* if calls have waited for `Limits.stall_s` and a round trip without any data. The waits of calls that
+gave up are added together, so the rule holds for any timeout.
 
-Leaving fails no call: the old connection stays open for its responses. But it costs a connection and repeated work, so
-the client waits longer if the whole store is slow.
+A doubt fails no call (`pool.py`). But it costs a connection, and perhaps repeated work, so the client waits longer if the
+whole store is slow.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 SLOW_MEMORY_S: Final = 10.0
@@ -18,7 +18,14 @@ SLOW_DECAY: Final = 0.8
 """Each faster response shortens the extended wait by this factor."""
 DOUBLINGS_MAX: Final = 3
 UPLOAD_BYTES_PER_S: Final = 100_000
-"""With one endpoint, requests get the time to travel at this rate, because a copy would share their link."""
+"""Requests get the time to travel at this rate, because a copy would share their link. With several endpoints, they get
+at most half of their timeout.
+"""
+LARGE_BYTES: Final = 10_000
+"""With several endpoints, smaller requests get no such time, so that a busy client leaves a hanging member quickly."""
+ROUND_TRIP_MAX_S: Final = 2.0
+RECHECK_S: Final = 0.1
+"""Interval at which a doubt is repeated while the server stays silent."""
 LOGIN_S: Final = 2.0
 """Further time for a login at a single endpoint. Workers that start together wait for each other's password hashes."""
 LEADER_SHARE: Final = 0.6
@@ -42,6 +49,13 @@ class Silence:
         """Connections that were left since the last result."""
         self._slow_s = 0.0
         self._slow_until = 0.0
+        self._round_trip_s = 0.0
+        """The shorter of the last two response times. Unlike one slow response, it counts for any length of time."""
+        self._last_s = 0.0
+
+    def upload_bytes(self, sizes: Iterable[int]) -> int:
+        """Return the `size` for `leave_at`, given the sizes of all unanswered requests on the connection."""
+        return sum(size for size in sizes if size >= LARGE_BYTES or self._endpoint_count == 1)
 
     def leave_at(
         self, *, sent_at: float, deadline: float, heard_at: float, moves: int = 0, size: int = 0, logs_in: bool = False
@@ -53,13 +67,17 @@ class Silence:
             deadline: when its caller gives up.
             heard_at: when data last arrived. Parts of a response count, since a large one takes long.
             moves: how many silent servers the call has already left. Each doubles the wait.
-            size: bytes of all unanswered requests on the connection.
+            size: see `upload_bytes`.
             logs_in: whether the call still waits for a login.
         """
-        wait_s = self._share * self.stall_s * (1 << moves)
+        wait_s = self._share * self.stall_s * (1 << moves) + min(self._round_trip_s, ROUND_TRIP_MAX_S)
         if sent_at < self._slow_until:
             wait_s = max(wait_s, min(2 * self._slow_s, (deadline - sent_at) / 2))
-        extra_s = size / UPLOAD_BYTES_PER_S + logs_in * LOGIN_S if self._endpoint_count == 1 else 0.0
+        extra_s = size / UPLOAD_BYTES_PER_S
+        if self._endpoint_count == 1:
+            extra_s += logs_in * LOGIN_S
+        elif size:
+            extra_s = min(extra_s, (deadline - sent_at) / 2)
         at = max(sent_at, heard_at) + wait_s
         if self._waited_s:  # `heard_at` does not count here: a member without a quorum still reports each timeout.
             rounds = min(self._left_count // self._endpoint_count, DOUBLINGS_MAX)
@@ -69,9 +87,18 @@ class Silence:
     def answered(self, sent_at: float, now: float) -> None:
         """Record a response for which a caller was still waiting."""
         self._waited_s, self._counted_at, self._left_count = 0.0, now, 0
+        self.measured(now - sent_at, now)
+
+    def measured(self, took_s: float, now: float) -> None:
+        """Record the time that a response took, even if it does not show that the server can execute other calls."""
+        self._round_trip_s, self._last_s = min(took_s, self._last_s), took_s
         self._slow_s = self._slow_s * SLOW_DECAY if now < self._slow_until else 0.0
-        if now - sent_at > self._slow_s:
-            self._slow_s, self._slow_until = now - sent_at, now + SLOW_MEMORY_S
+        if took_s > self._slow_s:
+            self._slow_s, self._slow_until = took_s, now + SLOW_MEMORY_S
+
+    def connected(self, took_s: float) -> None:
+        """Record the time that it took to connect, which stands for the round trip until there is a response."""
+        self._round_trip_s = self._last_s = took_s
 
     def timed_out(self, sent_at: float, ended_at: float) -> None:
         """Record that a call to the current server has had no response in time."""

@@ -12,13 +12,14 @@ import contextlib
 import json
 import logging
 import math
-import time
 import weakref
 from collections.abc import Callable, Coroutine, ItemsView, Iterator, KeysView, Mapping, ValuesView
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal, NoReturn, TypeVar
 
 from raftkv.client.calls import Key, range_request, to_bytes
+from raftkv.client.cancelling import take_error
 from raftkv.client.closing import AsyncClosing, Closing
+from raftkv.client.coordination.lease_validity import now
 from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.limits import checked_patience
 from raftkv.client.operation import Operation
@@ -29,6 +30,7 @@ from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.engine import Engine
 from raftkv.client.values import KeyValue
 from raftkv.client.watches.following import AsyncFollow, followed
+from raftkv.client.watches.freshness import Freshness
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor, watch_request
 from raftkv.client.watches.watching import AsyncWatch
 from raftkv.errors import Cancelled, ConfigError, DeadlineExceeded, Outcome, RequestError, Unavailable
@@ -57,6 +59,7 @@ class MirrorTask:
         revision: revision of the store that the values belong to.
         errors: why the current value of a name cannot be decoded. `values` keeps the last valid one.
         is_stale: whether the values come from one node's own state, and no quorum has confirmed them yet.
+        current_at: time, by `now`, at which the values were last known to be current.
     """
 
     def __init__(
@@ -79,23 +82,16 @@ class MirrorTask:
         self.is_stale = False
         self._allows_stale = allow_stale
         self._is_dropped = False
-        self._read_at = -math.inf
-        self._source: _OnEngine | None = None
+        self.current_at = -math.inf
         self._home = home
         self._convert = CODECS[codec] if isinstance(codec, str) else codec
         self._timeout = timeout
         self._on_change = on_change
         self._on_error = on_error or self._log_error
         self._items: dict[bytes, KeyValue] = {}
-        self._waiting: list[tuple[int, asyncio.Future[None]]] = []
+        self._waiting: list[tuple[int | None, asyncio.Future[None]]] = []
         self._task: asyncio.Task[None] | None = None
         self._first_read: asyncio.Future[None] | None = None
-
-    @property
-    def current_at(self) -> float:
-        """`time.monotonic()` at which the values were last known to be current."""
-        watch = None if self._source is None else self._source.last_watch
-        return self._read_at if watch is None else max(self._read_at, watch.served_at)
 
     async def start(self) -> None:
         """Read all keys, and update the values in the background from then on.
@@ -113,17 +109,16 @@ class MirrorTask:
 
     async def wait(self, revision: int | None, timeout: float | None) -> int:
         """See `AsyncMirror.wait`."""
-        wanted = self.revision + 1 if revision is None else revision
-        if self.revision >= wanted:
+        if revision is not None and self.revision >= revision:
             return self.revision
         if self._task is None or self._task.done():
             raise Cancelled("the mirror is closed")
         reached: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiting.append((wanted, reached))
+        self._waiting.append((revision, reached))
         await asyncio.wait(
             (reached, self._task), timeout=checked_patience(timeout), return_when=asyncio.FIRST_COMPLETED
         )
-        if self.revision >= wanted:
+        if reached.done():
             return self.revision
         if self._task.done():
             raise Cancelled("the mirror is closed")
@@ -162,17 +157,12 @@ class MirrorTask:
                 self._task.get_loop().call_soon_threadsafe(self.stop)
 
     async def _run(self, engine: Engine) -> None:
-        first_read, source = self._first_read, _OnEngine(engine)
-        self._read_at, self._source = self.current_at, source
+        first_read = self._first_read
         while True:
             try:
-                async with AsyncFollow(source, followed(None, self.prefix), 0, self._timeout) as follow:
-                    async for batch in follow:
-                        self.is_stale = False
-                        self._take(batch, follow.state)
-                        self._read_at = time.monotonic()
-                        if first_read is not None and not first_read.done():
-                            first_read.set_result(None)
+                why = await self._follow(engine)
+                log.warning("mirror of %r reads its keys again: %s", self.prefix, why)
+                continue
             except RequestError as error:
                 if first_read is not None and not first_read.done():
                     has_values = await self._begin_stale(engine, error)
@@ -186,6 +176,33 @@ class MirrorTask:
                     return
                 asyncio.get_running_loop().call_soon(self._on_error, None, error)
             await asyncio.sleep(RETRY_S)
+
+    async def _follow(self, engine: Engine) -> str:
+        """Read all keys, and apply their changes. Returns the reason when the keys must be read again."""
+        freshness = Freshness(engine, self.prefix, self._timeout, self._note_current)
+        async with AsyncFollow(_OnEngine(engine, freshness), followed(None, self.prefix), 0, self._timeout) as follow:
+            checking = asyncio.create_task(freshness.until_diverged())
+            taking = asyncio.create_task(self._take_all(follow, freshness))
+            try:
+                done, _ = await asyncio.wait((checking, taking), return_when=asyncio.FIRST_COMPLETED)
+                return done.pop().result()
+            finally:
+                for task in (checking, taking):
+                    task.add_done_callback(take_error)
+                    task.cancel()
+
+    async def _take_all(self, follow: AsyncFollow, freshness: Freshness) -> NoReturn:
+        while True:
+            batch = await follow.next()
+            if batch.is_snapshot or batch.events:
+                self.is_stale = False
+                self._take(batch, follow.state)
+            freshness.took(batch, follow.state)
+            if self._first_read is not None and not self._first_read.done():
+                self._first_read.set_result(None)
+
+    def _note_current(self, at: float) -> None:
+        self.current_at = max(self.current_at, at)
 
     async def _begin_stale(self, engine: Engine, error: RequestError) -> bool:
         """After the first read has failed, read without a quorum if allowed. Returns whether there are values now."""
@@ -225,9 +242,10 @@ class MirrorTask:
                 self.errors[name] = error
                 asyncio.get_running_loop().call_soon(self._on_error, name, error)
         self._apply(new, gone)
-        self.revision = max(self.revision, batch.revision)
+        has_changed = bool(changed) or batch.revision != self.revision
+        self.revision = batch.revision
         for wanted, reached in self._waiting:
-            if wanted <= self.revision and not reached.done():
+            if (has_changed if wanted is None else wanted <= self.revision) and not reached.done():
                 reached.set_result(None)
         self._waiting = [one for one in self._waiting if not one[1].done()]
         if self._on_change is not None and (new or gone) and not is_first:
@@ -265,7 +283,7 @@ class _MirrorValues(Mapping[str, Any]):
 
     @property
     def revision(self) -> int:
-        """The revision of the store that the current values belong to. The revision never decreases."""
+        """The revision of the store that the current values belong to. It decreases only if the store goes back."""
         return self._task.revision
 
     @property
@@ -277,11 +295,11 @@ class _MirrorValues(Mapping[str, Any]):
     def age(self) -> float:
         """Seconds since the values were last known to be current; infinite while `is_stale`. Sends no request.
 
-        It stays below about two seconds while a member with a leader serves the mirror, even if nothing changes. A
-        member needs a few election timeouts to notice that it has lost its leader, and this time is not counted.
+        The values include every change that is older. The client checks this once a second with a quorum, so the age
+        normally stays below two seconds, even if nothing changes.
         """
         current_at = self._task.current_at
-        return time.monotonic() - current_at
+        return now() - current_at
 
     @property
     def errors(self) -> Mapping[str, Exception]:
@@ -402,15 +420,19 @@ def mirror_in_thread(
 class _OnEngine:
     """Has the client methods that `AsyncFollow` needs, and sends the requests through an engine on the event loop."""
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: Engine, freshness: Freshness) -> None:
         self._engine = engine
+        self._freshness = freshness
         self.sender: Any = self
-        self.last_watch: AsyncWatch | None = None
 
     async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None) -> T:
         return await work(self._engine)
 
     def watch(self, *, prefix: bytes, revision: int, timeout: float) -> AsyncWatch:
-        request = watch_request(None, None, prefix=prefix, revision=revision, previous=False, only=None)
-        self.last_watch = AsyncWatch(self._engine.watch_pool, WatchCursor(request, progress=False), timeout)
-        return self.last_watch
+        # Begin one revision early, as when resuming: etcd reports no progress while a watch waits for its first revision.
+        request = watch_request(None, None, prefix=prefix, revision=revision - 1, previous=False, only=None)
+        cursor = WatchCursor(request, progress=True, is_for_mirror=True)
+        cursor.revision = revision - 1
+        watch = AsyncWatch(self._engine.watch_pool, cursor, timeout)
+        self._freshness.watches_with(watch, cursor)
+        return watch

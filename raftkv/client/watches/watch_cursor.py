@@ -149,9 +149,11 @@ class WatchCursor:
     Attributes:
         revision: all changes up to this revision were received; 0: unknown.
         is_created: whether a server has accepted the watch.
+        resume_count: how often a server has accepted it again.
+        is_for_mirror: whether the watch belongs on the stream of mirrors.
     """
 
-    def __init__(self, request: rpc_pb2.WatchCreateRequest, *, progress: bool) -> None:
+    def __init__(self, request: rpc_pb2.WatchCreateRequest, *, progress: bool, is_for_mirror: bool = False) -> None:
         """`request` comes from `watch_request`. With `progress`, reports of progress become empty batches."""
         self._request = request
         self._first = request.start_revision
@@ -161,6 +163,8 @@ class WatchCursor:
         """Events of the earlier fragments of a response, until the last fragment has arrived."""
         self.revision = 0
         self.is_created = False
+        self.resume_count = 0
+        self.is_for_mirror = is_for_mirror
 
     @property
     def knows_beginning(self) -> bool:
@@ -213,7 +217,9 @@ class WatchCursor:
         return [] if response.fragment else self._batches()
 
     def _created(self, revision: int) -> None:
-        if not self.is_created:
+        if self.is_created:
+            self.resume_count += 1
+        else:
             self.begin(revision)
         self.is_created = True
 

@@ -1,8 +1,8 @@
 """The connection for all watches of a client. It is separate from the connection for other calls, so that watches can
 change endpoints without disturbing those calls.
 
-HTTP/2 pings need at least eight seconds to detect a silent server. If a server sends nothing to its watches for a
-second, the client therefore requests its status, and moves the watches if there is no answer.
+If a server sends nothing to its watches for a second, the client requests its status. If it stays silent, the pool looks
+for another connection, as for any call. The watches move only when that one has answered.
 
 A quiet watch whose position was compacted cannot continue elsewhere. Its stream therefore stays until `LIFE_S`.
 """
@@ -10,6 +10,7 @@ A quiet watch whose position was compacted cannot continue elsewhere. Its stream
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from functools import partial
 from typing import Any, Final, Protocol
@@ -18,8 +19,8 @@ from raftkv.client.operation import RANGE, STATUS, Kind
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.outcomes import CallFailed, Failure
 from raftkv.client.transport.pool import Pool
-from raftkv.client.transport.silence import DOUBLINGS_MAX
-from raftkv.client.watches.watch_stream import WatchStream
+from raftkv.client.transport.silence import RECHECK_S
+from raftkv.client.watches.watch_stream import Sharing, WatchStream
 from raftkv.errors import COMPACTED, Code, Outcome
 from raftkv.net.grpc_messages import RESUMES_HEADER
 from raftkv.pb import paths, rpc_pb2
@@ -31,7 +32,7 @@ FINAL: Final = frozenset(
 )
 """Error codes that every server would return, so that the client does not try another server."""
 RETRY_S: Final = 0.05
-"""Pause, in seconds, before the client tries all endpoints again after none of them could be reached."""
+"""Pause, in seconds, before a failed request is sent again."""
 QUIET_S: Final = 1.0
 """Time without any data after which a server is asked for its status."""
 LIFE_S: Final = 3.0
@@ -50,19 +51,17 @@ class WatchPool:
 
     def __init__(self, pool: Pool) -> None:
         self._pool = pool
+        pool.on_replaced = lambda former, _: self._leave(former)
         self._connecting = asyncio.Lock()
         self._watches: set[OpenWatch] = set()
         self._streams: set[WatchStream] = set()
-        self._shared: WatchStream | None = None
-        """The shared stream to which the client adds new watches."""
+        self._shared: dict[Sharing, WatchStream] = {}
+        """The streams to which the client adds new watches."""
         self._looking: asyncio.Task[None] | None = None
         self._moving: dict[WatchStream, asyncio.Task[None]] = {}
-        self._expected: tuple[Connection, float, asyncio.TimerHandle] | None = None
-        """Where and when a request was sent, and the timer that checks for a response."""
         self._waits: dict[asyncio.Timeout, Connection] = {}
-        self._waited_on: set[Connection] = set()
-        """The connections of the waits that have ended since the last check. Successive short ones need checks, too."""
-        self._moves = 0
+        self._was_used = False
+        """Whether a watch or wait has ended since the last check. Successive short ones need checks, too."""
         self._trouble = ""
         self.is_closed = False
 
@@ -73,30 +72,27 @@ class WatchPool:
 
     async def connection(self) -> Connection:
         """Wait for a working connection, and return it."""
-        async with self._connecting:
-            return await self._connected()
+        return await self._pool.connection()
 
-    async def stream(self, *, is_shared: bool = True) -> WatchStream:
-        """Return a stream for a new watch: the shared stream if `is_shared`, and otherwise a new one. The caller must
-        add the watch before the next `await`.
+    async def stream(self, sharing: Sharing) -> WatchStream:
+        """Return a stream for a new watch. The caller must add the watch before the next `await`.
 
         Raises:
             RequestError: all servers reject watches of this client.
         """
         async with self._connecting:
             while True:
-                connection = await self._connected()
+                connection = await self.connection()
                 try:
                     await connection.log_in(_LOGIN_S)
-                    self._expect_response(connection)
-                    if is_shared and self._shared is not None and self._shared.is_usable(connection):
-                        return self._shared
-                    stream = await self._begin_stream(connection, is_shared=is_shared)
+                    if (shared := self._shared.get(sharing)) is not None and shared.is_usable(connection):
+                        return shared
+                    stream = await self._begin_stream(connection, sharing)
                 except CallFailed as failed:
                     if failed.failure.code in FINAL:
                         raise failed.failure.error_of(Outcome.NOT_APPLIED) from None
                     self._trouble = f"{connection.address}: {failed.failure.message}"
-                    self._pool.drop(connection)
+                    self._pool.reject(connection)
                     await asyncio.sleep(RETRY_S)
                 else:
                     self._trouble = ""
@@ -110,48 +106,37 @@ class WatchPool:
         """
         connection = await self.connection()
         connection.unary_calls_in_flight += 1
-        self._start_looking()
         ending = asyncio.timeout(None)
         try:
             async with ending:
                 self._waits[ending] = connection
+                self._start_looking()  # An eager task would end at once if there were no wait yet.
                 return await connection.call_unary(kind, request, timeout)
         except TimeoutError:
-            self._pool.drop(connection)
             raise CallFailed(Failure(Code.UNAVAILABLE, "the server does not answer", Outcome.UNKNOWN)) from None
         except CallFailed as failed:
             if failed.failure.is_transient and not self.is_closed:
-                self._pool.drop(connection)
+                self._pool.reject(connection)
             raise
         finally:
             del self._waits[ending]
-            self._waited_on.add(connection)
+            self._was_used = True
             connection.unary_calls_in_flight -= 1
             if not self.is_closed:
                 self._pool.landed(connection)
 
-    def _end_waits(self, address: str) -> None:
+    def _end_waits(self, silent: Connection) -> None:
         for ending, connection in self._waits.items():
-            if connection.address == address and not ending.expired():
+            if connection is silent and not ending.expired():
                 ending.reschedule(0)
 
-    async def _connected(self) -> Connection:
-        while True:
-            current = self._pool.current
-            if current is not None and current.is_ready:
-                return current
-            if current is not None:
-                self._pool.drop(current)
-            if await self._pool.connect() is None:
-                await asyncio.sleep(RETRY_S)
-
-    async def _begin_stream(self, connection: Connection, *, is_shared: bool) -> WatchStream:
+    async def _begin_stream(self, connection: Connection, sharing: Sharing) -> WatchStream:
         call = await connection.stream(paths.WATCH, metadata=REQUIRE_LEADER)
         connection.unary_calls_in_flight += 1
-        stream = WatchStream(connection, call, self._stream_ended, is_shared=is_shared)
+        stream = WatchStream(connection, call, self._stream_ended, is_shared=sharing is Sharing.WATCHES)
         self._streams.add(stream)
-        if is_shared:
-            self._shared = stream
+        if sharing is not Sharing.NONE:
+            self._shared[sharing] = stream
         return stream
 
     def _stream_ended(self, stream: WatchStream, is_failure: bool) -> None:
@@ -162,44 +147,23 @@ class WatchPool:
         connection.unary_calls_in_flight -= 1
         if self.is_closed:
             return
-        if is_failure:  # After a failure, open new watches at the next endpoint.
-            self._pool.drop(connection)
+        if is_failure:  # After a failure, open new watches at the next endpoint that answers.
+            self._pool.reject(connection)
         self._pool.landed(connection)
 
     def suspect(self, address: str) -> None:
-        """Move all watches of a server to the next endpoint, because this server has stopped responding to requests."""
+        """Try to move all watches away from a server, because it has stopped responding to other requests."""
         current = self._pool.current
-        if current is not None and current.address == address:
-            self._pool.drop(current)
-        self._end_waits(address)
-        for stream in [stream for stream in self._streams if stream.connection.address == address]:
+        if current is not None and current.address == address and not self.is_closed:
+            self._pool.reject(current)  # A member whose disk hangs still answers requests for its status.
+
+    def _leave(self, silent: Connection) -> None:
+        """Move the watches and waits of a connection that was replaced."""
+        self._end_waits(silent)
+        for stream in [stream for stream in self._streams if stream.connection is silent]:
             if stream not in self._moving and not self.is_closed:
                 self._moving[stream] = asyncio.create_task(self._move(stream))
                 self._moving[stream].add_done_callback(partial(self._moving.pop, stream))
-
-    def _expect_response(self, connection: Connection) -> None:
-        """Suspect the server if it stays silent from now on, unless an earlier request is still unanswered."""
-        if self._expected is not None:
-            earlier, asked_at, _ = self._expected
-            if earlier is connection and connection.answered_at < asked_at:
-                return
-            self._expect_nothing()
-        now = time.monotonic()
-        at = connection.silence.leave_at(sent_at=now, deadline=now + LIFE_S, heard_at=now, moves=self._moves)
-        self._expected = connection, now, connection.loop.call_later(at - now, self._judge, connection, now)
-
-    def _expect_nothing(self) -> None:
-        if self._expected is not None:
-            self._expected[2].cancel()
-            self._expected = None
-
-    def _judge(self, connection: Connection, asked_at: float) -> None:
-        self._expected = None
-        if connection.answered_at >= asked_at:
-            self._moves = 0
-        elif connection is self._pool.current and (self._streams or self._waits or self._waited_on):
-            self._moves = min(self._moves + 1, DOUBLINGS_MAX)
-            self.suspect(connection.address)
 
     async def _move(self, stream: WatchStream) -> None:
         """Abandon a stream if the next server has the history that its watches need."""
@@ -214,7 +178,7 @@ class WatchPool:
                 if failed.failure.message == COMPACTED:
                     return
                 if failed.failure.is_silence:
-                    self._pool.drop(connection)
+                    self._pool.reject(connection)
                     await asyncio.sleep(RETRY_S)
                     continue
             break
@@ -232,18 +196,17 @@ class WatchPool:
     def discard(self, watch: OpenWatch) -> None:
         """Unregister a watch that has ended."""
         self._watches.discard(watch)
-        if not (self._watches or self._waits) and self._looking is not None:
-            self._looking.cancel()
-            self._looking = None
+        self._was_used = True
 
     async def _look_for_life(self) -> None:
-        """While there are watches or waits, check their servers, and leave a server that does not respond."""
+        """While there are watches or waits, check their servers."""
         pause_s = QUIET_S
-        while self._watches or self._waits or self._waited_on:
-            self._waited_on.clear()
+        while self._watches or self._waits or self._was_used:
+            self._was_used = False
             await asyncio.sleep(pause_s)
             followed = {stream.connection for stream in self._streams} | {*self._waits.values()}
-            followed.update(one for one in self._waited_on if not one.retired)
+            if (current := self._pool.current) is not None and current.is_ready:
+                followed.add(current)
             quiet_in_s = {one: one.answered_at + QUIET_S - time.monotonic() for one in followed}
             pause_s = min((left_s for left_s in quiet_in_s.values() if left_s > 0), default=QUIET_S)
             if quiet := [one for one, left_s in quiet_in_s.items() if left_s <= 0]:
@@ -253,21 +216,34 @@ class WatchPool:
     async def _ask(self, connection: Connection) -> None:
         """Check that a server responds, by asking for its status. An error also counts as a response."""
         connection.unary_calls_in_flight += 1
-        if connection is self._pool.current:
-            self._expect_response(connection)
+        asked_at = time.monotonic()
+        doubting = asyncio.create_task(self._doubt_while_silent(connection, asked_at))
         try:
             await connection.call_unary(STATUS, b"", LIFE_S)
+            connection.silence.answered(asked_at, time.monotonic())
         except CallFailed as failed:
-            if failed.failure.code is Code.DEADLINE_EXCEEDED:
-                self._end_waits(connection.address)
+            if failed.failure.code is not Code.DEADLINE_EXCEEDED:
+                self._pool.trust(connection)
+            elif connection.answered_at < asked_at and connection.retired:
+                self._end_waits(connection)
                 for stream in [stream for stream in self._streams if stream.connection is connection]:
                     stream.abandon("does not answer")
-            else:
-                self._expect_nothing()
+            elif connection.answered_at < asked_at:
+                self._pool.doubt(connection, holds=False)
         finally:
+            doubting.cancel()
             connection.unary_calls_in_flight -= 1
             if not self.is_closed:
                 self._pool.landed(connection)
+
+    async def _doubt_while_silent(self, connection: Connection, asked_at: float) -> None:
+        while connection is self._pool.current:
+            at = connection.silence.leave_at(
+                sent_at=asked_at, deadline=math.inf, heard_at=connection.answered_at, logs_in=connection.token is None
+            )
+            if at <= time.monotonic():
+                self._pool.doubt(connection, holds=False)
+            await asyncio.sleep(max(at - time.monotonic(), RECHECK_S))
 
     async def close(self) -> None:
         """End all watches, and close the connections. This method can be called several times."""
@@ -279,5 +255,4 @@ class WatchPool:
         if tasks:
             await asyncio.wait(tasks)
         await asyncio.gather(*(watch.close() for watch in self._watches))
-        self._expect_nothing()
         await self._pool.close()

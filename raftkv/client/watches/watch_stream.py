@@ -10,6 +10,7 @@ watch again when the buffer has space (`watch_task.py`).
 from __future__ import annotations
 
 import asyncio
+import enum
 import time
 from collections import deque
 from collections.abc import Callable
@@ -31,6 +32,18 @@ PROGRESS_S: Final = 1.0
 etcd. If a watch gets no answer within this time, it sends another progress request on a stream of its own.
 """
 _PROGRESS_REQUEST: Final = rpc_pb2.WatchRequest(progress_request=rpc_pb2.WatchProgressRequest()).SerializeToString()
+
+
+class Sharing(enum.Enum):
+    """With which others a watch shares its stream.
+
+    Mirrors request progress regularly, and another watch could hold back the responses, for example one that begins at
+    a future revision.
+    """
+
+    WATCHES = enum.auto()
+    MIRRORS = enum.auto()
+    NONE = enum.auto()
 
 
 class Watcher(Protocol):
@@ -86,7 +99,7 @@ class WatchStream:
         connection: connection that the call uses.
         on_end: called once when the call has ended. The second argument is False if this client has ended the call
             because there were no watches left.
-        is_shared: whether several watches can use this stream.
+        is_shared: whether a watch should move to a stream of its own if its progress request is not answered.
 
     Attributes:
         began: time at which the call began, by the clock `time.monotonic`.

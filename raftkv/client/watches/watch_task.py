@@ -7,16 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
 from collections import deque
 from collections.abc import Awaitable
 from typing import Final
 
-from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.outcomes import failure_of
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor, WatchEvent
 from raftkv.client.watches.watch_pool import FINAL, WatchPool
-from raftkv.client.watches.watch_stream import ALL_WATCHES, Place, WatchStream
+from raftkv.client.watches.watch_stream import ALL_WATCHES, Place, Sharing, WatchStream
 from raftkv.errors import Cancelled, Code, Outcome, RequestError
 from raftkv.net.grpc_status import End
 from raftkv.pb import rpc_pb2
@@ -98,8 +96,6 @@ class WatchTask:
         self._task: asyncio.Task[None] | None = None
         self._place: Place | None = None
         """The watch on the current server's stream."""
-        self._connection: Connection | None = None
-        self._served_until = -math.inf
         self._left: asyncio.Future[End | RequestError | None]
         """Completed when the current stream no longer serves the watch. The result is the error that has ended the
         watch, or the argument of `parted`.
@@ -109,14 +105,6 @@ class WatchTask:
     def why(self) -> str:
         """Return why no server has accepted the watch."""
         return self.trouble or ("" if self._pool is None else self._pool.trouble)
-
-    @property
-    def served_at(self) -> float:
-        """`time.monotonic()` of the last message from a server that had accepted this watch. Any thread can read it."""
-        place, connection = self._place, self._connection
-        if place is None or place.watch_id is None or connection is None:
-            return self._served_until
-        return max(self._served_until, connection.answered_at)
 
     def begin(self, pool: WatchPool) -> None:
         """Start the task that receives events."""
@@ -180,7 +168,8 @@ class WatchTask:
             if self._made_at is not None:
                 self.trouble = f"{(await pool.connection()).address} does not answer"
                 await self._find_beginning()
-            stream = await pool.stream(is_shared=not self._is_owed_progress)
+            sharing = Sharing.NONE if self._is_owed_progress else Sharing.WATCHES
+            stream = await pool.stream(Sharing.MIRRORS if self.cursor.is_for_mirror else sharing)
             self.trouble = f"{stream.connection.address} does not answer"
             if await self._follow(stream):
                 pause_s = _RETRY_FIRST_S
@@ -200,16 +189,14 @@ class WatchTask:
     async def _follow(self, stream: WatchStream) -> bool:
         """Receive events until the stream ends or the buffer is full. Returns whether the server accepted the watch."""
         self._left = asyncio.get_running_loop().create_future()
-        self._connection = stream.connection
         place = self._place = stream.add(self, self.cursor.request())
         if self._is_owed_progress:
             place.request_progress()
         try:
             why = await self._left
         finally:
-            self._served_until = self.served_at
             place.leave()
-            self._place = self._connection = None
+            self._place = None
         if why is None:
             while not self.buffer.has_room:
                 self._room.clear()

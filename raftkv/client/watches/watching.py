@@ -66,14 +66,6 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
         """All changes up to this revision were returned to the caller; 0: unknown."""
         return self._given_revision if self._task.buffer else max(self._given_revision, self._cursor.revision)
 
-    @property
-    def served_at(self) -> float:
-        """For mirrors; see `WatchTask.served_at`.
-
-        :meta private:
-        """
-        return self._task.served_at
-
     async def start(self) -> None:
         """Wait until a server has accepted the watch.
 

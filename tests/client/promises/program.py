@@ -22,6 +22,7 @@ import raftkv
 import raftkv.aio
 import raftkv.client.transport.grpcio_channel
 from raftkv.client.threads.forwarding import finished, settled
+from tests.client.promises.networks import COPIED, BadNetwork
 from tests.client.promises.steps import CALLS_MAX, AsyncSteps, BlockingSteps, Interrupt
 
 CLIENTS = ("blocking", "asyncio", "blocking", "blocking on grpcio", "blocking", "asyncio on grpcio")
@@ -29,8 +30,10 @@ STEPS = 6
 LONG_TTL_S = 600
 SETUP_S = 30
 LEAVE_S = 3
-"""Time to leave a silent member. It gets no slack, which would hide a late client. A late seed is repeated instead."""
+"""Time to leave a silent member. It gets no slack, which would hide a late client."""
 LATE = f"it stayed at a silent member for {LEAVE_S} s"
+DOUBTFUL = (LATE, COPIED)
+"""Faults that a busy host can cause. They count only if the same seed has them again."""
 
 
 class Program:
@@ -46,6 +49,7 @@ class Program:
         self.endpoints = [one_address] if is_balanced else random.sample(endpoints, len(endpoints))
         self.history = [f"{self.client}, {len(self.endpoints)} endpoints, timeout {self.timeout}"]
         self.faults = []
+        self.network = BadNetwork(seed, Random(f"network {seed}"), endpoints, slack_s, is_async=self.is_async)
 
     async def connect(self):
         self.descriptors = self.open_files()
@@ -106,6 +110,10 @@ class Program:
         while left := [*self.own_threads(), *(self.open_files() - self.descriptors)]:
             assert time.monotonic() < end, f"left after close: {left}"
             await settled((asyncio if self.is_async else time).sleep(0.05))
+
+    async def bad_network(self):
+        self.history = [f"{self.client.split()[0]}, {self.network}"]
+        self.faults += await self.network.run()
 
     def own_threads(self):
         threads = [thread.name for thread in threading.enumerate() if thread is not threading.main_thread()]

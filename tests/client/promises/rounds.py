@@ -1,4 +1,4 @@
-"""Attacks the client's three promises with seeded programs, which run side by side on one cluster.
+"""Attacks the client's promises with seeded programs, which run side by side on one cluster.
 
     python -m tests.client.promises.rounds --seeds 1000
 
@@ -36,7 +36,7 @@ class Round:
         self.random = Random(seeds[0])
         self.ready = list(cluster.endpoints)
         self.programs, self.histories, self.faults = {}, {}, []
-        self.late = set()
+        self.doubtful = set()
 
     async def run(self):
         balancing = Random(self.seeds[0])
@@ -69,25 +69,31 @@ class Round:
         names = self.cluster.names
         self.phase("connect")
         self.phase("attack", self.disturb)
-        if late := self.late_seeds():
-            for seed in sorted(late & self.late_seeds()):
-                self.report(seed, "leave_silent_member", [f"{program.LATE}, twice"])
+        self.repeated_if_doubtful(self.pause_each_member)
         self.phase("answer")
         self.while_paused(names, lambda: self.phase("give_up_lock"))
         self.phase("answer")
         self.check_store()
         self.phase("close")
+        self.repeated_if_doubtful(lambda: self.phase("bad_network"))
         for lease in self.kv.leases():
             with suppress(raftkv.NotFound):
                 self.send(lease_calls.revoke(lease))
 
-    def late_seeds(self):
-        """Pause each member in turn, and so the one that each program uses."""
-        self.late = set()
+    def repeated_if_doubtful(self, action):
+        self.doubtful = first = set()
+        action()
+        if first:
+            self.doubtful = set()
+            action()
+            for seed, phase, fault in sorted(first & self.doubtful):
+                self.report(seed, phase, [f"{fault}, twice"])
+
+    def pause_each_member(self):
+        """One of them is the member that a program uses."""
         for name in self.random.sample(self.cluster.names, len(self.cluster.names)):
             self.phase("warm_up")
             self.while_paused([name], lambda: self.phase("leave_silent_member"))
-        return self.late
 
     def phase(self, name, meanwhile=lambda: None):
         for _, pipe in self.programs.values():
@@ -102,9 +108,8 @@ class Round:
                 os.kill(process.pid, signal.SIGUSR1)
                 process.join(0.5)
                 self.end(seed)
-            if program.LATE in faults:
-                self.late.add(seed)
-            self.report(seed, name, [fault for fault in faults if fault != program.LATE])
+            self.doubtful |= {(seed, name, fault) for fault in faults if fault in program.DOUBTFUL}
+            self.report(seed, name, [fault for fault in faults if fault not in program.DOUBTFUL])
 
     def report(self, seed, phase, faults):
         self.faults += [f"seed {seed} {self.histories.get(seed)}, {phase}: {fault}" for fault in faults]

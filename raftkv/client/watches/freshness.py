@@ -1,0 +1,154 @@
+"""Finds out when a mirror's values were last current, and whether the store has gone back.
+
+    linearizable read, sent at time T ─► revision R ─► the watch reports all changes up to R ─► current at T
+
+This holds however slow the link is, and however far behind the watch's member is.
+
+A restored store has another history, and might already have passed the mirror's revision. So whenever its watch has
+resumed, a mirror also compares its newest keys and its number of keys with those of the store at the same revision.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import weakref
+from collections import deque
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from raftkv.client import calls
+from raftkv.client.coordination.lease_validity import now
+from raftkv.client.transport.engine import Engine
+from raftkv.client.values import KeyValue
+from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor
+from raftkv.client.watches.watching import AsyncWatch
+from raftkv.errors import Compacted, FutureRevision, RequestError
+
+CHECK_S: Final = 1.0
+"""Interval between the reads of the store's revision."""
+PENDING_MAX: Final = 120
+"""Maximum number of reads whose revision the watch has not reached. Dropping the oldest only overstates the age."""
+
+_reads: weakref.WeakKeyDictionary[Engine, tuple[float, asyncio.Task[int]]] = weakref.WeakKeyDictionary()
+"""The last read of the store's revision, and when it was sent. The mirrors of a client share it."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Sample:
+    """The number of a mirror's keys at `revision`, and those among them that were put at `since` or later."""
+
+    revision: int
+    count: int
+    since: int
+    newest: dict[bytes, KeyValue]
+
+
+class Freshness:
+    """The checks of a mirror, from one read of all its keys until the store goes back.
+
+    Args:
+        engine: sends the reads.
+        prefix: the mirror's keys.
+        timeout: seconds for each read.
+        on_current: called with a time, by `now`, at which the values that were taken so far were current.
+    """
+
+    def __init__(self, engine: Engine, prefix: bytes, timeout: float, on_current: Callable[[float], None]) -> None:
+        self._engine = engine
+        self._prefix = prefix
+        self._timeout = timeout
+        self._on_current = on_current
+        self._checked_at = now()
+        self._pending: deque[tuple[float, int]] = deque([(self._checked_at, 0)], PENDING_MAX)
+        self._watch: AsyncWatch | None = None
+        self._cursor: WatchCursor | None = None
+        self._resume_count = 0
+        self._unverified: _Sample | None = None
+        """What the mirror had when its watch resumed."""
+        self._revision = self._count = self._since = 0
+        self._reached_at = 0.0
+        self._newest: dict[bytes, KeyValue] = {}
+
+    def watches_with(self, watch: AsyncWatch, cursor: WatchCursor) -> None:
+        """Record the watch that follows a read of all keys."""
+        self._watch, self._cursor, self._resume_count = watch, cursor, 0
+
+    def took(self, batch: WatchBatch, items: Mapping[bytes, KeyValue]) -> None:
+        """Record that the mirror has applied a batch, which can be a report of progress, and now has `items`."""
+        self._note_resume()
+        if batch.is_snapshot:
+            self._unverified = None
+            self._since = max((item.mod_revision for item in items.values()), default=0)
+            self._newest = {key: item for key, item in items.items() if item.mod_revision == self._since}
+        else:
+            if any(event.kind == "put" for event in batch):
+                self._since, self._newest = batch.revision, {}
+            for event in batch:
+                if event.kind == "put":
+                    self._newest[event.key] = event.item
+                else:
+                    self._newest.pop(event.key, None)
+        if batch.is_snapshot or batch.revision > self._revision:
+            self._revision, self._reached_at = batch.revision, now()
+        self._count = len(items)
+        self._confirm()
+
+    async def until_diverged(self) -> str:
+        """Check regularly. Returns the reason when the mirror must read all keys again."""
+        while True:
+            await asyncio.sleep(self._checked_at + CHECK_S - now())
+            self._checked_at, reading = self._shared_read()
+            if not (revision := await asyncio.shield(reading)):
+                continue
+            if revision < self._revision and self._reached_at < self._checked_at:
+                return f"the store has gone back from revision {self._revision} to {revision}"
+            self._note_resume()
+            if self._unverified is not None and (why := await self._verify(self._unverified)):
+                return why
+            self._pending.append((self._checked_at, revision))
+            self._confirm()
+            if self._pending and self._watch is not None and self._cursor is not None and self._cursor.is_created:
+                await self._watch.request_progress()
+
+    def _confirm(self) -> None:
+        while self._pending and self._unverified is None and self._pending[0][1] <= self._revision:
+            self._on_current(self._pending.popleft()[0])
+
+    def _note_resume(self) -> None:
+        if self._cursor is not None and self._cursor.resume_count != self._resume_count and self._unverified is None:
+            self._resume_count = self._cursor.resume_count
+            self._unverified = _Sample(self._revision, self._count, self._since, dict(self._newest))
+
+    async def _verify(self, sample: _Sample) -> str:
+        """Return why the store's history might differ from the mirror's; empty if it does not, or if no server answers."""
+        request = calls.range_request(prefix=self._prefix, revision=sample.revision, limit=len(sample.newest) + 1)
+        request.min_mod_revision = sample.since
+        try:
+            found = await self._engine.perform(calls.range_page(request), self._timeout)
+        except FutureRevision:
+            return f"the store has gone back before revision {sample.revision}"
+        except Compacted:
+            return f"revision {sample.revision} was compacted while the watch was interrupted"
+        except RequestError:
+            return ""
+        if found.count != sample.count or {item.key: item for item in found.items} != sample.newest:
+            return f"the store has other keys at revision {sample.revision} than before"
+        if self._unverified is sample:
+            self._unverified = None
+        return ""
+
+    def _shared_read(self) -> tuple[float, asyncio.Task[int]]:
+        read = _reads.get(self._engine)
+        if read is None or read[0] <= self._checked_at:
+            read = _reads[self._engine] = now(), asyncio.create_task(self._read_revision())
+        return read
+
+    async def _read_revision(self) -> int:
+        """Return the store's revision, or 0 if it cannot be read."""
+        request = calls.range_request(prefix=self._prefix, limit=1)
+        request.range_end, request.count_only = b"", True  # One key that the mirror's user may read.
+        with suppress(RequestError):
+            return (await self._engine.perform(calls.range_page(request), self._timeout)).revision
+        return 0

@@ -1,0 +1,109 @@
+"""A mirror is never older than its `age` says, and reads all keys again when the store has gone back."""
+
+import time
+import uuid
+from contextlib import contextmanager
+
+import pytest
+
+import raftkv
+import raftkv.testing
+from tests.client.bad_network import network_to
+from tests.needs import needs
+from tests.server.etcd_process import etcd_in
+from tests.server.process import servers_in
+from tests.support import WAIT_S, wait_for
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture(autouse=True)
+def frequent_checks(monkeypatch):
+    monkeypatch.setattr("raftkv.client.watches.freshness.CHECK_S", 0.1)
+
+
+def wait_until_current(mirror):
+    began = time.monotonic()
+    wait_for(lambda: time.monotonic() - began > mirror.age + 0.05)
+
+
+@pytest.fixture(params=["raftkv", pytest.param("etcd", marks=needs("etcd"))])
+def empty_store(request, tmp_path_factory):
+    @contextmanager
+    def start():
+        if request.param == "etcd":
+            with etcd_in(tmp_path_factory.mktemp("etcd")) as address:
+                yield address
+        else:
+            with servers_in(tmp_path_factory.mktemp("node")) as servers:
+                yield servers.start().ready().endpoint
+
+    return start
+
+
+def test_quiet_mirrors_stay_young_beside_other_writes_and_a_watch_of_the_future(kv):
+    prefix = uuid.uuid4().hex
+    with kv.watch(prefix, revision=10**9), kv.mirror(f"{prefix}/a/") as first:
+        kv.put(prefix, "")
+        with kv.mirror(f"{prefix}/b/") as second:
+            wait_until_current(first)
+            wait_until_current(second)
+
+
+def test_a_report_of_progress_is_no_change(kv):
+    prefix = uuid.uuid4().hex
+    with kv.mirror(f"{prefix}/") as mirror:
+        revision = mirror.revision
+        kv.put(prefix, "")
+        wait_until_current(mirror)
+
+        assert mirror.revision == revision
+
+
+def test_the_age_includes_the_time_for_which_a_change_is_under_way(kv, endpoint):
+    prefix = uuid.uuid4().hex
+    with network_to([endpoint.removeprefix("http://")]) as network, raftkv.connect(network.endpoints) as far:
+        mirror = far.mirror(prefix, timeout=WAIT_S)
+        network.bytes_per_s = 200_000
+        kv.put(prefix, "x" * 200_000)
+        written_at = time.monotonic()
+
+        def has_arrived():
+            behind_s, age = time.monotonic() - written_at, mirror.age
+            assert mirror or age >= behind_s
+            return bool(mirror)
+
+        wait_for(has_arrived)
+
+
+def test_a_mirror_reads_its_keys_again_whether_a_new_store_is_behind_or_ahead(empty_store, caplog):
+    with network_to([""]) as network, raftkv.connect(network.endpoints, timeout=WAIT_S) as kv:
+        mirror = None
+        for key, write_count in [("old", 10), ("behind", 2), ("ahead", 20)]:
+            with empty_store() as address, raftkv.connect(address, timeout=WAIT_S) as near:
+                near.put(f"running/{key}", "v")
+                for _ in range(write_count):
+                    near.put("other", "")
+                network.servers[0], network.new_connections = address, "served"
+                mirror = kv.mirror("running/") if mirror is None else mirror
+                wait_until_current(mirror)
+                assert dict(mirror) == {key: "v"}
+                mirror.wait(revision=near.put(f"running/{key}", "w").revision, timeout=WAIT_S)
+                assert dict(mirror) == {key: "w"}
+                network.new_connections = "refused"
+
+    assert caplog.text.count("reads its keys again") == 2
+
+
+def test_a_mirror_does_not_read_its_keys_again_after_a_restart(caplog):
+    with raftkv.testing.cluster(1) as cluster, cluster.connect(timeout=WAIT_S) as kv, kv.mirror("p/") as mirror:
+        kv.put("p/old", "")
+        kv.put_many({"p/a": "", "p/b": ""})
+        mirror.wait(revision=kv.delete("p/a").revision, timeout=WAIT_S)
+
+        cluster.kill("n1")
+        cluster.start("n1")
+        mirror.wait(revision=kv.put("p/c", "").revision, timeout=WAIT_S)
+        wait_until_current(mirror)
+
+    assert "reads its keys again" not in caplog.text

@@ -1,0 +1,130 @@
+"""A client keeps its connection until it is broken or another one has answered, and paces its attempts."""
+
+import itertools
+import time
+from contextlib import nullcontext, suppress
+
+import pytest
+
+import raftkv
+from raftkv import Limits
+from raftkv.client.transport.endpoint import Endpoint
+from raftkv.errors import Code
+from tests.client.bad_network import network_to, no_name_server
+from tests.client.fakes import failure
+from tests.support import WAIT_S, eventually
+
+HASTY = {"timeout": WAIT_S, "limits": Limits(stall_s=0.05)}
+
+
+@pytest.fixture
+def patient_single_endpoint():
+    """These tests use the real limits."""
+
+
+@pytest.mark.parametrize("trouble", ["no name server", "refused", "ignored", "greeted"])
+async def test_calls_and_watches_keep_a_silent_connection_while_no_other_answers(store, caplog, monkeypatch, trouble):
+    for name in ("watches.watch_pool.QUIET_S", "watches.watch_pool.LIFE_S", "transport.channel.ASK_AFTER_S"):
+        monkeypatch.setattr(f"raftkv.client.{name}", 0.05)
+    monkeypatch.setattr("raftkv.client.transport.channel.SIGN_S", 0.05)
+    with network_to([store.address]) as network:
+        async with raftkv.aio.connect(network.endpoints, **HASTY) as kv, kv.watch("k"):
+            with no_name_server() if trouble == "no name server" else nullcontext():
+                network.new_connections = "refused" if trouble == "no name server" else trouble
+                await kv.put("first", "")
+                await eventually(lambda: store.watching == 1)
+                caplog.clear()
+
+                network.round_trip_s = 0.5
+                await kv.put("slow", "")
+                network.round_trip_s = 0
+                await kv.put("later", "")
+
+    assert store.applied == [b"first", b"slow", b"later"]
+    assert "lost" not in caplog.text
+
+
+async def test_a_server_that_rejects_a_call_is_kept_while_no_other_answers(store):
+    refusals = [failure(Code.UNAVAILABLE, "etcdserver: no leader", not_applied=True)] * 3
+    with network_to([store.address]) as network:
+        async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S) as kv:
+            await kv.get("k")
+            network.new_connections = "refused"
+            store.on_command = lambda _: refusals.pop() if refusals else None
+
+            await kv.put("k", "v")
+
+    assert store.applied == [b"k"]
+
+
+@pytest.mark.long
+async def test_calls_and_watches_take_turns_to_connect_to_a_silent_endpoint(store, monkeypatch):
+    monkeypatch.setattr("raftkv.client.watches.watch_pool.QUIET_S", 0.05)
+    monkeypatch.setattr(Endpoint, "limit_s", lambda *_: WAIT_S)
+    with network_to([store.address]) as network:
+        async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S) as kv, kv.watch("k"):
+            network.new_connections = "ignored"
+            store.gate.clear()
+            with pytest.raises(raftkv.DeadlineExceeded):
+                await kv.get("k", timeout=1.5)
+
+            await eventually(lambda: network.ignored_count)
+            assert network.ignored_count == 1
+
+
+@pytest.mark.long
+async def test_refused_attempts_become_rarer(store):
+    with network_to([store.address]) as network:
+        network.new_connections = "refused"
+        async with raftkv.aio.connect(network.endpoints) as kv:
+            began = time.monotonic()
+            while len(network.accepted_at) < 8:
+                with suppress(raftkv.Unreachable):
+                    await kv.get("k", timeout=0.1)
+
+    assert time.monotonic() - began > 0.8 * (0.02 + 0.04 + 0.08 + 0.16 + 0.32 + 0.5)
+
+
+def test_each_timeout_doubles_the_next_time_limit_with_jitter():
+    endpoint, limits = Endpoint("a:1"), []
+    for _ in range(6):
+        limits.append(endpoint.limit_s(1))
+        endpoint.timed_out(limits[-1])
+
+    assert all(later >= min(2 * earlier, 8) for earlier, later in itertools.pairwise(limits))
+    assert max(limits) <= 8 * 1.2
+    assert len(set(limits)) == 6
+
+
+@pytest.mark.long
+async def test_a_client_connects_although_that_takes_longer_than_its_first_time_limit(store):
+    with network_to([store.address]) as network:
+        network.round_trip_s = 0.2
+        async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S, limits=Limits(connect_timeout_s=0.1)) as kv:
+            assert await kv.get("k") is None
+
+
+@pytest.mark.long
+async def test_a_steady_slow_link_causes_no_new_connections(store, monkeypatch):
+    monkeypatch.setattr("raftkv.client.transport.silence.SLOW_MEMORY_S", 0)
+    with network_to([store.address]) as network:
+        network.round_trip_s = 1.1
+        limits = Limits(stall_s=1, connect_timeout_s=WAIT_S)
+        async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S, limits=limits) as kv:
+            await kv.get("k")
+            await kv.get("k")
+
+    assert len(network.accepted_at) == 1
+
+
+@pytest.mark.long
+async def test_a_frame_that_takes_long_to_arrive_is_no_silence(node):
+    with network_to([node]) as network:
+        limits = Limits(stall_s=1.5, connect_timeout_s=WAIT_S)
+        async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S, limits=limits) as kv:
+            await kv.put("one large frame", bytes(250_000))
+            network.bytes_per_s, network.byte_count = 100_000, 0
+
+            await kv.get("one large frame")
+
+    assert network.byte_count < 260_000
