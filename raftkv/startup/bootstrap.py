@@ -8,7 +8,7 @@
 Until a new cluster has elected its first leader, its members can be restarted with corrected flags.
 
 A first member without data asks the others whether the cluster already exists. If so, it has lost its data
-(`rebuilding`), or it was removed and added again.
+(`rebuilding`), or it was removed and added again. It creates no cluster while one of them serves another cluster.
 """
 
 from __future__ import annotations
@@ -65,6 +65,17 @@ def is_own_cluster(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
     but not the IDs of its first members.
     """
     return roster.cluster_id == config.cluster_id or MemberTable.of(roster.table).has_had(config.member_id)
+
+
+def has_run(roster: peer_pb2.Roster) -> bool:
+    """Return whether the sender's cluster has had a leader, or has restored data."""
+    if not roster.HasField("claim"):  # A release before 0.4, or a node without data.
+        return bool(roster.index)
+    return roster.claim.is_serving or bool(roster.claim.commit_index) or roster.claim.has_writes
+
+
+def serves_another_cluster(config: ServerConfig, answer: peer_pb2.Roster | PeerError) -> bool:
+    return isinstance(answer, peer_pb2.Roster) and has_run(answer) and not is_own_cluster(config, answer)
 
 
 def first_member(config: ServerConfig, roster: peer_pb2.Roster | None = None) -> Origin:

@@ -11,7 +11,16 @@ from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError, DataDirError, DataLostError, PeerError, RaftkvError
 from raftkv.pb import peer_pb2, rpc_pb2
 from raftkv.server.lineage_guard import LOST_DATA
-from raftkv.startup.bootstrap import Origin, added_member, first_member, freshness, is_own_cluster, peer_addresses
+from raftkv.startup.bootstrap import (
+    Origin,
+    added_member,
+    first_member,
+    freshness,
+    has_run,
+    is_own_cluster,
+    peer_addresses,
+    serves_another_cluster,
+)
 from raftkv.storage import Identity
 
 JOIN_WAIT_S: Final = 10.0
@@ -136,6 +145,9 @@ def _with_new_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.Roste
         others = [one for one in facts.caller.table.members if set(one.peerURLs).isdisjoint(config.peer_urls)]
         urls = [url for one in others for url in one.peerURLs]
         return _repair(facts, DataLostError(f"{config.data_dir}: {LOST_DATA}", peer_urls=urls))
+    other = next((one for one in facts.answers if serves_another_cluster(config, one)), None)
+    if isinstance(other, peer_pb2.Roster) and not (roster is not None and has_run(roster)):
+        return Wait(_exists_already(config, other))
     if roster is None:
         return Wait(facts.record) if facts.record and facts.caller is None else Create(first_member(config))
     member = _own_member(config, roster)
@@ -166,4 +178,15 @@ def _not_expected(config: ServerConfig) -> str:
     return (
         f"--initial-cluster-state: existing: the cluster has no member with the peer URLs {urls}; "
         f"add it first: raftkv member add {quote(config.name)} --peer-urls={urls}"
+    )
+
+
+def _exists_already(config: ServerConfig, roster: peer_pb2.Roster) -> str:
+    members = roster.table.members
+    urls = ",".join(url for one in members for url in one.clientURLs[:1] or one.peerURLs[:1])
+    return (
+        f"{config.data_dir} has no data, and a member in --initial-cluster serves the cluster {roster.cluster_id:x}, "
+        f"which has another cluster id than these flags give ({config.cluster_id:x}). Waits instead of creating a second "
+        f"cluster. To become its member, for example after a restore, start this node with --join {urls} in place of "
+        "--initial-cluster. Otherwise, correct --initial-cluster or --initial-cluster-token, and start it again"
     )

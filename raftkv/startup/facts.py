@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from raftkv.config import ServerConfig
-from raftkv.errors import DataLostError
+from raftkv.errors import DataLostError, PeerError
 from raftkv.offline.restoring import refuse_unfinished_restore
 from raftkv.pb import peer_pb2
 from raftkv.server.certificates import open_peer_tls
-from raftkv.startup.bootstrap import ask_members, is_own_cluster, peer_addresses
+from raftkv.startup.bootstrap import ask_members, is_own_cluster, peer_addresses, serves_another_cluster
 from raftkv.startup.decision import Facts, Step, Wait, decide
 from raftkv.startup.earlier_cluster import reason_to_wait, set_aside_error
 from raftkv.state.mvcc.environment import DATA_FILE
@@ -24,6 +24,8 @@ from raftkv.transport.discovery import without_data
 
 ASK_AGAIN_S: Final = 0.2
 READ_AGAIN_S: Final = 2.0
+
+Answers = Sequence[peer_pb2.Roster | PeerError]
 
 
 def has_data(data_dir: Path) -> bool:
@@ -73,15 +75,29 @@ async def next_step(config: ServerConfig, known: Facts, waits_for: Callable[[str
             if config.tie_breaker and config.initial_cluster_state == "new" and not called.done():
                 facts = replace(facts, record=await reason_to_wait(config, known=facts.record))
             answers = await ask_members(peer_addresses(config), None if tls is None else tls.client_context)
+            facts = replace(facts, answers=_with_earlier(config, answers, facts.answers))
             caller = called.result() if called.done() else None
-            step = decide(config, replace(facts, answers=answers, caller=caller, waited_s=loop.time() - began))
+            step = decide(config, replace(facts, caller=caller, waited_s=loop.time() - began))
             if not isinstance(step, Wait):
                 return step
             if step.reason != told:
                 if not told:
                     await listening.enter_async_context(without_data(config.listen_peer_urls, tls, on_call))
                 waits_for(told := step.reason)
-            await asyncio.wait([called], timeout=READ_AGAIN_S if told else ASK_AGAIN_S)
+            if called.done():
+                await asyncio.sleep(ASK_AGAIN_S)
+            else:
+                await asyncio.wait([called], timeout=READ_AGAIN_S if told else ASK_AGAIN_S)
+
+
+def _with_earlier(config: ServerConfig, answers: Answers, earlier: Answers) -> Answers:
+    """Keep the earlier answer of a silent member that has served another cluster. It might only be restarting."""
+    if not earlier or config.initial_cluster_state != "new":
+        return answers
+    return [
+        old if isinstance(new, PeerError) and serves_another_cluster(config, old) else new
+        for new, old in zip(answers, earlier, strict=True)
+    ]
 
 
 def _with_directory(config: ServerConfig, facts: Facts) -> Facts:

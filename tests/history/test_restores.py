@@ -47,7 +47,22 @@ def test_a_member_with_another_first_state_is_refused(hosts, others):
         hosts.get(1, "menu", timeout_s=3)
     assert "cluster" in hosts.nodes[1].wait_for("refuse")
     assert [hosts.get(number, "menu") for number in (2, 3)] == [others] * 2
-    wait_for(lambda: "from the same snapshot" in hosts.cli("doctor", at=2, code=None), "the doctor's advice")
+    wait_for(lambda: "start them with --join" in hosts.cli("doctor", at=2, code=None), "the doctor's advice")
+
+
+@pytest.mark.usefixtures("backups")
+def test_empty_members_with_their_old_flags_wait_beside_a_restored_member(hosts):
+    restore(hosts, 1, "pie")
+    hosts.up(1)
+
+    hosts.start((2, 3), *hosts.three)
+
+    for number in (2, 3):
+        assert f"--join {hosts.client_urls[1]} " in hosts.nodes[number].wait_for("has no data")
+        assert not (hosts.disk(number) / "state").exists()
+    hosts.crash(2)
+    hosts.up(2, "--join", hosts.client_urls[1])
+    assert hosts.get(2, "menu") == "pie"
 
 
 @pytest.mark.usefixtures("backups")

@@ -162,8 +162,9 @@ def _members_of_newest(reports: list[report_pb2.NodeReport]) -> Iterable[rpc_pb2
     if len(clusters) > 1:
         told = ", ".join(f"{name} is in cluster {cluster:x}" for cluster, name in clusters.items())
         raise Failure(
-            f"these nodes belong to different clusters: {told}; restore all members from the same snapshot, or give "
-            "the endpoints of one cluster"
+            f"these nodes belong to different clusters: {told}; give the endpoints of one cluster. If they should be "
+            "one, as after a restore, stop the nodes of the other one, run raftkv data set-aside there, and start them "
+            "with --join"
         )
     return max(reports, key=lambda report: report.applied_index).members
 

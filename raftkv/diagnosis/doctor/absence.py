@@ -64,8 +64,9 @@ def link_remedy(cluster: Cluster, member: Member, trouble: str) -> str:
     """Return how to repair the connection to a running member that another member cannot reach."""
     if "cluster id" in trouble:
         return (
-            "restore all members from the same snapshot, with the same --initial-cluster flags. If some have accepted "
-            "writes, stop all of them and compare their revisions first: raftkv data status --data-dir DIR"
+            "they were created with other flags, or restored separately. Choose the data that continues: "
+            "raftkv data status --data-dir DIR. Stop the members of the other cluster, run raftkv data set-aside "
+            "--data-dir DIR there, and start them with --join in place of --initial-cluster"
         )
     # The member runs but refuses connections at this URL, so it must listen on another address.
     if "refused" in trouble.lower():

@@ -31,6 +31,8 @@ SILENT = PeerError("connection refused")
 UNSTARTED = roster(ID=NEW.member_id, name="n1")
 STARTED = roster(ID=NEW.member_id, name="n1", clientURLs=["http://10.0.0.1:2379"])
 ADDED = roster(ID=77, index=2)
+RESTORED = roster(cluster_id=5)
+RESTORED_STARTS = peer_pb2.Roster(cluster_id=5, claim=peer_pb2.Claim(has_writes=True))
 DAMAGE = CorruptionError("a page is damaged")
 
 CASES = {
@@ -43,7 +45,14 @@ CASES = {
     "interrupted first start": (NEW, Facts(owner=OWNER), Create, ""),
     "first of three": (NEW, Facts(answers=[SILENT]), Create, ""),
     "last of three": (NEW, Facts(answers=[UNSTARTED]), Create, ""),
-    "another cluster answers": (NEW, Facts(answers=[roster(cluster_id=5, ID=6, name="n1")]), Create, ""),
+    "another cluster serves": (NEW, Facts(answers=[RESTORED, SILENT]), Wait, "--join http://10.0.0.2:2380 "),
+    "another cluster has no leader yet": (NEW, Facts(answers=[RESTORED_STARTS]), Wait, "--join"),
+    "another cluster of release 0.3": (NEW, Facts(answers=[peer_pb2.Roster(cluster_id=5, index=9)]), Wait, "--join"),
+    "another cluster, and a first member": (NEW, Facts(answers=[RESTORED, roster(serves=False)]), Wait, "--join"),
+    "another cluster, and its own": (NEW, Facts(answers=[RESTORED, UNSTARTED]), Create, ""),
+    "another cluster, and an empty disk": (NEW, Facts(answers=[RESTORED, STARTED]), Rebuild, "has run before"),
+    "other flags, but never a leader": (NEW, Facts(answers=[roster(cluster_id=5, serves=False)]), Create, ""),
+    "another node without data": (NEW, Facts(answers=[peer_pb2.Roster()]), Create, ""),
     "empty disk": (NEW, Facts(answers=[SILENT, STARTED]), Rebuild, "has run before"),
     "removed and added again": (NEW, Facts(answers=[STARTED, ADDED]), Join, "member_id=77"),
     "newer table without a leader": (NEW, Facts(answers=[STARTED, roster(index=9, serves=False)]), Rebuild, ""),
