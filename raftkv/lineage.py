@@ -218,17 +218,5 @@ def is_ahead(one: Claim, other: Claim) -> bool:
     return one.write_index > other.write_index_max and contains_writes(one, other, needs_marks=True)
 
 
-def outlasts(cluster: Claim, single: Claim) -> bool:
-    """Return whether a cluster continues, although a single voter has removed its members with `--force-new-cluster`.
-
-    The flag is meant for a cluster that is lost. If it still serves, the side that is ahead continues, and otherwise the
-    one with more voters. A new cluster that has gained voters is no accident, and always continues. So does a voter that
-    cannot yield, because both sides would serve otherwise.
-    """
-    if not (cluster.is_serving and single.can_yield) or single.voters != 1 or is_ahead(single, cluster):
-        return False
-    return cluster.voters > 1 or is_ahead(cluster, single)
-
-
 def _differ(one: int, other: int) -> bool:
     return UNKNOWN not in (one, other) and one != other

@@ -1,21 +1,7 @@
-"""Compares this member's history with that of each peer, and decides which of them stops if the histories differ.
+"""Compares this member's history and data with those of each peer, and stops the member if it has to yield.
 
-`raftkv.lineage` explains how histories are compared. Members with different histories are never connected. Each of
-them decides by the same rules, in this order:
-
-1. If one member has all writes of the other plus further writes, the other is outdated and stops.
-2. If the peer has a leader, and this member has no quorum without the peers that differ, this member stops.
-3. If both have a leader, the member whose cluster has fewer voters stops. With equal numbers, both stop.
-4. Otherwise, this member continues, or waits for its quorum.
-
-A member that stops keeps its data. It tries to copy the data of the other cluster only if that cluster has all of the
-member's writes (`rebuilding`). A member stopped by rule 1 or 3 could serve again after a restart, so the stop is
-recorded in its data directory, and later starts refuse the data.
-
-A *stranger* belongs to a cluster with another founder, such as a staging pod at the former address of a member. It is
-refused, and the rules do not apply to a member that has a quorum without it (`_ignores_stranger`).
-
-One peer's word does not stop a member of a working cluster: see `removal` and `refused`.
+`raftkv.lineage` explains how histories are compared. Members with different histories are never connected. This module
+collects the facts about such a peer, and carries out what `meeting.decide` makes of them.
 """
 
 from __future__ import annotations
@@ -28,17 +14,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from raftkv.errors import DataLostError, DivergedError, PeerDataError, PeerError, StorageError
-from raftkv.lineage import (
-    TERMS_MAX,
-    Claim,
-    conflict,
-    contains_writes,
-    founder_of,
-    is_ahead,
-    is_stranger,
-    is_write,
-    outlasts,
-)
+from raftkv.lineage import TERMS_MAX, Claim, conflict, founder_of, is_stranger, is_write
 from raftkv.node import Node
 from raftkv.node.events import Failed
 from raftkv.node.kept_log import read_entry
@@ -47,11 +23,12 @@ from raftkv.pb import peer_pb2, report_pb2
 from raftkv.raft import Raft, RoleName
 from raftkv.raft.quorum import has_quorum
 from raftkv.raft.types import NodeId
+from raftkv.server.meeting import Differs, Meeting, Misses, Refuses, Removes, Report, Verdict, WasRemoved, decide
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.storage import DataDir, DataMark, PeerRecords
 from raftkv.storage.peer_records import PeerUrls, why_outdated
 from raftkv.system.log_once import LogOnce
-from raftkv.transport.clones import CloneError
+from raftkv.transport.clones import CloneError, awaits_name
 from raftkv.transport.events import Removed
 from raftkv.wire import COUNTER_MAX
 
@@ -61,8 +38,6 @@ ANNOUNCE_S: Final = 1.0
 FOUNDER_LOOK_S: Final = 0.05
 SERVING_S: Final = 3.0
 """Time for which a node that never had a leader does not campaign after an unconnected peer has reported one."""
-HOMELESS_S: Final = 5.0
-"""Time in which a stranger that has just started finds the leader of its own cluster."""
 RECENT_TERMS: Final = 16
 """Number of terms in a claim sent to a connected peer. The handshake has already compared the whole lineages."""
 STILL_SERVE: Final = "the members that it has removed still serve; start it without --force-new-cluster"
@@ -111,14 +86,19 @@ class LineageGuard:
         self._refusals: dict[NodeId, report_pb2.Refusal] = {}
         self._diverged: dict[NodeId, float] = {}
         """Peers whose own responses have confirmed a different history, and since when they have had no leader."""
+        self._led_at = math.inf
+        """Time at which this member last had a leader, or has started."""
         self._log_once = LogOnce()
         self.held = ""
 
     async def run(self, announce: Callable[[], None]) -> None:
         """Regularly send this member's claim to its peers."""
-        has_stepped_down = False
+        now = asyncio.get_running_loop().time
+        has_stepped_down, self._led_at = False, now()
         while not self._node.stopped.done():
             await asyncio.sleep(ANNOUNCE_S)
+            if self._node.raft.leader:
+                self._led_at = now()
             announce()
             self._require_log()
             if self._refused_by and not has_stepped_down:  # The refusing peer might accept another leader.
@@ -227,8 +207,9 @@ class LineageGuard:
         self._require_log()
 
     def answered(self, peer: NodeId, claim: peer_pb2.Claim) -> None:
-        if claim.is_serving and peer in self._refused_by:
-            self._stop(DataLostError(f"{self._data_dir.path}: {self._refused_by[peer]}", is_final=True))
+        if peer in self._refused_by:
+            if self._decide(claim, Refuses()) is Verdict.HAS_LOST_DATA:
+                self._stop(DataLostError(f"{self._data_dir.path}: {self._refused_by[peer]}", is_final=True))
         elif claim.is_serving:
             self._serving_until[peer] = asyncio.get_running_loop().time() + SERVING_S
             self._require_log()
@@ -250,101 +231,74 @@ class LineageGuard:
             self._stop(CloneError(self._data_dir.path, f"according to {source}"))
 
     def removal(self, source: str, claim: peer_pb2.Claim) -> Removed | None:
-        """A report does not count if it is from a leftover member of another history, or if this cluster `outlasts` it."""
-        own, other, why = self._own(), Claim.of(claim), self.conflict(claim)
-        if self._ignores_stranger(claim):
-            return None
-        if outlasts(own, other):
-            if not why:
-                self._node.mark_term()  # A newly committed entry proves to the peer that this cluster has a quorum.
-            return None
-        if why and not other.is_serving:
-            return None
-        # Without a record, removed members could elect a leader while the peer restarts, and would then outlast it.
-        return Removed(source, is_final=other.voters == 1 and not contains_writes(own, other, needs_marks=False))
+        verdict = self._decide(claim, Removes())
+        return None if verdict is Verdict.CONTINUE else Removed(source, is_final=verdict is Verdict.STOP_FOR_GOOD)
 
-    def diverged(self, peer: NodeId, claim: peer_pb2.Claim, why: str) -> None:
+    def diverged(self, peer: NodeId, claim: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:
         self._refusals[peer] = report_pb2.Refusal(member=peer, reason=why, has_diverged=True)
         now = asyncio.get_running_loop().time()
         self._diverged[peer] = math.inf if claim.is_serving else min(now, self._diverged.get(peer, now))
         self._committed.pop(peer, None)
         self._require_log()
-        self._decide(self._node.name_of(peer), claim, why, (), is_homeless=now > self._diverged[peer] + HOMELESS_S)
+        urls, listened = self._own_urls(), self._listened_urls
+        report = Differs(
+            has_twin=has_twin and (not urls.isdisjoint(listened) or awaits_name(urls, listened)),
+            other_leaderless_s=max(0.0, now - self._diverged[peer]),
+        )
+        self._differ(self._node.name_of(peer), why, self._decide(claim, report, why))
 
     def missed(self, roster: peer_pb2.Roster) -> None:
-        """Handle the member table of an unverified caller. Stop this node if the table lists a started member at this
-        node's address, and this node does not have that member's data.
-
-        Anyone who can connect to the peer port can send such a table. It is therefore trusted only if this node has no
-        peer to ask: if it is new and has never had a leader, or if it is the only voter.
-        """
-        if self._ignores_stranger(roster.claim):
+        node, table, own_urls = self._node, MemberTable.of(roster.table), self._own_urls()
+        is_same_cluster = roster.cluster_id == node.cluster_id
+        if removed := [one for one in table.members if one.ID in node.removed]:
+            urls = [url for one in removed for url in one.peerURLs]
+            why = self.conflict(roster.claim) if is_same_cluster and roster.sender in node.removed else ""
+            if why and (verdict := self._decide(roster.claim, WasRemoved(), why)) is not Verdict.CONTINUE:
+                self._differ(", ".join(urls), f"{why}; {STILL_SERVE}", verdict, urls)
             return
-        node, raft = self._node, self._node.raft
-        table = MemberTable.of(roster.table)
-        own_urls = self._own_urls()
         listed = [one for one in table.members if not own_urls.isdisjoint(one.peerURLs)]
         urls = [url for one in table.members if one not in listed for url in one.peerURLs]
-        own, other, is_alone = self._own(), Claim.of(roster.claim), len(node.members) == 1
-        if any(one.ID in node.removed for one in table.members):
-            is_split = roster.cluster_id == node.cluster_id and roster.sender in node.removed
-            if is_split and outlasts(other, own) and (why := self.conflict(roster.claim)):
-                urls = [url for one in table.members if one.ID in node.removed for url in one.peerURLs]
-                text = f"{self._data_dir.path}: this member and {', '.join(urls)} have different histories: {why}"
-                self._stop(DivergedError(f"{text}; {STILL_SERVE}", peer_urls=urls, is_final=True))
-            return
         if not (urls and any(one.clientURLs for one in listed)):
             return
-        is_empty = self._is_new and not own.write_index
-        if roster.cluster_id != node.cluster_id:  # The ID does not follow from the flags, for example after a restore.
-            has_lost_data = is_empty and is_alone and table.has_had(raft.node_id)
-        elif is_empty and (is_alone or not node.leader_changes):
-            has_lost_data = True
-        elif raft.membership.voters != {raft.node_id}:
-            return
-        elif why := self.conflict(roster.claim):
-            self._decide(", ".join(urls), roster.claim, why, urls)
-            return
-        else:
-            has_lost_data = other.commit_index > own.last_index
-        if has_lost_data:
+        report = Misses(
+            is_new=self._is_new,
+            is_only_voter=node.raft.membership.voters == {node.raft.node_id},
+            is_same_cluster=is_same_cluster,
+            has_had_member=table.has_had(node.raft.node_id),
+        )
+        verdict = self._decide(roster.claim, report)
+        if verdict is Verdict.HAS_LOST_DATA:
             self._stop(DataLostError(f"{self._data_dir.path}: {LOST_DATA}", peer_urls=urls, is_final=True))
+        elif report.is_only_voter and is_same_cluster and (why := self.conflict(roster.claim)):
+            self._differ(", ".join(urls), why, verdict, urls)
 
-    def _decide(
-        self, name: str, claim: peer_pb2.Claim, why: str, peer_urls: Collection[str], *, is_homeless: bool = False
-    ) -> None:
-        """Apply the rules in this module's docstring.
+    def _decide(self, claim: peer_pb2.Claim, report: Report, why: str = "") -> Verdict:
+        """Return the verdict about a peer. `Verdict.PROVE` is carried out here, and becomes `Verdict.CONTINUE`."""
+        membership = self._node.raft.membership  # It has no voters until a joining member has the leader's log.
+        agreeing = set(membership.members) - self._diverged.keys()
+        meeting = Meeting(
+            own=self._own(),
+            other=Claim.of(claim),
+            conflict=why or self.conflict(claim),
+            is_stranger=is_stranger(claim, founder_of(self.claim(is_short=True))),
+            is_alone=len(self._node.members) == 1,
+            has_quorum_left=bool(membership.voters) and has_quorum(membership, agreeing),
+            has_had_leader=bool(self._node.leader_changes),
+            leaderless_s=max(0.0, asyncio.get_running_loop().time() - self._led_at),
+        )
+        verdict = decide(meeting, report)
+        if verdict is not Verdict.PROVE:
+            return verdict
+        self._node.mark_term()
+        return Verdict.CONTINUE
 
-        A quorum without any write still yields to a stranger with data that finds no cluster of its own
-        (`is_homeless`). That is the real member, and the quorum has started without its volumes.
-        """
-        own, other = self._own(), Claim.of(claim)
+    def _differ(self, name: str, why: str, verdict: Verdict, peer_urls: Collection[str] = ()) -> None:
         text = f"this member and {name} have different histories: {why}"
-        is_outdated = is_ahead(other, own)
-        is_smaller = own.is_serving and other.is_serving and own.voters <= other.voters
-        is_minority = other.is_serving and not self._has_quorum_left()
-        if self._ignores_stranger(claim):
-            must_stop = is_outdated and is_homeless
-        else:
-            must_stop = is_outdated or ((is_smaller or is_minority) and not is_ahead(own, other))
-        if must_stop:
-            text = f"{self._data_dir.path}: {text}"
-            self._stop(DivergedError(text, peer_urls=peer_urls, is_final=is_outdated or is_smaller))
-        else:
+        if verdict is Verdict.CONTINUE:
             self._log_once(log, text, "they exchange no data; raftkv doctor says what to do")
-
-    def _ignores_stranger(self, claim: peer_pb2.Claim) -> bool:
-        """Whether a claim is from a stranger, and this member's cluster can do without it.
-
-        A member that is alone has no peer that vouches for it: it might have lost its disk, and founded a new cluster.
-        """
-        if len(self._node.members) == 1 or not is_stranger(claim, founder_of(self.claim(is_short=True))):
-            return False
-        return bool(self._node.raft.leader) or self._has_quorum_left()
-
-    def _has_quorum_left(self) -> bool:
-        membership = self._node.raft.membership
-        return has_quorum(membership, set(membership.members) - self._diverged.keys())
+        else:
+            is_final = verdict is Verdict.STOP_FOR_GOOD
+            self._stop(DivergedError(f"{self._data_dir.path}: {text}", peer_urls=peer_urls, is_final=is_final))
 
     def _refuses_quorum(self) -> bool:
         """Whether the cluster would lose its quorum if all members stopped whose data this one refuses."""

@@ -23,6 +23,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from shlex import quote
@@ -82,8 +83,8 @@ class CloneCheck:
                 raise PeerError(_another_runs(link))
             return
         listens_there = not hello.HasField("place") or not set(link.peer.urls).isdisjoint(hello.place.peer_urls)
-        awaits_name = not hello.place.peer_urls and not any(is_ip_address(host_of(url)) for url in link.peer.urls)
-        timeout_s = DOUBT_S if listens_there or awaits_name else ANSWER_S
+        is_moved_pod = awaits_name(link.peer.urls, hello.place.peer_urls)
+        timeout_s = DOUBT_S if listens_there or is_moved_pod else ANSWER_S
         answer = await ask_member(link, hello.cluster_id, self._tls, timeout_s, founder_of(hello.claim))
         if answer is not None and answer.sender and answer.run_id == hello.run_id:
             return
@@ -93,7 +94,7 @@ class CloneCheck:
         if hello.run_id in self._clones or (link.is_connected and link.run_id != hello.run_id):
             raise PeerError(_another_runs(link))
         if not listens_there:
-            self._check_move(link, hello, 0.0 if awaits_name else MOVED_AFTER_S)
+            self._check_move(link, hello, 0.0 if is_moved_pod else MOVED_AFTER_S)
 
     def _check_move(self, link: PeerLink, hello: peer_pb2.Hello, wait_s: float) -> None:
         """Raises PeerError unless the member counts as moved. Two callers that compete keep each other out."""
@@ -107,6 +108,11 @@ class CloneCheck:
         if now < self._moving[link.node][1] + wait_s:
             raise PeerError(f"{silent}, so this node might be a copy of it, and waits {wait_s:g} s; {advice}")
         log.warning("%s, but has called from elsewhere; %s", silent, advice)
+
+
+def awaits_name(member_urls: Collection[str], listened_urls: Collection[str]) -> bool:
+    """Whether a node has no address of its own, and its member has a host name, which might not lead to it yet."""
+    return not listened_urls and not any(is_ip_address(host_of(url)) for url in member_urls)
 
 
 async def ask_member(

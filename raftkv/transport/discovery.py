@@ -271,18 +271,19 @@ class Discovery:
         """
         if roster.cluster_id != self._own().cluster_id:
             return
-        is_foreign = is_stranger(roster.claim, founder_of(self._histories.claim(is_short=True)))
+        why = self._histories.conflict(roster.claim)
+        is_foreign = bool(why) or is_stranger(roster.claim, founder_of(self._histories.claim(is_short=True)))
         is_called = roster.sender in (0, link.node)  # Releases before 0.5 do not name themselves.
-        if is_foreign and not is_called:
+        if is_foreign and not is_called:  # A stale name has led to another installation.
             return
         if roster.to_clone and not is_foreign:
             self._histories.cloned(link.name)
         if self._node_id in roster.table.removed and (removed := self._histories.removal(link.name, roster.claim)):
             self._on_removed(removed)
-        elif why := self._histories.conflict(roster.claim):
+        elif why:
             # A removed member stops by itself, and a node with another ID is not this peer.
             if link.node not in self.removed and link.node not in roster.table.removed:
-                self._histories.diverged(link.node, roster.claim, why)
+                self._histories.diverged(link.node, roster.claim, why, has_twin=roster.to_clone)
         else:
             if not link.is_connected:
                 self._histories.answered(link.node, roster.claim)

@@ -64,8 +64,8 @@ class Histories(Protocol):
     def answered(self, peer: NodeId, claim: peer_pb2.Claim) -> None:
         """Report that a verified peer with this member's history has answered a request, but is not connected."""
 
-    def diverged(self, peer: NodeId, claim: peer_pb2.Claim, why: str) -> None:
-        """Report that a verified peer has another history."""
+    def diverged(self, peer: NodeId, claim: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:
+        """Report that a verified peer has another history. `has_twin`: it has reached another run of this member."""
 
     def removal(self, source: str, claim: peer_pb2.Claim) -> Removed | None:
         """Judge the report of a verified peer that this member was removed. Returns the event if the report counts."""

@@ -13,6 +13,7 @@ from raftkv.storage import PeerRecords
 from tests.history.scripts import by_id, simulate, until
 from tests.sim.tier_three.cluster import Layout
 from tests.sim.tier_three.episodes import write
+from tests.sim.tier_three.host import Host
 from tests.sim.tier_two.loop import PROCESS
 
 pytestmark = pytest.mark.long
@@ -70,13 +71,46 @@ def test_a_forced_member_stops_a_majority_that_lacks_its_writes_and_has_no_other
     simulate(script)
 
 
-def test_removed_members_do_not_serve_again_while_the_forced_member_is_down():
+async def grow(cluster, single):
+    """Let a new host join a forced member."""
+    config = replace(
+        single.config, name="n4", listen_client_urls=("http://n4:2379",), listen_peer_urls=("http://n4:2380",)
+    )
+    added = Host(config, "", cluster.network, cluster.disks, cluster.checks, cluster.say)
+    cluster.clones.append(added)
+    added.join_instead(single)
+    added.start()
+    await until(lambda: single.node and len(single.node.raft.membership.voters) == 2)
+    await write(cluster, added)
+
+
+def test_a_working_majority_and_a_forced_member_that_has_grown_both_continue():
+    """The forced member might run on a copy of a volume, in a staging cluster."""
+
+    async def script(cluster):
+        single, *others = cluster.hosts
+        cluster.checks.may_lose = True
+        await single.stop()
+        is_cut, cluster.network.is_cut = cluster.network.is_cut, lambda *pair: len({"n2", "n3"} & set(pair)) == 1
+        single.start(force_new_cluster=True)
+        await grow(cluster, single)
+        cluster.network.is_cut = is_cut
+        await asyncio.sleep(8)
+        assert all(host.node and not host.ended for host in others)
+        await write(cluster, single)
+        await write(cluster, others[0])
+
+    assert "different histories" in simulate(script)
+
+
+@pytest.mark.parametrize("has_grown", [False, True], ids=["alone", "grown"])
+def test_removed_members_do_not_serve_again_while_the_forced_member_is_down(has_grown):
     async def script(cluster):
         single, *others = cluster.hosts
         for host in cluster.hosts:
             host.crash()
         single.start(force_new_cluster=True)
-        await write(cluster, single)
+        await (grow(cluster, single) if has_grown else write(cluster, single))
         for host in others:
             host.start()
         await asyncio.sleep(3)

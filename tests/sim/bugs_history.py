@@ -9,10 +9,10 @@ from typing import Any
 
 from raftkv import lineage
 from raftkv.raft import follower
-from raftkv.server import lineage_guard, server
+from raftkv.server import lineage_guard, meeting, server
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.lineage_guard import LineageGuard
-from raftkv.startup import rebuilding
+from raftkv.startup import decision, rebuilding
 from raftkv.storage import peer_records
 from tests.sim.planting import Planter, bug, nothing
 
@@ -30,8 +30,20 @@ def histories_are_not_compared(plant: Planter) -> None:
 
 @bug(63, tier=3, seed=43)
 def a_member_that_differs_continues(plant: Planter) -> None:
-    plant(LineageGuard, "_decide", nothing)
+    plant(LineageGuard, "_differ", nothing)
     plant(TieBreakerKeeper, "keep_current", lambda *_, **__: asyncio.sleep(0))
+
+
+@bug(63, tier=3, seed=10)
+def a_quorum_stops_for_another_quorum(plant: Planter) -> None:
+    plant(meeting, "_is_quorum", lambda _: False)
+    original = LineageGuard.diverged
+    plant(LineageGuard, "diverged", lambda *arguments, **_: original(*arguments))
+
+
+@bug(63, tier=3, seed=14)
+def empty_members_create_a_cluster_beside_a_restored_one(plant: Planter) -> None:
+    plant(decision, "serves_another_cluster", lambda *_: False)
 
 
 @bug(64, tier=3, seed=9)
@@ -65,7 +77,7 @@ def an_older_copy_is_recognized_only_by_its_number_of_starts(plant: Planter) -> 
 
 @bug(66, tier=3, seed=0)
 def a_peer_with_another_history_fails_an_assertion(plant: Planter) -> None:
-    def diverged(self: LineageGuard, *_: Any) -> None:
+    def diverged(self: LineageGuard, *_: Any, **__: Any) -> None:
         self._stop(AssertionError("a peer has another history"))
 
     plant(LineageGuard, "diverged", diverged)

@@ -42,7 +42,7 @@ class OneHistory:
     def answered(self, peer: int, claim: peer_pb2.Claim) -> None:
         pass
 
-    def diverged(self, peer: int, claim: peer_pb2.Claim, why: str) -> None:
+    def diverged(self, peer: int, claim: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:
         self.has_diverged.append(peer)
 
     def removal(self, source: str, claim: peer_pb2.Claim) -> Removed | None:

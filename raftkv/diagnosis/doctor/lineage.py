@@ -79,7 +79,7 @@ def _mend(cluster: Cluster, report: NodeReport, refusal: Refusal) -> str:
     name, other = cluster.name_of(refusal.member), report.name
     if refusal.has_diverged and cluster.has_quorum:
         return (
-            f"first check that the volumes of all members are mounted. Then stop {name}, and look at its data: raftkv data status --data-dir DIR; to continue with the data of {other}: "
+            f"first check that the volumes of all members are mounted, and that the address of {name} does not lead to another installation. Then stop {name}, and look at its data: raftkv data status --data-dir DIR; to continue with the data of {other}: "
             f"raftkv data set-aside --data-dir DIR, and start {name}; to continue with the data of {name}: stop all "
             f"members, and start {name} with --force-new-cluster"
         )

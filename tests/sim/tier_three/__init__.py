@@ -9,6 +9,7 @@ only its threads, its sockets, its random numbers and the storage of the tie-bre
 files, and a crash leaves a copy of them. Torn writes are left to tier two.
 
 Half of the seeds are *mild*: they have only episodes after which the manual promises that no write is lost, and that the
-cluster heals by itself. In the other seeds, anything happens to any number of members. Writes can then be lost, but
-members must not mix two histories, or discard writes. At the end, an operator follows the manual if necessary.
+cluster heals by itself. Half of these end with a second cluster (`meetings`). In the other seeds, anything happens to any
+number of members. Writes can then be lost, but members must not mix two histories, or discard writes. At the end, an
+operator follows the manual if necessary.
 """

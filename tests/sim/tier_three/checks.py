@@ -81,6 +81,8 @@ class Checks:
         for other, (at, other_key) in self._last_acknowledged.items():
             quiet_since = max(self.connected_since, program.since, other.since)
             is_other_half = other.node is not None and other_key in earlier - found and key not in other.keys
+            if is_other_half and all(len(one.node.raft.membership.voters) > 1 for one in (program, other) if one.node):
+                continue  # Two quorums count as two installations.
             if is_other_half and min(at, began) > quiet_since + NOTICE_S and self._know_each_other(program, other):
                 self.fail("two halves never both acknowledge", f"{program.host} and {other.host}")
         self._last_acknowledged[program] = (began, key)

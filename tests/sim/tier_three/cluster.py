@@ -57,6 +57,7 @@ class Cluster:
         self.checks = Checks(self.programs, self.disks, network.time)
         self.is_writing = True
         self.clones: list[Host] = []
+        self.staging: Cluster | None = None
         self._keys = (b"key %d" % number for number in itertools.count())
         self._writes: set[asyncio.Task[None]] = set()
         names = [f"n{number}" for number in range(1, layout.members + 1)]
@@ -88,6 +89,22 @@ class Cluster:
         self.clones.append(clone)
         clone.start()
         return clone
+
+    def add_staging(self, *, is_copy: bool) -> Cluster:
+        """Start a second installation with the same flags, and with empty disks or copies of all disks and records."""
+        staging = self.staging = Cluster(self.layout, self.network, Path(), self.say)
+        staging.disks, staging._keys = self.disks, self._keys
+        staging.checks = Checks(staging.programs, self.disks, self.network.time)
+        staging.hosts = [
+            Host(one.config, one.join, self.network, self.disks, staging.checks, self.say) for one in self.hosts
+        ]
+        if is_copy:
+            self.records.update({(".staging", *name[1:]): record for name, record in self.records.items()})
+        for host, model in zip(staging.hosts, self.hosts, strict=True):
+            host.address += ".staging"
+            host.disk = self.disks.copy(model.disk) if is_copy else host.disk
+            host.start()
+        return staging
 
     def cut(self, *hosts: Host) -> None:
         """Cut these hosts off, and connect all others."""

@@ -37,8 +37,8 @@ QUORUM_WAIT_S = 4.0
 LIMITS = StoreLimits(map_bytes=4 << 20)
 LOG = WalOptions(segment_bytes=16384)
 
-Records = dict[tuple[int, int], TieBreakerRecord]
-"""The tie-breaker's records, by cluster ID and random ID."""
+Records = dict[tuple[str, int, int], TieBreakerRecord]
+"""The tie-breakers' records, by installation (`HostProcess.site`), cluster ID and random ID."""
 
 
 class _Log(WalQueue):
@@ -73,7 +73,7 @@ class _Record:
     def __init__(self, network: Network, records: Records, _address: str, **ids: Any) -> None:
         self._network = network
         self._records = records
-        self._name = ids["cluster_id"], ids["record_id"]
+        self._name = PROCESS.get().site, ids["cluster_id"], ids["record_id"]
 
     async def _arrive(self) -> None:
         await asyncio.sleep(5 * self._network.delay() / 1e6)
@@ -98,7 +98,7 @@ class _Record:
 
     async def has_cluster(self) -> bool:
         await self._arrive()
-        return any(cluster == self._name[0] for cluster, _ in self._records)
+        return any(name[:2] == self._name[:2] for name in self._records)
 
     async def close(self) -> None:
         pass

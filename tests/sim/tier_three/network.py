@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from raftkv.net.addresses import host_of, port_of
+from raftkv.net.addresses import has_wildcard, host_of, port_of
 from tests.sim.swarm import MS
 from tests.sim.tier_two.loop import PROCESS, Process, VirtualLoop
 from tests.sim.world import World
@@ -26,6 +26,8 @@ class HostProcess(Process):
     def __init__(self, host: str) -> None:
         super().__init__(lambda: None)
         self.host = host
+        self.site = "".join(host.partition(".")[1:])
+        """The suffix of all addresses of a second installation, such as `.staging`; empty for the first one."""
         self.is_dead = False
         self.sockets: list[Socket] = []
         self.on_signal: Callable[[], None] | None = None
@@ -122,6 +124,7 @@ class Network(VirtualLoop):
     """Attributes:
     cut: hosts that reach no other host.
     without_power: hosts that neither accept nor refuse connections.
+    stale: the addresses to which names lead instead of their hosts. Each installation has its own names.
     """
 
     socket_type = Socket
@@ -132,6 +135,7 @@ class Network(VirtualLoop):
         self.ports: dict[tuple[str, int], Port] = {}
         self.cut: set[str] = set()
         self.without_power: set[str] = set()
+        self.stale: dict[str, str] = {}
         self._numbers = itertools.count()
 
     def delay(self) -> int:
@@ -164,7 +168,9 @@ class Network(VirtualLoop):
         return True
 
     def bound_sockets(self, url: str, *, flag: str) -> list[Port]:
-        return [Port(self, PROCESS.get(), (host_of(url), port_of(url)))]
+        process = PROCESS.get()
+        host = process.host if has_wildcard(url) else host_of(url) + process.site
+        return [Port(self, process, (host, port_of(url)))]
 
     async def create_server(self, accept: Any, *, sock: Port, backlog: int) -> Port:
         sock.accept = accept
@@ -174,6 +180,7 @@ class Network(VirtualLoop):
 
     async def create_connection(self, factory: Any, host: str, port: int, **_: Any) -> tuple[Socket, Any]:
         process = PROCESS.get()
+        host = self.stale.get(host + process.site, host + process.site)
         await asyncio.sleep(2 * self.delay() / 1e6)
         while (self.is_cut(process.host, host) or host in self.without_power) and not process.is_dead:  # noqa: ASYNC110 - as TCP repeats its SYN
             await asyncio.sleep(1.0)

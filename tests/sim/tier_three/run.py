@@ -18,6 +18,7 @@ from tests.sim.schedule import Schedule
 from tests.sim.tier_three.cluster import LAYOUTS, Cluster
 from tests.sim.tier_three.episodes import MILD, Havoc, follow_the_manual, pause
 from tests.sim.tier_three.fakes import faked
+from tests.sim.tier_three.meetings import MEETINGS
 from tests.sim.tier_three.network import Network
 from tests.sim.tier_two.loop import PROCESS
 from tests.sim.world import World
@@ -32,6 +33,7 @@ class Run:
     network_type = Network
     layouts = LAYOUTS
     mild = MILD
+    meetings = MEETINGS
     run_max = RUN_MAX
 
     def __init__(self, seed: int, *, trace: list[str] | None = None, schedule: Schedule | None = None) -> None:
@@ -86,7 +88,10 @@ class Run:
         rng = cluster.rng = random.Random(f"episodes {self.seed}")  # A seed keeps its faults when the nodes change.
         await self._start()
         if self.seed % 2 == 0:
-            for episode in (rng.choice(self.mild), rng.choice(self.mild)):
+            episodes = [rng.choice(self.mild), rng.choice(self.mild)]
+            if self.seed % 4 == 2:
+                episodes.append(self.meetings[self.seed // 4 % len(self.meetings)])
+            for episode in episodes:
                 await self._strike(episode.__name__, lambda episode=episode: episode(cluster))
                 await cluster.heal(episode.__name__)
             return
@@ -108,7 +113,8 @@ class Run:
 
     def _end(self, *tasks: asyncio.Task[None]) -> None:
         """End all nodes, so that they close their files."""
-        hosts = (*self._cluster.hosts, *self._cluster.clones)
+        cluster = self._cluster
+        hosts = (*cluster.hosts, *cluster.clones, *(cluster.staging.hosts if cluster.staging else ()))
         trace, self._world.trace = self._world.trace, None
         for task in tasks:
             task.cancel()
@@ -125,9 +131,10 @@ class Run:
 
     @contextmanager
     def _watched_rebuilds(self) -> Iterator[None]:
-        set_aside, checks = rebuilding.set_aside, self._cluster.checks
+        set_aside, cluster = rebuilding.set_aside, self._cluster
 
         def watched(data_dir: Path, **reason: str) -> Path | None:
+            checks = (cluster.staging if PROCESS.get().site else cluster).checks
             had_data = (data_dir / "state" / "data.mdb").exists()
             if not PROCESS.get().is_dead:
                 checks.sets_aside(data_dir)

@@ -45,3 +45,7 @@ def test_members_with_the_real_data_continue_after_all_volumes_were_late(seed: i
     run.run()
 
     assert any("ALL VOLUMES ARE MOUNTED LATE" in line for line in trace)
+
+
+def test_a_member_that_knows_no_voters_yet_can_be_told_of_its_removal() -> None:
+    assert not isinstance(run_seed(3, 1351), Failure)
