@@ -15,10 +15,12 @@ from typing import Any
 import pytest
 import yaml
 
+import raftkv
 from raftkv.cli.serve.command import serve
 from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
 from tests.needs import needs, require
+from tests.server.process import servers_in
 
 CLUSTER = Path(__file__).parent.parent / "cluster"
 MANIFEST = list(yaml.safe_load_all((CLUSTER / "kubernetes/raftkv.yaml").read_text()))
@@ -46,11 +48,63 @@ def image_variables() -> dict[str, str]:
     return dict(re.findall(r"\b(ETCD_\w+)=(\S+)", (CLUSTER / "container/Dockerfile").read_text()))
 
 
-def test_the_example_environment_file_configures_a_member(monkeypatch: pytest.MonkeyPatch) -> None:
+def systemd_variables() -> dict[str, str]:
     lines = (CLUSTER / "systemd/raftkv.env").read_text().splitlines()
-    variables = dict(line.split("=", 1) for line in lines if line and not line.startswith("#"))
+    return dict(line.split("=", 1) for line in lines if line and not line.startswith("#"))
 
-    config = configured(monkeypatch, variables)
+
+def pod_variables() -> dict[str, str]:
+    (container,) = MANIFEST[-1]["spec"]["template"]["spec"]["containers"]
+    return {one["name"]: one["value"] for one in container["env"] if "value" in one}
+
+
+SHIPPED = {
+    "raftkv.env": systemd_variables(),
+    "raftkv.yaml": pod_variables(),
+    "compose.yaml": COMPOSE["services"]["n1"]["environment"],
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("variables", SHIPPED.values(), ids=SHIPPED)
+def test_history_does_not_stop_writes_with_the_shipped_settings(tmp_path: Path, variables: dict[str, str]) -> None:
+    """One member with a small quota gets all variables of a file, except its addresses. It writes three quotas."""
+    settings = {name: value for name, value in variables.items() if not re.search("URLS|CLUSTER|DATA_DIR", name)}
+    with servers_in(tmp_path) as servers:
+        node = servers.start("--quota-backend-bytes", "8MB", environment=settings).ready()
+        with raftkv.connect(node.endpoint, timeout=30) as kv:
+            for _ in range(1200):
+                kv.put("one", "x" * 20_000)
+
+            assert kv.get("one").version == 1200
+
+
+@pytest.mark.long
+def test_the_doctor_warns_of_a_retention_alone_before_writes_stop(tmp_path: Path) -> None:
+    with servers_in(tmp_path) as servers:
+        node = servers.start("--quota-backend-bytes", "8MB", "--auto-compaction-retention", "24").ready()
+        with raftkv.connect(node.endpoint, timeout=30) as kv:
+            for _ in range(50):
+                kv.put("one", "x" * 50_000)
+
+        command = [sys.executable, "-m", "raftkv", "--endpoints", node.endpoint, "doctor"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+
+    assert "the history will not fit" in done.stdout
+    assert "--limit-history" in done.stdout
+
+
+def test_a_stopping_pod_serves_until_it_has_left_the_service() -> None:
+    spec = MANIFEST[-1]["spec"]["template"]["spec"]
+
+    program, seconds = spec["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
+
+    assert program == "sleep"
+    assert 0 < int(seconds) <= spec["terminationGracePeriodSeconds"] / 2
+
+
+def test_the_example_environment_file_configures_a_member(monkeypatch: pytest.MonkeyPatch) -> None:
+    config = configured(monkeypatch, systemd_variables())
 
     assert (config.name, sorted(config.initial_cluster)) == ("n1", ["n1", "n2", "n3"])
     assert config.auto_compaction_s == 86_400
@@ -99,8 +153,7 @@ def pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     program.chmod(0o755)
 
     def start(number: int) -> ServerConfig:
-        variables = {one["name"]: one["value"] for one in container["env"] if "value" in one}
-        variables |= {
+        variables = pod_variables() | {
             "POD": f"raftkv-{number}",
             "NAMESPACE": "shop",
             "RAFTKV_DATA_DIR": str(tmp_path / f"data{number}"),

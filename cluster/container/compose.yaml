@@ -15,7 +15,9 @@ x-member: &member
 
 x-cluster: &cluster
   RAFTKV_INITIAL_CLUSTER: n1=http://n1:2380,n2=http://n2:2380,n3=http://n3:2380
+  # Keep one day of history, or less if the store is almost full.
   RAFTKV_AUTO_COMPACTION_RETENTION: "24"
+  RAFTKV_LIMIT_HISTORY: "true"
 
 services:
   n1:

@@ -84,7 +84,9 @@ spec:
             - {name: RAFTKV_DATA_DIR, value: /var/lib/raftkv/data}
             - {name: RAFTKV_LISTEN_CLIENT_URLS, value: "http://0.0.0.0:2379"}
             - {name: RAFTKV_LISTEN_PEER_URLS, value: "http://0.0.0.0:2380"}
+            # Keep one day of history, or less if the store is almost full.
             - {name: RAFTKV_AUTO_COMPACTION_RETENTION, value: "24"}
+            - {name: RAFTKV_LIMIT_HISTORY, value: "true"}
           command: [/bin/sh, -ec]
           args:
             - |
@@ -105,6 +107,10 @@ spec:
           ports:
             - {name: clients, containerPort: 2379}
             - {name: peers, containerPort: 2380}
+          # Kubernetes removes a pod from the Service while it stops the pod. Accept connections until that is done.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "5"]}
           # A member with a large database starts slowly.
           startupProbe:
             httpGet: {path: /livez, port: clients}

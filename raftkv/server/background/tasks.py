@@ -76,7 +76,7 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     check = CorruptionCheck(node, interval_s=interval_s, ask=partial(_hash_of, parts, services))
     yield "corruption", check.run()
     yield "withdrawal", withdraw_while_outvoted(node, lambda: machine.records.alarms, services.withhold_data)
-    yield "compaction", keep_compacting(node, machine, parts.profiles)
+    yield "compaction", keep_compacting(node, machine, parts.profiles, parts.growth)
     yield "freeing", services.space.keep_freeing()
 
 

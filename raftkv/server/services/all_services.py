@@ -185,5 +185,6 @@ def _report_service(parts: Parts, watches: WatchService, backups: BackupService)
         guard=parts.guard,
         profiles=parts.profiles,
         capacity=parts.capacity,
+        growth=parts.growth,
         backups=backups,
     )

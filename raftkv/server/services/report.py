@@ -23,7 +23,7 @@ from raftkv.node.tie_breaker import TieBreakerRecord
 from raftkv.pb import paths, report_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NodeId
-from raftkv.server.background.compaction import Retention
+from raftkv.server.background.compaction import Growth, Retention
 from raftkv.server.background.corruption import outvoted
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
@@ -76,6 +76,7 @@ class ReportService:
         backups: BackupService,
         profiles: Profiles,
         capacity: Capacity,
+        growth: Growth,
     ) -> None:
         self._node = node
         self._config = config
@@ -91,6 +92,7 @@ class ReportService:
         self._backups = backups
         self._profiles = profiles
         self._capacity = capacity
+        self._growth = growth
         self._started_at = time.time()
         self._machine_id = machine_id()
         self._disk = disk_of(config.data_dir)
@@ -245,6 +247,9 @@ class ReportService:
             watches=watches.watch_count,
             watches_behind=watches.behind_count,
             compact_revision=max(0, self._machine.compact_revision),
+            retained_revisions=self._growth.retained_revisions(
+                Retention.of(self._profiles), time.monotonic(), self._machine.revision, self._machine.compact_revision
+            ),
         )
 
     async def _last_drill(self) -> report_pb2.Drill | None:

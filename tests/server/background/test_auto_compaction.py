@@ -11,7 +11,7 @@ import raftkv
 from raftkv.config import ServerConfig
 from raftkv.errors import Compacted
 from raftkv.lab.cluster import LocalCluster
-from raftkv.server.background.compaction import AutoCompaction, ByRevision, Periodic, Plan, Retention
+from raftkv.server.background.compaction import AutoCompaction, ByRevision, Growth, Periodic, Plan, Retention
 from raftkv.server.profiles import profile_of
 from tests.node.support import member
 from tests.server.profiles import profiles_of
@@ -146,3 +146,23 @@ def test_automatic_compaction_continues_after_a_failover() -> None:
         lines = [line for name in cluster.names for line in cluster.log_path(name).read_text().splitlines()]
     done = [line.rpartition("before revision ")[2] for line in lines if "is compacted" in line]
     assert len(done) == len(set(done)) >= 2, "a revision was compacted twice"
+
+
+@pytest.mark.parametrize(
+    ("retention", "compacted", "expected"),
+    [
+        (Retention(seconds=24 * HOUR), 0, 10 * 25 * HOUR),
+        (Retention(revisions=1000), 400_000, 1000 + 10 * 300),
+        (Retention(seconds=24 * HOUR), 400_000, 0),
+        (Retention(seconds=24 * HOUR, is_by_size=True), 0, 0),
+        (Retention(), 0, 0),
+    ],
+    ids=["by time", "by revision", "a client compacts", "--limit-history", "no retention"],
+)
+def test_the_recent_rate_of_writes_predicts_the_history(retention: Retention, compacted: int, expected: int) -> None:
+    """The store is idle for two days, and then has ten writes a second for twelve hours."""
+    growth, end_s = Growth(), 60 * HOUR
+    for now_s in range(0, end_s, 30):
+        growth.record(now_s, 10 * max(0, now_s - 48 * HOUR))
+
+    assert growth.retained_revisions(retention, end_s, 10 * 12 * HOUR, compacted) == pytest.approx(expected)
