@@ -2,8 +2,16 @@
 
 from __future__ import annotations
 
+import random
+from types import SimpleNamespace
+from typing import Any
+
 from raftkv.node.compaction import STEP_ENTRIES_MIN, LogRetention
-from raftkv.raft import Entry, EntryKind
+from raftkv.node.config import NodeConfig
+from raftkv.node.events import Durable
+from raftkv.node.retained_log import RetainedLog
+from raftkv.raft import Entry, EntryKind, Raft, RaftConfig
+from raftkv.raft.types import HardState, Membership, SnapshotMeta
 
 NEVER_BYTES = 1 << 40
 
@@ -60,3 +68,22 @@ def test_an_installed_snapshot_resets_the_sizes() -> None:
     log.add(entries(5_000, 5_009))
 
     assert log.compactable(6_000) == 0
+
+
+def test_entries_from_before_a_start_count_towards_the_retained_log() -> None:
+    raft = Raft(
+        RaftConfig(node_id=1, election_timeout_ticks=20, heartbeat_interval_ticks=4),
+        hard_state=HardState(1, 1, 500),
+        snapshot=SnapshotMeta(membership=Membership(voters=frozenset({1}))),
+        entries=entries(1, 510),
+        applied_index=500,
+        rng=random.Random(1),
+    )
+    bases: list[SnapshotMeta] = []
+    ports: Any = SimpleNamespace(is_holding=False, compact=bases.append, indexes_needed=lambda **_: [])
+    kept: Any = SimpleNamespace(compact=lambda *_, **__: None)
+    log = RetainedLog(raft, NodeConfig(entries_retained=100), saves=ports, snapshots=ports, kept=kept)
+
+    log.durable(Durable(500, 0, 0))
+
+    assert [base.index for base in bases] == [400]
