@@ -59,9 +59,19 @@ class _Waiter:
 
 
 class IdleWorkers:
-    """Implements `Store.WaitForJobs`. `hold_s` is the timeout of each read."""
+    """Implements `Store.WaitForJobs`. `hold_s` is the timeout of each read. `on_queue` is called with the caller and the
+    prefix whenever this node begins to follow a queue.
+    """
 
-    def __init__(self, node: Node, watches: WatchService, *, hold_s: float) -> None:
+    def __init__(
+        self,
+        node: Node,
+        watches: WatchService,
+        *,
+        hold_s: float,
+        on_queue: Callable[[Caller, bytes], None] = lambda *_: None,
+    ) -> None:
+        self._on_queue = on_queue
         self._node = node
         self._watches = watches
         self._hold_s = hold_s
@@ -88,6 +98,7 @@ class IdleWorkers:
             raise ResourceExhausted(TOO_MANY_WAITERS.format(count=WAITERS_MAX))
         name = (context.caller, request.prefix)
         if name not in self._rooms:
+            self._on_queue(*name)
             inner = context._replace(hold_s=self._hold_s)
             self._rooms[name] = _Room(self._node, self._watches, request.prefix, inner, partial(self._rooms.pop, name))
         self._count += 1

@@ -121,7 +121,7 @@ class AllServices:
             self._store,
             self.leases,
             LockService(queues, kv),
-            IdleWorkers(node, self.watches, hold_s=hold_s),
+            IdleWorkers(node, self.watches, hold_s=hold_s, on_queue=self.space.note_idle_worker),
             TurnWaiters(queues, self.watches, hold_s=hold_s),
             elections,
             cluster,

@@ -63,8 +63,8 @@ class Facts:
     committed_share: float = 0
     """`Capacity.share`, which decides about the alarm. A full disk is left to the watchdog."""
     least_bytes: float = 0
-    """The smallest size since the last compaction. It is 0 after a start, because all data might be history. Above
-    `FREE_AT`, only recent sizes count.
+    """The smallest size since the last compaction. After a start, it is estimated as the size without half of the
+    history, so that only an overdue halving follows. Above `FREE_AT`, only recent sizes count.
     """
     history: History = History.DEFAULT
     leads: bool = False

@@ -35,9 +35,9 @@ def prepare_history_share(store: Store) -> Callable[[], float]:
             first = REVISION.unpack(values.key())[0]
             values.last()
             last = REVISION.unpack(values.key())[0]
-            sizes = {True: 0, False: 0}
+            sizes, choose = {True: 0, False: 0}, random.Random(last)
             for _ in range(SAMPLES):
-                values.set_range(REVISION.pack(random.randint(first, last), 0))
+                values.set_range(REVISION.pack(choose.randint(first, last), 0))
                 stored = values.value()
                 key = user_key_of(stored)
                 # Skip keys that are too long for LMDB, because they are in another index.

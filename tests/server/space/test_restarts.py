@@ -3,17 +3,22 @@
 import time
 from contextlib import closing, suppress
 
+import grpc
 import pytest
 
 import raftkv
+import raftkv.testing
 from raftkv.config import ServerConfig
 from raftkv.lab.cluster import LocalCluster
+from raftkv.pb.auth_pb2 import Permission
 from raftkv.pb.evictable import EVICTABLE_LEASES
+from raftkv.pb.paths import WAIT_FOR_JOBS
+from raftkv.pb.store_pb2 import WaitForJobsRequest
 from raftkv.server.space.capacity import OwnProfile
 from raftkv.server.space.keeper import LOOK_S
 from tests.failover.test_unequal_members import serve
 from tests.server.space.test_keeper import FLAGS, PERCENT, QUOTA, compacted
-from tests.state.auth.signing_in import Side
+from tests.state.auth.signing_in import PASSWORD, Side
 from tests.state.machine.support import apply, open_machine, put
 from tests.support import WAIT_S, wait_for
 
@@ -70,3 +75,47 @@ def test_a_member_can_restart_at_each_stage_of_a_store_that_fills_up():
             assert kv.count(prefix="own/") == owned
             with pytest.raises(raftkv.ResourceExhausted):
                 kv.put("more", "")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("keys", "is_halved"), [(38, False), (1, True)], ids=["little history", "much history"])
+def test_a_start_halves_a_short_history_only_if_that_is_overdue(keys, is_halved):
+    with LocalCluster.temporary(nodes=1, proxy=False) as cluster:
+        cluster.use_command("n1", serve(*FLAGS))
+        cluster.up()
+        with raftkv.connect(cluster.endpoint("n1"), timeout=WAIT_S) as kv:
+            for number in range(40):
+                kv.put(f"own/{number % keys}", PERCENT)
+
+            restart(cluster, f"--quota-backend-bytes={QUOTA}", "--limit-history")
+
+            wait_for(lambda: bool(compacted(kv)) is is_halved, "the expected history")
+
+
+@pytest.mark.long
+def test_a_full_store_recovers_for_an_idle_worker_that_has_not_written_since_the_start():
+    def connect(user):
+        return raftkv.connect(cluster.endpoints, user=user, password=PASSWORD.format(name=user), timeout=WAIT_S)
+
+    def wait_for_jobs(user):
+        side.sign_in(user)
+        request = WaitForJobsRequest(prefix=b"q/", wait_ms=1).SerializeToString()
+        with grpc.insecure_channel(cluster.endpoints[0], options=[("grpc.enable_http_proxy", 0)]) as channel:
+            channel.unary_unary(WAIT_FOR_JOBS)(request, metadata=side.shown(user), timeout=WAIT_S)
+
+    with raftkv.testing.cluster(1, flags=FLAGS) as cluster, closing(Side(cluster.endpoints[0])) as side:
+        side.add_role("reader", (b"q/", b"q0", Permission.READ))
+        side.add_user("guest", "reader")
+        side.switch_on()
+        with connect("root") as root:
+            with suppress(raftkv.ResourceExhausted):
+                for _ in range(110):
+                    root.put("own", PERCENT)
+            wait_for(root.maintenance.alarms, "the alarm")
+
+            wait_for_jobs("guest")
+            time.sleep(2 * LOOK_S)
+            assert not compacted(root)
+
+            wait_for_jobs("root")
+            wait_for(lambda: not root.maintenance.alarms(), "the end of the alarm")
