@@ -14,7 +14,7 @@ TAKEN: Final = b"taken/"
 NOTES: Final = b"jobs.notes/"
 DUE: Final = b"jobs.due/"
 QUEUE_PREFIX_BYTES_MAX: Final = 1024
-"""Nodes cache the prefixes. The workers of a queue with a longer name search for their jobs."""
+"""Nodes look for queues only in this many bytes of a key. The workers of a queue with a longer name search for their jobs."""
 CLAIMS_MAX: Final = 64
 """Maximum number of jobs that one request claims, with two writes each."""
 CLAIMED_BYTES: Final = 192 * 1024

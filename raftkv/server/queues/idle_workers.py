@@ -260,16 +260,11 @@ class _Room:
 
 
 async def _look(node: Node, prefix: bytes, context: Context, *, is_local: bool) -> store_pb2.WaitForJobsResponse:
-    def read(machine: StateMachine) -> store_pb2.WaitForJobsResponse | None:
-        if (found := machine.first_jobs(prefix, CLAIMS_MAX, context.caller)) is None:
-            return None
-        free, due_ns = found
+    def read(machine: StateMachine) -> store_pb2.WaitForJobsResponse:
+        free, due_ns = machine.first_jobs(prefix, CLAIMS_MAX, context.caller)
         version = machine.records.cluster_version
         return store_pb2.WaitForJobsResponse(
             revision=machine.revision, free_count=len(free), due_ns=due_ns, cluster_version=version
         )
 
-    seen = None if is_local else await node.read(read, timeout_s=context.hold_s)
-    while seen is None:
-        seen = await node.read_local(read, timeout_s=context.hold_s)
-    return seen
+    return await (node.read_local if is_local else node.read)(read, timeout_s=context.hold_s)

@@ -87,7 +87,7 @@ def apply_command(
             case "lock":
                 return lock(store, command.lock)
             case "claim":
-                return (yield from claim(store, command.claim))
+                return claim(store, command.claim)
             case "compaction":
                 return commands.compact(store, command.compaction, wanted=wanted)
             case "range":

@@ -11,19 +11,14 @@ from typing import Final
 from raftkv.errors import LEASE_NOT_FOUND, NotFound
 from raftkv.pb import mvcc_pb2, store_pb2
 from raftkv.pb.job_keys import AHEAD_SHARE, CLAIMED_BYTES, CLAIMS_MAX, DUE, JOBS, NOTES, TAKEN, due_ns_of
-from raftkv.pb.key_queue_requests import end_of
 from raftkv.state.mvcc.schema import VERSION
-from raftkv.state.mvcc.selection import select_slice
-from raftkv.state.mvcc.steps import Steps
 from raftkv.state.mvcc.store import Put, Store
 
-SLICE_KEYS: Final = 64
-SLICES_PER_STEP: Final = 32
 COUNTED_MAX: Final = 2 * CLAIMS_MAX
 """A claim counts at most this many free jobs."""
 
 
-def claim(store: Store, request: store_pb2.ClaimRequest) -> Steps[store_pb2.ClaimResponse]:
+def claim(store: Store, request: store_pb2.ClaimRequest) -> store_pb2.ClaimResponse:
     """Finish a job if the request names one, and claim the next ones, in one revision.
 
     Raises:
@@ -35,9 +30,7 @@ def claim(store: Store, request: store_pb2.ClaimRequest) -> Steps[store_pb2.Clai
     if not store.leases.exists(request.lease):
         raise NotFound(LEASE_NOT_FOUND)
     counted = min(COUNTED_MAX, count + AHEAD_SHARE * (request.ahead + 1))
-    while (found := first_jobs(store, prefix, counted)) is None:
-        yield
-    free, response.due_ns = found
+    free, response.due_ns = first_jobs(store, prefix, counted)
     for name in request.finishes:
         if (packed := store.latest(prefix + name)) is not None:
             store.delete(prefix + name, VERSION.unpack(packed)[4])
@@ -48,32 +41,13 @@ def claim(store: Store, request: store_pb2.ClaimRequest) -> Steps[store_pb2.Clai
     return response
 
 
-def first_jobs(store: Store, prefix: bytes, count: int) -> tuple[list[bytes], int] | None:
+def first_jobs(store: Store, prefix: bytes, count: int) -> tuple[list[bytes], int]:
     """Return the KEYs of up to `count` free jobs, oldest first, and the time at which the next delayed job is due, or 0.
-    Returns None after a few milliseconds of searching; the next call then continues. Call it only between two writes.
+    Call it only between two writes.
     """
-    free, due = _first(store, prefix + JOBS, prefix + TAKEN, count), _first(store, prefix + DUE, None, 1)
-    return None if free is None or due is None else (free, due_ns_of(due[0]) if due else 0)
-
-
-def _first(store: Store, area: bytes, claims: bytes | None, count: int) -> list[bytes] | None:
-    """Return the first names below the prefix `area` that do not also exist below `claims`."""
-    head, latest, size = store.queue_heads.use(area), store.latest, len(area)
-    names = [name for name in head.unsure if latest(area + name)]
-    head.unsure.clear()
-    is_whole, slices = False, 0
-    while True:
-        head.free.update(name for name in names if claims is None or not latest(claims + name))
-        if is_whole or len(head.free) >= count:
-            return sorted(head.free)[:count]
-        if (slices := slices + 1) > SLICES_PER_STEP:
-            return None
-        piece, rest = select_slice(store, area + head.frontier, end_of(area), store.revision, SLICE_KEYS)
-        names, is_whole = [key[size:] for key in piece.keys], rest is None
-        if rest is not None:
-            head.frontier = rest[size:]
-        elif last := piece.keys[-1:] + piece.unseen[-1:]:
-            head.frontier = max(last)[size:] + b"\0"
+    store.begin()
+    due = store.free_jobs.first(prefix + DUE, 1)
+    return store.free_jobs.first(prefix + JOBS, count), due_ns_of(due[0]) if due else 0
 
 
 def _is_held(store: Store, request: store_pb2.ClaimRequest) -> bool:

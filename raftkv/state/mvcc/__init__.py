@@ -22,8 +22,8 @@ A read at revision R returns a key's last version at or below R. A value is stor
 in which it is sent to clients, so a range response only concatenates stored values. All versions of a frequently
 written key are in a separate tree in LMDB, so the last of a million versions is found as quickly as the last of three.
 
-Besides the index, only some counters, a round of compaction and the caches of `key_blocks`, `creation_order` and
-`queue_heads` use memory.
+Besides the index, only some counters, a round of compaction, `free_jobs` and the caches of `key_blocks` and
+`creation_order` use memory.
 LMDB's write transaction stays open between commits, and reads use it. Reads therefore see all applied changes, even
 uncommitted ones.
 
@@ -32,7 +32,7 @@ uncommitted ones.
     store           counters, put, delete, get   reading         range with all its options, in slices
     selection       finds the visible keys       key_blocks      cached counts and answers of ranges
     creation_order  keys by create revision, for the queues behind locks
-    queue_heads     the first free jobs of queues
+    free_jobs       the free jobs of queues      sorted_keys     a large sorted set
     compaction      physical removal             hashing         HashKV
     history         changes for watches          bulk_deletions  key ranges of large deletions
     lmdb_file       reads LMDB's file itself     checking        checks a whole state before it is opened

@@ -1,7 +1,11 @@
 """The command that hands out jobs."""
 
+import cProfile
+import gc
 import random
+import tracemalloc
 from contextlib import closing
+from functools import partial
 
 import pytest
 
@@ -14,10 +18,11 @@ from raftkv.state.machine import job_claims
 from raftkv.state.machine.replay import replay_entries
 from raftkv.state.mvcc.validate import check_command
 from raftkv.version import CLUSTER_VERSION
-from tests.state.machine.support import apply, batch, compact, delete, everything, open_machine, put
+from tests.state.machine.support import apply, batch, compact, delete, everything, open_machine, put, txn
 from tests.state.machine.test_sessions import numbered, opened
 
 GRANT = Command(lease_grant={"ID": 7, "TTL": 600})
+MAP_BYTES = 1 << 20
 
 
 @pytest.fixture
@@ -105,53 +110,134 @@ def test_a_restore_can_stop_between_two_claims_of_an_entry(machine):
     assert [key for key in everything(machine) if b"taken" in key] == [b"q/taken/00000", b"q/taken/00001"]
 
 
-def test_a_claim_does_not_read_finished_or_taken_jobs_again(machine, monkeypatch):
-    apply(machine, *jobs(range(6000)), delete(b"q/jobs/", b"q/jobs/03000"), *jobs(range(3000, 5990), b"taken"), claim())
-    select_slice, slices = job_claims.select_slice, []
-    monkeypatch.setattr(job_claims, "select_slice", lambda *given: slices.append(given) or select_slice(*given))
-
-    *_, response = apply(machine, *jobs([5]), delete(b"q/taken/04000"), claim(count=3))
-
-    assert claimed(response) == [5, 4000, 5991]
-    assert len(slices) <= 2
+def calls_in(work):
+    """Count the calls of functions, which unlike the time do not depend on the host."""
+    with cProfile.Profile() as profile:
+        work()
+    return sum(one.callcount for one in profile.getstats())
 
 
-@pytest.mark.parametrize("seed", range(6))
-def test_the_free_jobs_never_depend_on_the_cache(machine, seed, monkeypatch):
-    """Members have different caches, and must make the same claims."""
-    limits = {"queue_heads.NAMES_MAX": 6, "queue_heads.HEADS_MAX": 3 + seed, "store.DEFERRED_KEYS_MIN": 8}
+def restart(machine, path):
+    machine.close()
+    return open_machine(path, map_bytes=MAP_BYTES)
+
+
+def install_snapshot(machine, path):
+    prepared = machine.prepare_snapshot()
+    prepared(path / "snapshot")
+    machine.install(path / "snapshot", machine.records.applied)
+    return machine
+
+
+def defragment(machine, _path):
+    machine.defragment()
+    return machine
+
+
+@pytest.mark.parametrize("load", [lambda machine, _: machine, restart, install_snapshot, defragment])
+def test_the_work_of_a_claim_does_not_depend_on_finished_taken_or_waiting_jobs(tmp_path, load):
+    def work_at_each_stage(path, size):
+        machine, work = open_machine(path), []
+        apply(machine, Command(raise_version=CLUSTER_VERSION), GRANT)
+        stages = [
+            ([*jobs(range(3 * size)), delete(b"q/jobs/", b"q/jobs/%05d" % size)], size),
+            (jobs(range(size + 1, 2 * size), b"taken"), 2 * size),
+            (jobs(range(0, size, 2)), 0),  # Failed jobs are retried.
+            ([delete(b"q/jobs/", b"q/jobs/%05d" % size)], 2 * size + 1),
+        ]
+        for commands, expected in stages:
+            apply(machine, *commands)
+            machine = load(machine, path)
+            work.append(calls_in(partial(machine.first_jobs, b"q/", 5, NOBODY)))
+            assert claimed(*apply(machine, claim())) == [expected]
+        machine.close()
+        return work
+
+    small, large = (work_at_each_stage(tmp_path / str(size), size) for size in (20, 2100))
+
+    assert max(large) < 2 * max(small)
+
+
+def test_a_backlog_needs_no_memory_besides_the_index(machine):
+    tracemalloc.start()
+    try:
+        apply(machine, *jobs(range(5000)))
+        machine.defragment()
+        gc.collect()
+        kept, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+
+    assert kept < 20 * 5000
+
+
+@pytest.mark.parametrize("area", [b"jobs", b"taken"])
+def test_a_start_and_a_deletion_of_a_range_do_not_visit_each_key(tmp_path, area):
+    def work(area):
+        with closing(open_machine(tmp_path / area.decode())) as machine:
+            apply(machine, *jobs(range(3000), area))
+            return calls_in(machine.defragment) + calls_in(lambda: apply(machine, delete(b"q/", b"q0")))
+
+    assert work(area) < work(b"other") + 1000
+
+
+def free_jobs_in(keys, prefix, count):
+    waiting, due = (
+        [one.removeprefix(area) for one in keys if one.startswith(area)]
+        for area in (prefix + b"jobs/", prefix + b"jobs.due/")
+    )
+    free = [name for name in waiting if prefix + b"taken/" + name not in keys]
+    return free[:count], job_claims.due_ns_of(due[0]) if due else 0
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_the_free_jobs_depend_only_on_the_keys(tmp_path, seed, monkeypatch):
+    """Members start, compact and roll back at different times, and must make the same claims."""
+    limits = {"sorted_keys.CHUNK_KEYS_MAX": 2, "free_jobs.SLICE_KEYS": 2 + seed % 8, "store.DEFERRED_KEYS_MIN": 6}
+    limits |= {"free_jobs.HEAD_KEYS_MAX": 4, "free_jobs.HEADS_MAX": 2 + seed % 7}
     for name, limit in limits.items():
         monkeypatch.setattr(f"raftkv.state.mvcc.{name}", limit)
-    monkeypatch.setattr(job_claims, "SLICE_KEYS", 3)
-    monkeypatch.setattr(job_claims, "SLICES_PER_STEP", 2)
-    choose, prefixes = random.Random(seed), (b"q/", b"q/jobs/")
-    names = [b"", b"a/taken/b", *(b"%016x" % (number + 1) for number in range(12)), *[b"1" * 600][: seed % 2]]
+    choose, prefixes = random.Random(seed), (b"q/", b"q/jobs/", b"q/taken/", b"/")[: 1 + seed % 4]
+    names = [b"", b"a/taken/b", *(b"%016x" % (number + 1) for number in range(12))]
+    names += [
+        b"%016x" % size + b"1" * size for size in (487, 488, 489, 600) if seed % 3
+    ]  # Around the longest short key.
+    machine = open_machine(tmp_path, map_bytes=MAP_BYTES)
+    apply(machine, Command(raise_version=CLUSTER_VERSION), GRANT)
 
     def key():
-        area = choose.choice((b"jobs/", b"jobs/", b"taken/", b"jobs.due/"))
+        area = choose.choice((b"jobs/", b"jobs/", b"jobs/", b"taken/", b"jobs.due/"))
         return choose.choice(prefixes) + area + choose.choice(names)
+
+    def some_keys():
+        return sorted({key() for _ in range(8)})
 
     steps = [
         lambda: [put(key()) for _ in range(10)],
-        lambda: [put(key(), lease=7)],
+        lambda: [put(key(), lease=7) for _ in range(3)],
+        lambda: [txn(*(rpc_pb2.RequestOp(request_put={"key": one}) for one in some_keys()))],
         lambda: [delete(key()) for _ in range(5)],
-        lambda: [delete(*sorted((key(), key())))],
+        lambda: [delete(*sorted((key(), key()))), put(key())],
         lambda: [claim(prefix=choose.choice(prefixes), count=3)],
         lambda: [Command(lease_revoke={"ID": 7}), GRANT],
         lambda: [compact(machine.revision)],
     ]
-    for step in choose.choices(steps, (6, 4, 4, 1, 3, 1, 1), k=400):
-        apply(machine, *step())
-        machine.upkeep.when_idle()
-        keys, prefix, count = everything(machine), choose.choice(prefixes), choose.choice((1, 3, 50))
-        waiting, due = (
-            [one.removeprefix(area) for one in keys if one.startswith(area)]
-            for area in (prefix + b"jobs/", prefix + b"jobs.due/")
-        )
-        free = [name for name in waiting if prefix + b"taken/" + name not in keys]
-        expected = free[:count], job_claims.due_ns_of(due[0]) if due else 0
+    try:
+        for number, step in enumerate(choose.choices(steps, (3, 4, 2, 4, 2, 3, 2, 1), k=300)):
+            apply(machine, *step())
+            if number == 100 + seed % 100:
+                apply(machine, put(b"overfills the map", bytes(4 * MAP_BYTES)), delete(b"overfills the map"))
+                apply(machine, compact(machine.revision))
+            elif choose.random() < 0.03:
+                machine = choose.choice((restart, install_snapshot, defragment))(machine, tmp_path)
+            elif number > 50 and choose.random() < 0.5:  # Until then, the index stays in the data file.
+                machine.upkeep.when_idle()
+            keys, count = everything(machine), choose.choice((1, 3, 5, 50))
 
-        assert next(filter(None, (machine.first_jobs(prefix, count, NOBODY) for _ in range(99)))) == expected
+            for prefix in prefixes:
+                assert machine.first_jobs(prefix, count, NOBODY) == free_jobs_in(keys, prefix, count)
+    finally:
+        machine.close()
 
 
 @pytest.mark.parametrize(
