@@ -279,14 +279,17 @@ class PageFile:
         return data
 
     def overflow(self, number: int, size: int) -> tuple[bytes, int]:
-        """Read a value that is too large for a single page. Return the value, and the number of pages that it needs."""
+        """Read a value that is too large for a single page. Return the value, and the number of its pages."""
         pages = (_HEADER_BYTES + size - 1) // self._page_bytes + 1
         self._meet(number, pages)
         data = self._read(number * self._page_bytes, _HEADER_BYTES + size)
         found, _, flags, count = _OVERFLOW_HEADER.unpack_from(data)
-        if (found, flags, count) != (number, _OVERFLOW, pages):
+        # A value that shrinks within a transaction keeps its pages (`mdb_cursor_put` in mdb.c).
+        if (found, flags) != (number, _OVERFLOW) or count < pages:
             raise self.damaged(f"page {number} is not the first of {pages} pages of a large value")
-        return data[_HEADER_BYTES:], pages
+        if count > pages:
+            self._meet(number + pages, count - pages)
+        return data[_HEADER_BYTES:], count
 
     @cached_property
     def _met(self) -> bytearray:

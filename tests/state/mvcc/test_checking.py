@@ -16,6 +16,8 @@ from raftkv.state.machine import StateMachine, verify_snapshot
 from raftkv.state.mvcc.checking import check_state
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.state.mvcc.lmdb_file import PageFile
+from raftkv.state.mvcc.schema import seal
+from raftkv.state.mvcc.store import Store
 from raftkv.version import CLUSTER_VERSION
 from tests.state.lease.support import grant, revoke
 from tests.state.machine.support import apply, compact, delete, get, open_machine, put
@@ -265,3 +267,13 @@ def test_a_state_of_an_older_format_is_refused_by_format(tmp_path: Path, size: i
 
     with pytest.raises(DataDirError, match=f"before 0.1.0, without {lacking}"):
         open_machine(tmp_path)
+
+
+def test_a_large_record_that_has_shrunk_within_a_transaction_is_not_damage(tmp_path: Path) -> None:
+    store = Store(tmp_path, map_bytes=1 << 20)
+    for size in (20_000, 3_000):
+        store.txn.put(b"record", seal(b"record", bytes(size)), db=store.environment.meta)
+    store.commit()
+    store.close()
+
+    Store(tmp_path, map_bytes=1 << 20).close()
