@@ -103,10 +103,13 @@ class LeaderLink:
         `is_lost` means that this node has stopped waiting for it.
         """
         now, leader = self._now(), self._leader
-        limit_s = max(self._timeout_s / 2, self._accepted_s) + BUSY_DELAY_S * min(strain, 1.0)
+        reach_s = to_quorum(round_trips_s, self._raft.membership, self._raft.node_id, leader)
+        # If all members are far apart, every ping would be late, and one hiccup would then begin a trial.
+        usual_s = BETTER * reach_s if reach_s < math.inf else 0.0
+        limit_s = max(self._timeout_s / 2, self._accepted_s, usual_s) + BUSY_DELAY_S * min(strain, 1.0)
         late_s = self._ping(passed_s, limit_s, is_used=is_used)
         if len(self._distances_s) == DISTANT_PINGS and not late_s:
-            self._try_others(round_trips_s, self._rate(self._distant_since, limit_s), min(self._distances_s))
+            self._try_others(round_trips_s, reach_s, self._rate(self._distant_since, limit_s), min(self._distances_s))
             self._distances_s.clear()
         if is_lost or (now < self._arriving_until and not strain):
             late_s = max(late_s, passed_s)
@@ -121,7 +124,7 @@ class LeaderLink:
             return
         self._late_s = 0.0
         delay_s = max(limit_s, self._ping_s or 0.0, round_trips_s.get(leader, 0.0))
-        self._try_others(round_trips_s, self._rate(self._late_since, limit_s), delay_s)
+        self._try_others(round_trips_s, reach_s, self._rate(self._late_since, limit_s), delay_s)
 
     def _rate(self, start: tuple[float, int], least_s: float) -> float:
         """Return the bytes per second that were exchanged with the leader."""
@@ -153,12 +156,13 @@ class LeaderLink:
             self._distant_since = (self._now(), self._transport.exchanged_bytes(leader))
         self._distances_s.append(min(took_s, tcp_s))
 
-    def _try_others(self, round_trips_s: Mapping[NodeId, float], bytes_per_s: float, delay_s: float) -> None:
+    def _try_others(
+        self, round_trips_s: Mapping[NodeId, float], reach_s: float, bytes_per_s: float, delay_s: float
+    ) -> None:
         raft, leader = self._raft, self._leader
         is_truce = leader != self._replaced and self._now() - self._replaced_at <= self._truce_s
         if is_truce or self._now() < self._trial_at:
             return
-        reach_s = to_quorum(round_trips_s, raft.membership, raft.node_id, leader)
         allowed_s = TRIAL_S + TRIAL_ROUND_TRIPS * reach_s
         size = max(TRIAL_BYTES_MIN, BETTER * bytes_per_s * len(round_trips_s) * allowed_s)
         if BETTER * reach_s >= delay_s or size > TRIAL_BYTES_MAX:

@@ -20,10 +20,12 @@ class Links:
         self._other_s, self._other_rate = other_s, other_rate
         self._pongs, self._numbers = [], itertools.count()
         self.now_s = self.trials_s = 0.0
+        self.hiccups_s = []
         self.link = LeaderLink(new_raft(voters=(1, 2, 3)), self, timeout_s=timeout_s, clock=lambda: self.now_s)
 
     def ping(self, node, size_bytes, done):
         took_s = self._round_trips_s[node] + size_bytes / self._other_rate
+        took_s += self.hiccups_s.pop(0) if self.hiccups_s else 0.0
         self.trials_s += size_bytes / self._other_rate
         heapq.heappush(self._pongs, (self.now_s + took_s, next(self._numbers), lambda: done(took_s)))
         return True
@@ -80,6 +82,17 @@ def test_a_follower_does_not_object_if_no_other_leader_would_be_better(links):
 
     assert not network.objects_within(60)
     assert network.trials_s < 1.1 * TRIAL_SHARE * 60
+
+
+def test_one_late_ping_causes_no_objection_if_all_members_are_far():
+    network = Links(leader_s=0.4, other_s=0.4)
+    network.hiccups_s = [0.0] * 5 + [2.0]
+
+    assert not network.objects_within(20)
+
+
+def test_a_follower_that_is_far_from_all_objects_to_a_leader_that_stays_much_worse():
+    assert Links(leader_s=2.4, other_s=0.4).objects_within(8)
 
 
 def test_leaders_stay_longer_and_longer_if_replacing_them_does_not_help():
