@@ -18,7 +18,7 @@ from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, DURATION_MAX_S, PAUS
 from raftkv.client.scheduling.claims import Ticket
 from raftkv.client.scheduling.dispatcher import Dispatcher
 from raftkv.client.scheduling.job_listing import JobInfo, JobReader, JobState
-from raftkv.client.scheduling.job_store import JobStore, id_of, new_key, ranges_in
+from raftkv.client.scheduling.job_store import JobStore, id_of, new_key, random_key, ranges_in
 from raftkv.client.scheduling.jobs import AsyncJob, Job
 from raftkv.client.scheduling.worker import Worker
 from raftkv.client.sending import Requester, SendingClient
@@ -292,7 +292,7 @@ def _chunks(store: JobStore, values: Iterable[Value], due_ns: int) -> Iterator[C
     request, keys, size, at_ns = rpc_pb2.TxnRequest(), set[bytes](), 0, 0
     for value in values:
         data, at_ns = to_bytes(value, "value"), max(at_ns + 1, due_ns or time.time_ns())
-        key = new_key(None, at_ns)
+        key = random_key(at_ns)
         puts = store.add(key, data, due_ns).success
         job_bytes = sum(put.ByteSize() for put in puts)
         if keys and (len(request.success) + len(puts) > CHUNK_ROWS or size + job_bytes > CHUNK_BYTES):

@@ -19,6 +19,7 @@ the notes and the ID of its job behind, so these count only while their job exis
 
 from __future__ import annotations
 
+import itertools
 import json
 import re
 import secrets
@@ -44,6 +45,8 @@ ID_PAGE: Final = 64
 """Number of IDs that a worker checks for their jobs at a time."""
 _TIME: Final = re.compile(rb"[0-9a-f]{16}")
 _OWN_ID: Final = re.compile(rb"[0-9a-f]{16}=(.+)")
+_spacing_ns = itertools.count()
+"""Separates the KEYs of jobs with the same due time. Among 100,000 of them, two would have the same random part."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -414,10 +417,14 @@ def new_key(own_id: str | None, due_ns: int) -> bytes:
     """
     at = due_ns or time.time_ns()
     if own_id is None:
-        return b"%016x-%08x" % (at, secrets.randbits(32))
+        return random_key(at + next(_spacing_ns) if due_ns else at)
     if not (isinstance(own_id, str) and own_id.isprintable() and 0 < len(own_id.encode()) <= ID_BYTES_MAX):
         raise ConfigError(f"id is {own_id!r}; it must be printable text of 1 to {ID_BYTES_MAX} bytes")
     return b"%016x=%b" % (at, own_id.encode())
+
+
+def random_key(at_ns: int) -> bytes:
+    return b"%016x-%08x" % (at_ns, secrets.randbits(32))
 
 
 def id_of(key: bytes) -> bytes:

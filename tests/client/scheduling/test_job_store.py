@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.client.scheduling.job_store import JobStore, Notes, Page
+from raftkv.client.scheduling.job_store import JobStore, Notes, Page, new_key
 from raftkv.client.values import KeyValue, RangeResult, TxnResult
 
 STORE = JobStore("mails")
@@ -44,3 +44,9 @@ def test_notes_are_stored_on_one_line(notes: Notes) -> None:
 
 def test_notes_of_a_later_release_can_be_read() -> None:
     assert Notes.parse(b'{"excused":2,"priority":7}') == Notes(excused=2)
+
+
+def test_jobs_with_the_same_due_time_get_distinct_keys_in_the_order_of_their_puts():
+    keys = [new_key(None, 1_800_000_000 * 10**9) for _ in range(1000)]
+
+    assert keys == sorted(set(keys))
