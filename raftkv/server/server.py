@@ -21,7 +21,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from raftkv.config import ServerConfig
-from raftkv.errors import ConfigError, DataLostError, MemberRemovedError, Unavailable
+from raftkv.errors import ConfigError, DataLostError, MemberRemovedError, RequestError, Unavailable
 from raftkv.lineage import mark_data
 from raftkv.net.listeners.http2_protocol import Traffic
 from raftkv.net.listeners.listener import Listener, elsewhere
@@ -79,6 +79,8 @@ BATCH_BYTES_MAX = 8 * 1024 * 1024
 """Maximum size of a batch of operations in bytes. `--max-request-bytes` limits each operation in a batch."""
 DISK_WAIT_S = 3.0
 """Time for which a stopping node waits for a hanging disk, first for the log and then for the state machine."""
+CATCH_UP_S = 1.0
+"""Maximum time for a restarted member to catch up before it serves clients."""
 STOP_S = 1.5
 """Maximum time for a stopping node to transfer leadership and complete its calls. Calls still running then fail."""
 DRAIN_MIN_S = 0.05
@@ -125,6 +127,7 @@ class Server:
 
         Returns the applied member table, and the one after the whole log. They can differ after a crash.
         """
+        self._is_restart = bootstrap is None
         raft = self._raft = self._open_state(self._data_dir, bootstrap)
         applied = self._machine.records.table
         unapplied = map(raft.entry, range(self._machine.applied_index + 1, raft.last_index + 1))
@@ -161,14 +164,26 @@ class Server:
         gc.collect()
         gc.freeze()  # All objects that exist now live as long as the node, so garbage collections can skip them.
         await self._wait_for_former_members(serve_at)
-        for listener in self._listeners:
-            await listener.open()
+        if self._is_restart and len(self.node.members) > 1:
+            self.in_background(self._open_ports_after_catching_up(), "raftkv-ports")
+        else:
+            await self._open_ports()
         self._publishing = self.in_background(publish_member(parts), "raftkv-publish")
         for name, work in background_tasks(parts, self._services):
             self.in_background(work, f"raftkv-{name}")
         long_collections = LongCollections()
         gc.callbacks.append(long_collections)
         self._opened.callback(gc.callbacks.remove, long_collections)
+
+    async def _open_ports_after_catching_up(self) -> None:
+        """Otherwise, a new watch would report the writes that this member has missed. Connections wait meanwhile."""
+        with suppress(RequestError):
+            await self.node.read(lambda _: None, timeout_s=CATCH_UP_S)
+        await self._open_ports()
+
+    async def _open_ports(self) -> None:
+        for listener in self._listeners:
+            await listener.open()
 
     def _open_node(self, raft: Raft, data_dir: DataDir) -> Applier:
         """Create the node, and start the threads of its state machine and its log."""

@@ -74,6 +74,23 @@ def test_a_quiet_watch_that_is_sent_away_can_resume_after_a_compaction():
     play(script)
 
 
+def test_the_first_watch_at_a_restarted_member_begins_after_the_writes_that_it_has_missed():
+    async def script(network, clients, leader, follower):
+        await follower.stop()
+        for _ in range(3):
+            revision = (await clients.ask(leader, paths.PUT, key=b"k")).header.revision
+        network.hardware[follower.address].round_trip_s = 0.05
+        follower.start()
+        while (follower.address, 2379) not in network.ports:  # noqa: ASYNC110 - virtual time
+            await asyncio.sleep(0.001)
+
+        with closing(await dial_as_go_client(follower, paths.WATCH)) as stream:
+            stream.send(rpc_pb2.WatchRequest(create_request={"key": b"k"}).SerializeToString())
+            assert rpc_pb2.WatchResponse.FromString(await stream.receive()).header.revision == revision
+
+    play(script)
+
+
 def test_a_member_that_is_cut_off_holds_a_bounded_number_of_requests():
     async def script(network, _clients, _leader, follower):
         node, refused, admitted = follower.node, [], 0
