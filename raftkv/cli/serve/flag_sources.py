@@ -223,6 +223,8 @@ def _without_effect(section: str, key: str, where: str) -> str:
     Raises:
         ConfigError: the key is unknown. If it is misspelt, the port might be open to anybody.
     """
+    if key == "peer-client-cert-auth":  # The sample file of etcd 3.3 has this key, although etcd ignores it.
+        return f"{where}: {key} in {section} has no effect, because its name is client-cert-auth there"
     if key not in ETCD_TLS_KEYS:
         hint = _nearest(key, "", ETCD_TLS_KEYS) or f"; allowed: {', '.join(ETCD_TLS_KEYS)}"
         raise ConfigError(f"{where}: {key} is unknown in {section}{hint}")

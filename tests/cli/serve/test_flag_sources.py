@@ -253,7 +253,7 @@ def test_a_misspelt_key_for_tls_is_an_error(tmp_path: Path, section: str) -> Non
 
 
 @pytest.mark.parametrize("section", SECTIONS)
-@pytest.mark.parametrize("key", [*ETCD_TLS_KEYS, "Cert-File"])
+@pytest.mark.parametrize("key", [*ETCD_TLS_KEYS, "Cert-File", "peer-client-cert-auth"])
 def test_no_tls_key_of_any_etcd_is_unknown(tmp_path: Path, section: str, key: str) -> None:
     given, notes = read(tmp_path / "etcd.yml", f"{section}:\n  {key}: true\n".encode())
 
