@@ -143,11 +143,10 @@ def revisions_of(caller: Caller, key: bytes) -> Iterator[mvcc_pb2.KeyValue]:
     now = caller.call(paths.RANGE, key=key)
     latest = now.kvs[0].mod_revision if now.kvs else 0
     start, seen = 1, 0
-    while start:
+    while 0 < start <= now.header.revision:
         following = Following(caller, rpc_pb2.WatchCreateRequest(key=key, start_revision=start))
-        following.request_progress()
         start = 0
-        for response in following.responses():
+        for response in following.responses_with_progress():
             if response.compact_revision:
                 start = response.compact_revision + 1
                 for one in caller.call(paths.RANGE, key=key, revision=response.compact_revision).kvs:
@@ -189,8 +188,7 @@ def _changes_of_prefix(caller: Caller, prefix: bytes) -> Iterator[mvcc_pb2.KeyVa
     start = 1
     while start <= now:
         following = Following(caller, rpc_pb2.WatchCreateRequest(key=key, range_end=end, start_revision=start))
-        following.request_progress()
-        for response in following.responses():
+        for response in following.responses_with_progress():
             if response.compact_revision:
                 start = max(start + 1, response.compact_revision)
                 break
@@ -199,7 +197,6 @@ def _changes_of_prefix(caller: Caller, prefix: bytes) -> Iterator[mvcc_pb2.KeyVa
             yield from (event.kv for event in response.events)
             if (response.events[-1].kv.mod_revision if response.events else response.header.revision) >= now:
                 return
-            following.request_progress()
 
 
 def _as_json(one: mvcc_pb2.KeyValue) -> dict[str, object]:

@@ -3,6 +3,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import nullcontext
+from functools import partial
 from typing import Any
 
 import pytest
@@ -10,7 +11,7 @@ import pytest
 from raftkv.cli.history import revisions_of
 from raftkv.net.caller import Timeouts
 from raftkv.pb import mvcc_pb2, rpc_pb2
-from tests.cli.conftest import Command, Outcome
+from tests.cli.conftest import Command, Outcome, running_etcd
 from tests.server.process import servers_in
 
 BINARY = b"\xff\0 two\nlines\n"
@@ -139,3 +140,22 @@ def test_history_is_complete_and_ends(versions: dict[int, int], compacted: int, 
     server: Any = Recorded(versions, revision=5001, compacted=compacted)
 
     assert [one.mod_revision for one in revisions_of(server, b"k")] == expected
+
+
+@pytest.fixture
+def own_etcd(tmp_path, needs_etcd):
+    with running_etcd(tmp_path) as server:
+        yield server.endpoint
+
+
+@pytest.mark.long
+def test_history_ends_on_etcd_for_a_deleted_key_an_unused_prefix_and_after_a_compaction(own_etcd, raftkv):
+    call, key = partial(raftkv, "--endpoints", own_etcd), "soup"
+    call("put", key, "hot")
+    deleted = json.loads(call("del", key, "-w", "json").out)["header"]["revision"]
+
+    assert [version for _, version in revisions(call, key)] == [1, 0]
+    assert call("history", f"{key}/", "--prefix", "-w", "json").out == b"[]\n"
+    call("put", key, "cold")
+    call("compaction", str(deleted + 1))
+    assert revisions(call, key) == [(deleted + 1, 1)]

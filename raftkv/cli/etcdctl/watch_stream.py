@@ -5,6 +5,7 @@ with their headers.
 from __future__ import annotations
 
 import socket
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -14,6 +15,7 @@ from raftkv.net.caller import PAUSE_BETWEEN_ROUNDS_S, Caller, summary
 from raftkv.pb import paths, rpc_pb2
 
 _PROGRESS = rpc_pb2.WatchRequest(progress_request=rpc_pb2.WatchProgressRequest()).SerializeToString()
+ASK_AGAIN_S = 0.3
 
 
 class Following:
@@ -45,6 +47,21 @@ class Following:
         """
         with self._progress_wanted, self._progress_button:
             yield from self._responses()
+
+    def responses_with_progress(self) -> Iterator[rpc_pb2.WatchResponse]:
+        """Like `responses`, but keep requesting progress, because etcd drops a request while the watch is behind."""
+        ended = threading.Event()
+
+        def ask_again() -> None:
+            while not ended.wait(ASK_AGAIN_S):
+                self.request_progress()
+
+        self.request_progress()
+        threading.Thread(target=ask_again, name="raftkv-progress", daemon=True).start()
+        try:
+            yield from self.responses()
+        finally:
+            ended.set()
 
     def _responses(self) -> Iterator[rpc_pb2.WatchResponse]:
         deadline = time.monotonic() + self._caller.timeouts.dial_s
