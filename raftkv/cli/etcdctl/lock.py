@@ -9,8 +9,9 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -43,6 +44,8 @@ KILLED = 255
 KILL_AFTER_S = 10.0
 """Time between SIGTERM and SIGKILL for a command whose lock is lost."""
 LOOK_S = 0.05
+BYSTANDER_S = 0.5
+"""Time in which a SIGTERM that is meant for all processes has ended an idle one."""
 LOST = "the lock was lost while the command ran"
 
 
@@ -123,9 +126,9 @@ def run_holding(held: Lock, revision: int, command: Sequence[str]) -> None:
         RequestError: the command succeeded, but the lock could not be released.
     """
     sys.stdout.flush()
-    with undisturbed() as signals:
+    with undisturbed() as signals, _bystander() as bystander:
         variables = {b"ETCD_LOCK_KEY": held.key, b"ETCD_LOCK_REV": b"%d" % revision}
-        failed = _failure_of(command, variables, held, signals)
+        failed = _failure_of(command, variables, held, partial(_takes_sigterm, signals, bystander))
         if held.lost.is_set():
             failed = Failure(LOST)
         try:
@@ -138,7 +141,32 @@ def run_holding(held: Lock, revision: int, command: Sequence[str]) -> None:
         raise failed
 
 
-def _failure_of(command: Sequence[str], variables: dict[bytes, bytes], held: Lock, signals: set[int]) -> Failure | None:
+@contextmanager
+def _bystander() -> Iterator[subprocess.Popen[bytes]]:
+    """Yield an idle child process. If a signal ends it, the signal was sent to the command, too."""
+    idle = [sys.executable, "-I", "-S", "-c", "import os; os.read(0, 1)"]
+    with subprocess.Popen(idle, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:  # noqa: S603 - constant
+        yield process
+
+
+def _takes_sigterm(signals: set[int], bystander: subprocess.Popen[bytes]) -> bool:
+    """Remove SIGTERM from `signals`, and return whether the command still has to get it.
+
+    systemd and `timeout` signal all processes themselves. A second signal would interrupt the command's cleanup.
+    """
+    if signal.SIGTERM not in signals:
+        return False
+    is_for_all = False
+    if bystander.returncode is None:
+        with suppress(subprocess.TimeoutExpired):
+            is_for_all = bystander.wait(BYSTANDER_S) == -signal.SIGTERM
+    signals.remove(signal.SIGTERM)
+    return not is_for_all
+
+
+def _failure_of(
+    command: Sequence[str], variables: dict[bytes, bytes], held: Lock, takes_sigterm: Callable[[], bool]
+) -> Failure | None:
     try:
         process = subprocess.Popen(  # noqa: S603 - asked for
             list(command), env=dict(os.environb) | variables, stdin=subprocess.DEVNULL
@@ -148,13 +176,13 @@ def _failure_of(command: Sequence[str], variables: dict[bytes, bytes], held: Loc
         return Failure(f"exec: {quoted}: executable file not found in $PATH")
     except OSError as error:
         return Failure(f"fork/exec {command[0]}: {(error.strerror or str(error)).lower()}")
-    status = _supervise(process, held, signals)
+    status = _supervise(process, held, takes_sigterm)
     if status < 0:
         return CommandFailed(f"signal: {(signal.strsignal(-status) or str(-status)).lower()}", KILLED)
     return CommandFailed(f"exit status {status}", status) if status else None
 
 
-def _supervise(process: subprocess.Popen[bytes], held: Lock, signals: set[int]) -> int:
+def _supervise(process: subprocess.Popen[bytes], held: Lock, takes_sigterm: Callable[[], bool]) -> int:
     """Wait until the command, and each of its processes that was told to end, has ended. Returns its status.
 
     The command stays in this process group, so that Ctrl-C reaches it, and it can ask for passwords on the terminal.
@@ -165,9 +193,8 @@ def _supervise(process: subprocess.Popen[bytes], held: Lock, signals: set[int]) 
         if kill_at is None and held.lost.is_set():
             click.echo("the lock is lost, so the command is ended", err=True)
             kill_at = time.monotonic() + KILL_AFTER_S
-            signals.add(signal.SIGTERM)
-        if signal.SIGTERM in signals:
-            signals.remove(signal.SIGTERM)
+            ending = _signal_families(ending, signal.SIGTERM)
+        elif takes_sigterm():
             ending = _signal_families(ending, signal.SIGTERM)
         if kill_at is not None and time.monotonic() >= kill_at:
             kill_at = math.inf

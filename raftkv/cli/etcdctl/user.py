@@ -129,7 +129,10 @@ def new_password(name: str, *, interactive: bool) -> str:
         Failure: the two passwords differ.
     """
     if not interactive:
-        return next(lines_of(sys.stdin.buffer), "").rstrip("\r\n")
+        try:
+            return next(lines_of(sys.stdin.buffer), "").rstrip("\r\n")
+        except UnicodeDecodeError:
+            raise bad_arguments("the password is not text; allowed: UTF-8 or UTF-16") from None
     if not sys.stdin.isatty():
         raise bad_arguments(
             f"there is no terminal to ask for a password of {name}; use --interactive=false, with the password on standard input"

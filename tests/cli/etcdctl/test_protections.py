@@ -67,6 +67,17 @@ def test_sigterm_reaches_the_command_and_then_frees_the_lock(endpoint: str, raft
     assert raftkv("--endpoints", endpoint, "get", "ended/", "--prefix").out == b""
 
 
+def test_sigterm_for_all_processes_does_not_interrupt_the_cleanup_of_the_command(endpoint: str) -> None:
+    script = "trap 'echo cleaning; sleep 1 && echo clean; exit 3' TERM; sh -c 'echo ready; exec sleep 60' & wait"
+    command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "lock", "--ttl=60", "group", "--", "sh", "-c"]
+    with subprocess.Popen([*command, script], stdout=subprocess.PIPE, start_new_session=True) as process:
+        assert process.stdout.readline() == b"ready\n"
+
+        os.killpg(process.pid, signal.SIGTERM)
+
+        assert (process.communicate(timeout=PROGRAM_S)[0], process.returncode) == (b"cleaning\nclean\n", 3)
+
+
 def test_a_command_that_ignores_the_loss_of_its_lock_is_killed(tmp_path, monkeypatch):
     monkeypatch.setattr(lock, "KILL_AFTER_S", 0.1)
     ready, done = tmp_path / "ready", tmp_path / "done"
@@ -126,3 +137,9 @@ def test_errors_name_the_wrong_port_and_the_denied_user_whose_password_had_crlf(
         denied.err == b'no role of user bob allows this request: Put of "mode"\nError: etcdserver: permission denied\n'
     )
     assert b"this is not a port for clients" in misled.err
+
+
+def test_a_password_with_invalid_bytes_is_refused(endpoint, raftkv):
+    refused = raftkv("--endpoints", endpoint, "user", "add", "bob", "--interactive=false", stdin=b"\xff\xfe1")
+
+    assert (refused.code, refused.err) == (128, b"Error: the password is not text; allowed: UTF-8 or UTF-16\n")
