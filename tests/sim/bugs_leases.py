@@ -72,7 +72,7 @@ class StoreTimeOfRelease05:
         return self.proposed_ms
 
 
-@bug(0, tier=5, seed=13)
+@bug(0, tier=5, seed=19)
 def an_old_time_in_the_log_counts_as_the_present(plant: Planter) -> None:
     plant(lease_clock, "StoreTime", StoreTimeOfRelease05)
 

@@ -41,7 +41,7 @@ def a_member_that_is_cut_off_keeps_its_watches(plant: Planter) -> None:
     plant(Isolation, "tick", lambda *_: Trouble())
 
 
-@bug(0, tier=4, seed=35)
+@bug(0, tier=4, seed=5)
 def a_long_election_timeout_hides_that_a_member_is_cut_off(plant: Planter) -> None:
     plant(Isolation, "_silence_s", lambda _: 0.0)
 
