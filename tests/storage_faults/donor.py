@@ -38,6 +38,8 @@ def make_member(parent: Path, *, seed: int = 1) -> Path:
         pristine = parent / "member"
         copy_tree(member, pristine)
     add_snapshots(pristine)
+    if not any((pristine / "wal").glob("*.spare")):  # The log has not dropped a segment, or has just reused it.
+        copy_file(min((pristine / "wal").glob("*.wal")), pristine / "wal" / "0000000000000000.spare")
     return pristine
 
 

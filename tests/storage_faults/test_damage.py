@@ -26,7 +26,7 @@ LITTLE_USED = ("LMDB meta page 0", "LMDB meta page 1", "LMDB branch page")
 """Most bytes of one of the meta pages and of most branch pages are unused."""
 UNUSED = (
     *("lock", "LMDB lock", "flight record", "snapshot in flight", "snapshot half swapped in"),
-    *("log: unused", "LMDB free page", "LMDB beyond the end"),
+    *("log: unused", "spare segment", "LMDB free page", "LMDB beyond the end"),
 )
 
 
