@@ -44,6 +44,10 @@ class FileSystem(Protocol):
         """Make the file's data durable, with the metadata that is needed to read it."""
         ...
 
+    def drop_cache(self, handle: int) -> None:
+        """Remove the file's clean pages from the page cache, if the system can do that."""
+        ...
+
     def lock(self, handle: int, *, is_shared: bool = False) -> bool:
         """Lock the file until the handle is closed. Returns False if another handle has the lock, unless both share it."""
         ...
@@ -117,6 +121,10 @@ class OsFileSystem:
             fcntl.fcntl(handle, fcntl.F_FULLFSYNC)
         else:
             getattr(os, "fdatasync", os.fsync)(handle)
+
+    def drop_cache(self, handle: int) -> None:
+        if hasattr(os, "posix_fadvise"):  # macOS lacks it.
+            os.posix_fadvise(handle, 0, 0, os.POSIX_FADV_DONTNEED)
 
     def lock(self, handle: int, *, is_shared: bool = False) -> bool:
         try:

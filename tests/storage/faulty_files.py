@@ -147,6 +147,9 @@ class FaultyFiles:
         for sector, data in before.items():
             file.durable[_place(sector)] = data.ljust(len(file.durable[_place(sector)]), b"\0")
 
+    def drop_cache(self, handle: int) -> None:
+        """The simulated cache keeps its pages, as a kernel may do."""
+
     def lock(self, handle: int, *, is_shared: bool = False) -> bool:
         file, _ = self.handles[handle]
         if file.locked:
