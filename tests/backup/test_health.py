@@ -79,9 +79,10 @@ def test_a_process_that_starts_replaces_a_base_that_is_gone(caller, archive, tmp
         wait_restored(board, revision := put(caller, "kept"))
         wait_for(lambda: archive.span(1).status.verified_at)
     shutil.rmtree(tmp_path / "archive/000001/parts")
+    gone = archive.span(1).base_count
 
     with backing_up(archive, caller.endpoints, tmp_path / "work"):
-        wait_for(lambda: archive.span(1).base_count == 2)
+        wait_for(lambda: archive.span(1).base_count > gone)
 
     assert keys_at(archive, tmp_path / "state").header.revision == revision
 

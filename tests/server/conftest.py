@@ -3,20 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from raftkv.lab.cluster import LocalCluster
-from raftkv.pb import rpc_pb2
-from raftkv.version import CLUSTER_VERSION
 from tests.server.beside_etcd import Beside
 from tests.server.etcd_process import etcd_in
-from tests.server.grpc_api import Api, Failed
+from tests.server.grpc_api import Api
 from tests.server.leasing import revoke_all
 from tests.server.process import READY, Servers, Serving, servers_in
-from tests.support import wait_for
 
 
 @pytest.fixture
@@ -47,16 +43,7 @@ def cluster() -> Iterator[LocalCluster]:
     """Three nodes with a leader, which use the latest cluster version. No test kills any of them."""
     with LocalCluster.temporary(nodes=3, proxy=False) as cluster:
         cluster.up()
-        for endpoint in cluster.endpoints.values():
-            with closing(Api(endpoint)) as api:
-                wait_for(lambda api=api: version_of(api) == CLUSTER_VERSION)
         yield cluster
-
-
-def version_of(api: Api) -> int:
-    """The cluster version that a node has applied."""
-    status = api.call("etcdserverpb.Maintenance", "Status", rpc_pb2.StatusRequest())
-    return 0 if isinstance(status, Failed) else status.clusterVersion
 
 
 @pytest.fixture(scope="package")

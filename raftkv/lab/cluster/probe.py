@@ -92,6 +92,16 @@ def unannounced(endpoints: Mapping[str, str], *, tls: ClientTls | None = None) -
     ]
 
 
+def has_first_version(endpoints: Mapping[str, str], *, tls: ClientTls | None, deadline_s: float) -> bool:
+    """Return whether a node is still at the cluster version 1, which a new cluster leaves shortly after its election.
+
+    Release 0.1 reports no cluster version, and keeps its cluster at the first one.
+    """
+    answers = call_all(endpoints, paths.STATUS, rpc_pb2.StatusRequest(), tls=tls, timeout_s=deadline_s)
+    versions = [answer.clusterVersion for answer in answers.values() if not isinstance(answer, str)]
+    return min(versions, default=0) == 1
+
+
 def leader_of(answers: Mapping[str, NodeAnswer | str]) -> str | None:
     """Return the leader with the highest term, or None if none of these nodes is a leader."""
     leaders = [

@@ -19,11 +19,24 @@ from raftkv.lab.cluster.probe import NodeAnswer
 from raftkv.lab.cluster.state import TOKEN_VARIABLE
 from raftkv.lab.errors import LabError
 from raftkv.system.process import ProcessRef, processes_with, wait_until
+from raftkv.version import CLUSTER_VERSION
 from tests.lab.conftest import KNOWS_PEER_DIAL, SERVER_COMMAND, MakeCluster
 from tests.support import WAIT_S
+from tests.versions.clusters import cluster_versions
 
 NOT_A_SERVER = (sys.executable, "-c", "import sys; print('cannot: no such thing', file=sys.stderr); sys.exit(7)")
 NEVER_READY = (sys.executable, "-c", "import time; print('thinking', flush=True); time.sleep(60)")
+RAISES_LATE = """
+import asyncio, runpy
+from raftkv.server.background.versions import ClusterVersion
+
+async def run_late(self, run=ClusterVersion.run):
+    await asyncio.sleep(1)
+    await run(self)
+
+ClusterVersion.run = run_late
+runpy.run_module("raftkv", run_name="__main__")
+"""
 
 
 def answer_of(cluster: LocalCluster, name: str) -> NodeAnswer | str:
@@ -47,6 +60,15 @@ def test_a_local_cluster_of_three_has_one_leader_and_serves_requests(make_cluste
     assert all(node.state == "running" for node in status.values())
     assert all(isinstance(node.answer, NodeAnswer) for node in status.values())
     assert wait_until(lambda: leading(cluster) == [cluster.leader()], WAIT_S)
+
+
+@pytest.mark.long
+def test_a_new_cluster_is_up_only_when_it_has_raised_its_version() -> None:
+    """A later raise made a backup store a second base."""
+    with LocalCluster.temporary(nodes=1, proxy=False, command=(sys.executable, "-c", RAISES_LATE, "serve")) as cluster:
+        cluster.up()
+
+        assert cluster_versions(cluster.endpoints.values()) == {CLUSTER_VERSION}
 
 
 @pytest.mark.long

@@ -8,12 +8,10 @@ from pathlib import Path
 import pytest
 
 from raftkv.lab.cluster import LocalCluster
-from raftkv.version import CLUSTER_VERSION
 from tests.server.conftest import etcd_endpoint as etcd_endpoint
 from tests.server.gateway.http import Both, Http
 from tests.server.grpc_api import Api
 from tests.server.process import Servers, servers_in
-from tests.support import wait_for
 
 
 @pytest.fixture(scope="package")
@@ -21,8 +19,6 @@ def cluster() -> Iterator[LocalCluster]:
     """A node that has published its name and URLs, so that its log grows only by writes of tests and by leases."""
     with LocalCluster.temporary(nodes=1, proxy=False, gateway=True) as cluster:
         cluster.up()
-        http = Http(cluster.http_url("n1"))
-        wait_for(lambda: http.get("/version").json["raftkvcluster"] == str(CLUSTER_VERSION))
         yield cluster
 
 
