@@ -59,6 +59,7 @@ def test_the_sync_and_async_clients_have_the_same_methods_and_arguments() -> Non
     assert inspect.signature(raftkv.connect).parameters == inspect.signature(raftkv.aio.connect).parameters
 
 
+@pytest.mark.long
 def test_the_source_distribution_has_no_tests(tmp_path: Path) -> None:
     """They need the whole repository. By default setuptools includes `tests/test*.py` without their helpers."""
     root = Path(raftkv.__file__).parents[1]

@@ -42,6 +42,7 @@ def names(size_min: int, size_max: int) -> st.SearchStrategy[bytes]:
     return st.lists(st.sampled_from(b"\0./0\xff"), min_size=size_min, max_size=size_max).map(bytes)
 
 
+@pytest.mark.long
 @given(st.dictionaries(names(1, 4), st.sampled_from([0, 3, 70]), max_size=30), names(0, 2))
 def test_a_listing_has_every_key_and_folder_once_and_continues_after_any(
     stems: dict[bytes, int], prefix: bytes
@@ -54,6 +55,7 @@ def test_a_listing_has_every_key_and_folder_once_and_continues_after_any(
         assert Server(keys).entries(Listing(prefix, after=wanted[at].name)) == wanted[at + 1 :]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("folders", [3, 500, 20_000])
 def test_the_work_of_a_listing_follows_its_lines_and_keys_are_counted_few_times(folders: int) -> None:
     server = Server({b"users/%05d/%d" % (number % folders, number) for number in range(60_000)})

@@ -150,6 +150,7 @@ def outside_imports(path: Path) -> set[str]:
     return {name.split(".")[0] for name in imports(path) if not name.startswith("raftkv")}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("path", source_files(), ids=lambda path: str(path.relative_to(PACKAGE)))
 def test_a_module_imports_only_from_lower_layers(path: Path) -> None:
     part = owner(path)
@@ -173,6 +174,7 @@ def test_every_layer_names_existing_modules() -> None:
     assert set(ROW_OF) <= {owner(path) for path in source_files()} | {"pb"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("part", sorted(ALLOWED_ALWAYS))
 def test_light_packages_import_no_heavy_dependency(part: str) -> None:
     for path in source_files():
@@ -222,6 +224,7 @@ def test_only_roles_py_assigns_term_vote_or_role() -> None:
                     assert target.attr not in {"role", "_role"}, f"{path.name} sets the role"
 
 
+@pytest.mark.long
 def test_protobuf_is_encoded_by_hand_only_in_pb_and_for_peers() -> None:
     by_hand = re.compile(r"raftkv\.pb\.(tags|varint)|raftkv\.pb import .*\b(tags|varint)\b|<< 3 \|")
 
@@ -230,6 +233,7 @@ def test_protobuf_is_encoded_by_hand_only_in_pb_and_for_peers() -> None:
     assert {name for name in found if not name.startswith("pb/")} <= {"wire.py", "transport/packed.py"}
 
 
+@pytest.mark.long
 def test_no_other_module_assigns_a_field_of_the_store_or_of_its_upkeep() -> None:
     found = [
         f"{path.name}: {ast.unparse(node)}"
@@ -243,6 +247,7 @@ def test_no_other_module_assigns_a_field_of_the_store_or_of_its_upkeep() -> None
     assert found == []
 
 
+@pytest.mark.long
 def test_the_place_of_the_index_is_tested_only_when_a_file_is_opened_or_moved() -> None:
     asks = re.compile(r"\.has_memory_index|isinstance\(.*(Memory|File)Index|memory is (not )?None|index_txn is ")
     texts = (path.read_text() for path in (PACKAGE / "state").rglob("*.py") if path.name != "checking.py")

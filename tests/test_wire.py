@@ -149,6 +149,7 @@ def test_entry_kinds_have_the_numbers_of_the_protocol() -> None:
     assert {kind.name: kind.value for kind in EntryKind} == dict(peer_pb2.Entry.Kind.items())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cls", sorted(BY_CLASS, key=lambda cls: cls.__name__))
 def test_a_message_is_equal_after_encoding_and_decoding(cls: type[Any]) -> None:
     @settings(max_examples=60, deadline=None, database=None)
@@ -173,12 +174,14 @@ def test_messages_in_a_frame_are_equal_after_encoding_and_decoding(messages: lis
     assert [wire.decode_message(pb) for pb in frame.messages] == messages
 
 
+@pytest.mark.long
 @settings(max_examples=100, deadline=None, database=None)
 @given(entries())
 def test_an_entry_is_equal_after_encoding_and_decoding(entry: Entry) -> None:
     assert wire.decode_entry(b"".join(wire.encode_entry_parts(entry))) == entry
 
 
+@pytest.mark.long
 @settings(max_examples=100, deadline=None, database=None)
 @given(snapshots())
 def test_snapshot_metadata_is_equal_after_encoding_and_decoding(meta: SnapshotMeta) -> None:

@@ -49,6 +49,7 @@ def noisy_figures(monkeypatch, slowdown, noise, trials=300):
     return [compare.measure("outages", {"PYTHONPATH": "release"}, None, is_short=False)[0][0] for _ in range(trials)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("noise", [0.05, 0.1, 0.15])
 def test_a_slowdown_of_30_percent_is_named_in_nine_of_ten_trials(monkeypatch, noise):
     verdicts = [figure.verdict for figure in noisy_figures(monkeypatch, 1.3, noise)]
@@ -56,12 +57,14 @@ def test_a_slowdown_of_30_percent_is_named_in_nine_of_ten_trials(monkeypatch, no
     assert verdicts.count("WORSE") >= 0.9 * len(verdicts)
 
 
+@pytest.mark.long
 def test_equal_builds_are_rarely_called_worse(monkeypatch):
     verdicts = [figure.verdict for figure in noisy_figures(monkeypatch, 1.0, 0.15)]
 
     assert verdicts.count("WORSE") <= 0.05 * len(verdicts)
 
 
+@pytest.mark.long
 def test_a_slowdown_within_much_noise_stays_undecided_after_all_pairs(monkeypatch):
     figures = noisy_figures(monkeypatch, 1.3, 1.0, trials=100)
     undecided = [figure for figure in figures if figure.verdict == "undecided"]

@@ -22,6 +22,7 @@ def patient_single_endpoint():
     """These tests use the real limits."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("trouble", ["no name server", "refused", "ignored", "greeted"])
 async def test_calls_and_watches_keep_a_silent_connection_while_no_other_answers(store, caplog, monkeypatch, trouble):
     for name in ("watches.watch_pool.QUIET_S", "watches.watch_pool.LIFE_S", "transport.channel.ASK_AFTER_S"):
@@ -44,6 +45,7 @@ async def test_calls_and_watches_keep_a_silent_connection_while_no_other_answers
     assert "lost" not in caplog.text
 
 
+@pytest.mark.long
 async def test_a_server_that_rejects_a_call_is_kept_while_no_other_answers(store):
     refusals = [failure(Code.UNAVAILABLE, "etcdserver: no leader", not_applied=True)] * 3
     with network_to([store.address]) as network:

@@ -172,6 +172,7 @@ def test_applied_entries_are_committed_after_a_while(bench: Bench) -> None:
     assert durable.bytes_on_disk >= durable.bytes_in_use > 0
 
 
+@pytest.mark.long
 def test_a_commit_by_a_job_is_reported(bench: Bench) -> None:
     bench.applier.apply([batch(1, put(b"key"))])
     bench.next(Applied)
@@ -187,6 +188,7 @@ def revisions(batches: Iterable[Any]) -> list[tuple[int, list[int]]]:
     return [(one.sequence, [answer.header.revision for answer in one.answers]) for one in batches]
 
 
+@pytest.mark.long
 def test_puts_are_acknowledged_during_a_commit(bench: Bench) -> None:
     bench.applier.apply([batch(1, put(b"a"))])
     bench.next(Applied)
@@ -205,6 +207,7 @@ def test_puts_are_acknowledged_during_a_commit(bench: Bench) -> None:
     assert bench.next(Applied).batches == second
 
 
+@pytest.mark.long
 def test_queued_puts_are_acknowledged_when_a_commit_begins(bench: Bench) -> None:
     is_busy, may_begin = threading.Event(), threading.Event()
     bench.applier.apply([batch(1, put(b"a"))])

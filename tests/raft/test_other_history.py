@@ -143,6 +143,7 @@ def random_message(rng: random.Random, raft: Raft) -> Message:
     return cls(rng.choice((2, 3, 4)), 1, term, *values)
 
 
+@pytest.mark.long
 def test_no_sequence_of_well_formed_messages_causes_an_assertion_error() -> None:
     stepped = 0
     for seed in range(1500):

@@ -2,9 +2,12 @@ import mmap
 import os
 from pathlib import Path
 
+import pytest
+
 from tests.rigs.gauges import MIB, memory_bytes
 
 
+@pytest.mark.long
 def test_private_memory_excludes_pages_of_mapped_files(tmp_path: Path) -> None:
     path = tmp_path / "mapped"
     path.write_bytes(os.urandom(32 * MIB))

@@ -5,12 +5,15 @@ from __future__ import annotations
 import tracemalloc
 from types import SimpleNamespace
 
+import pytest
+
 from raftkv.server.auth.access import Access
 from raftkv.server.auth.authentication import Gate
 from raftkv.state.auth import UserTable
 from raftkv.state.auth.tokens import Tokens
 
 
+@pytest.mark.long
 def test_invalid_tokens_are_not_cached() -> None:
     users, tokens = UserTable(is_on=True), Tokens()
     gate = Gate(None, users=lambda: users, tokens=lambda: tokens)

@@ -160,6 +160,7 @@ def offer(tls: Tls | None, **changes: Any) -> tuple[str, str] | str:
             return error.reason
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("flags", "client", "outcome"),
     [

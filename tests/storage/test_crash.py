@@ -123,6 +123,7 @@ def test_the_run_creates_recycles_and_removes_segments() -> None:
     assert sum(line.startswith("unlink") for line in log) > 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("crash_at", range(1, OPERATIONS + 1))
 def test_a_power_cut_at_any_operation_loses_no_acknowledged_entry(crash_at: int) -> None:
     run = live(crash_at)
@@ -135,6 +136,7 @@ def test_a_power_cut_at_any_operation_loses_no_acknowledged_entry(crash_at: int)
         check_it_lives_on(files.after_crash(rng), recovered)
 
 
+@pytest.mark.long
 def test_a_power_cut_during_recovery_loses_no_acknowledged_entry() -> None:
     for crash_at in range(1, OPERATIONS + 1):
         run = live(crash_at)
@@ -154,6 +156,7 @@ def test_a_power_cut_during_recovery_loses_no_acknowledged_entry() -> None:
             break
 
 
+@pytest.mark.long
 def test_a_killed_process_loses_no_written_entry() -> None:
     """Without a power cut the page cache survives, so every append that returned is there, synced or not."""
     for crash_at in range(1, OPERATIONS + 1):
@@ -167,6 +170,7 @@ class Killed(StorageError):
     """Ends the process before the operation. Written data stay in the page cache."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("error", [OSError(errno.EIO, "I/O error"), Killed("killed")], ids=["disk error", "kill"])
 def test_recovered_and_appended_entries_survive_the_next_power_cut(error: Exception) -> None:
     """Before the restart, the page cache may have had bytes and names that the disk lacked."""

@@ -88,6 +88,7 @@ def test_every_flipped_bit_before_the_last_record_is_detected() -> None:
             assert recover(files) == (log.states[-2] if offset < whole else log.states[-1]), offset
 
 
+@pytest.mark.long
 def test_after_a_clean_stop_every_flipped_bit_is_detected() -> None:
     log = Written()
     recover(log.files)  # Opened and closed, so that there are marks after the last record.
@@ -109,6 +110,7 @@ def test_a_flipped_bit_after_the_last_record_loses_no_entry() -> None:
             assert offset < log.ends[-1] + fmt.RECORD_HEADER_BYTES * 2  # The first mark is covered by the second.
 
 
+@pytest.mark.long
 def test_every_flipped_byte_in_an_older_segment_is_detected() -> None:
     """This includes its last record, because the next segment records where it ends."""
     files = disk()

@@ -264,6 +264,7 @@ def test_a_file_in_place_of_the_data_directory_is_named(tmp_path: Path) -> None:
         DataDir.open(tmp_path / "file" / "n1", create=ME)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("operation", ["mkdir", "listdir", "open", "create", "read", "write", "rename", "sync_dir"])
 @pytest.mark.parametrize(
     ("error", "says"),
@@ -296,6 +297,7 @@ def test_a_disk_error_while_creating_a_data_directory_is_one_clear_line(
     DataDir.open(NODE, create=ME, files=files).close()
 
 
+@pytest.mark.long
 def test_a_crash_while_creating_a_data_directory_allows_another_start() -> None:
     at = 0
     while True:

@@ -94,6 +94,7 @@ def test_a_random_life_of_the_log_equals_a_list(steps: list[tuple[str, int]], se
     life.step("restart", random.Random(0))
 
 
+@pytest.mark.long
 def test_the_log_stays_bounded_on_disk_over_many_compactions() -> None:
     for seed in range(3):
         rng = random.Random(seed)

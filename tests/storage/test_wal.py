@@ -152,6 +152,7 @@ def test_compacting_to_an_older_base_writes_nothing() -> None:
     assert wal.base == snapshot(5)
 
 
+@pytest.mark.long
 def test_a_log_that_is_compacted_stays_bounded_on_disk() -> None:
     files = disk()
     wal, _ = open_wal(files, segment_bytes=1024, spares=1)

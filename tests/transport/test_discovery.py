@@ -269,6 +269,7 @@ async def test_the_table_of_a_caller_is_checked_for_signs_of_lost_data(tmp_path:
         assert one.histories.callers == [roster]
 
 
+@pytest.mark.long
 async def test_members_whose_histories_begin_to_differ_disconnect_and_both_report_it(tmp_path: Path) -> None:
     async with peers(tmp_path, 2) as (one, two):
         for peer in (one, two):

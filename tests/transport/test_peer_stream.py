@@ -232,6 +232,7 @@ async def test_queued_messages_are_sent_when_the_peer_reads_again(tmp_path: Path
         assert not isinstance(two.received[-1], type(heartbeat(1, 2, 7))), "a heartbeat overtakes what waits"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("status", "body", "reason"),
     [(502, b"<html>", "status: 502"), (503, b"", "status: 503"), (200, b"<html>", "text/html")],

@@ -208,6 +208,7 @@ async def test_a_handshake_exchanges_the_identity_of_the_data(tmp_path: Path) ->
         assert two.met == [(1, 1, 3, 9)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("refusing", [0, 1], ids=["the one who dials refuses", "the one who is dialed refuses"])
 async def test_a_peer_that_has_lost_its_data_is_refused(tmp_path: Path, refusing: int) -> None:
     """It has forgotten its votes and entries. If it took part again, acknowledged writes could be lost."""
@@ -228,6 +229,7 @@ async def test_a_peer_that_has_lost_its_data_is_refused(tmp_path: Path, refusing
         assert not refuser.disowned
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("refusing", [0, 1])
 async def test_a_peer_that_does_not_support_the_cluster_version_is_refused(tmp_path: Path, refusing: int) -> None:
     async with peers(tmp_path) as both:
@@ -307,6 +309,7 @@ def append(index: int, size: int) -> AppendRequest:
     )
 
 
+@pytest.mark.long
 async def test_an_entry_with_the_largest_request_arrives_behind_others(tmp_path: Path) -> None:
     """An entry that followers refuse would never be committed, and neither would any later one."""
     async with peers(tmp_path) as (one, two):
@@ -398,6 +401,7 @@ async def test_messages_without_a_stream_are_dropped(tmp_path: Path) -> None:
     await one.transport.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("forgetful", [0, 1], ids=["who dials", "who is dialed"])
 async def test_a_member_that_was_removed_and_added_again_reconnects(tmp_path: Path, forgetful: int) -> None:
     async with peers(tmp_path) as both:

@@ -55,6 +55,7 @@ def test_a_header_larger_than_the_hpack_table_empties_it() -> None:
         assert decoder.decode(encoder.encode(fields)) == tuple(fields)
 
 
+@pytest.mark.long
 @given(FIELDS)
 def test_other_hpack_decoders_read_encoded_headers(fields: list[tuple[bytes, bytes]]) -> None:
     assert hpack.Decoder().decode(encode(fields), raw=True) == fields

@@ -392,6 +392,7 @@ def test_a_clients_next_header_block_confirms_a_smaller_header_table() -> None:
     assert [data.startswith(b"\x20") for data in sent] == [True, False, True, False]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("frame_bytes", [16_384, 30_000])
 def test_a_long_header_block_is_split_into_allowed_frames(frame_bytes: int) -> None:
     fields = [("name", "x" * 40_000)]

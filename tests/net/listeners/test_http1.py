@@ -412,6 +412,7 @@ async def test_an_http_response_has_no_timeout() -> None:
 # Stopping
 
 
+@pytest.mark.long
 async def test_stopping_closes_idle_http_connections_and_finishes_responses() -> None:
     began, go_on = asyncio.Event(), asyncio.Event()
 

@@ -22,6 +22,7 @@ def lags_without_n3(seconds, *events, idle_s=0):
     return lags
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seconds", [0, 1, 2, SAMPLES_MAX + 10])
 def test_the_lag_is_the_age_of_the_first_missing_entry(seconds):
     measured = lags_without_n3(seconds, idle_s=3600).measured()

@@ -62,6 +62,7 @@ def test_a_follower_objects_to_a_distant_leader_whose_messages_are_not_late(lead
     assert Links(leader_s=leader_s, tcp_s=leader_s, other_s=other_s).objects_within(1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "links",
     [

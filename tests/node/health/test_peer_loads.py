@@ -12,6 +12,7 @@ from raftkv.transport.events import PeerLoad
 from tests.node.support import STILL, cluster, new_raft, peers_after
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("followers", "own", "severity", "expected"),
     [

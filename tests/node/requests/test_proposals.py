@@ -196,6 +196,7 @@ async def test_a_full_queue_refuses_requests_until_there_is_room() -> None:
     submitted(held, b"b", value=half)
 
 
+@pytest.mark.long
 async def test_an_empty_queue_accepts_a_request_of_any_size() -> None:
     """The server limits the size of a request. A queue that is always too small for it would refuse it for ever."""
     held = Proposals(7, 3)

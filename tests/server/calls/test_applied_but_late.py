@@ -31,6 +31,7 @@ def stands_still(this: Member) -> list[Any]:
     return asked
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ends", ["the node stops", "time runs out"])
 async def test_an_interrupted_physical_compaction_has_an_unknown_outcome(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ends: str

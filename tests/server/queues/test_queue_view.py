@@ -147,6 +147,7 @@ async def test_a_part_of_a_revision_makes_no_member_an_owner(queue, view):
     assert await asyncio.wait_for(asyncio.gather(early[2], late[2], late[3]), 10) == [0, 0, 101]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("slots", [1, 2, 5])
 async def test_exactly_the_first_members_are_woken_as_owners(slots):
     queue, chance, calls = Queue(), random.Random(slots), {}

@@ -72,6 +72,7 @@ async def merged(messages: AsyncIterator[bytes]) -> tuple[rpc.RangeResponse, lis
     return whole, sizes
 
 
+@pytest.mark.long
 async def test_a_merged_stream_equals_range_while_keys_are_written(one: Member) -> None:
     chance = random.Random(37)
     await fill(one, keys=1500, value_bytes=1000)
@@ -124,6 +125,7 @@ def test_messages_with_only_keys_stay_below_the_limit_of_grpc(alone: Serving) ->
     assert max(sizes) < GRPC_BYTES_MAX < sum(sizes)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 async def test_a_random_stream_equals_range_or_ends_because_of_a_compaction(one: Member, seed: int) -> None:
     """Keys and values have any size. Between two messages, clients write, delete and compact."""
@@ -167,6 +169,7 @@ async def test_a_random_stream_equals_range_or_ends_because_of_a_compaction(one:
             assert whole == expected, request
 
 
+@pytest.mark.long
 async def test_messages_are_bounded_in_bytes_for_short_long_and_cached_values(one: Member) -> None:
     await fill(one, keys=2000, value_bytes=2000)
     await submit(one, *(put(b"large%d" % number, b"v" * (3 << 19)) for number in range(4)))
@@ -247,6 +250,7 @@ async def test_a_stream_that_cannot_be_served_is_refused(
         await merged(stream(one, request))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("keys", "limit"), [(3, 0), (1500, 0), (1500, 1400)])
 async def test_a_stream_with_only_a_sort_target_is_sorted_like_range(one: Member, keys: int, limit: int) -> None:
     await fill(one, keys=keys, value_bytes=3000)

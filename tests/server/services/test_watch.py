@@ -190,6 +190,7 @@ def test_a_watch_of_raftkvs_client_starts_after_writes_acknowledged_by_other_nod
                     assert batches.next(timeout=WAIT_S).revision == after
 
 
+@pytest.mark.long
 async def test_a_watch_gets_a_put_that_is_sent_before_its_creation_is_confirmed(node: Api) -> None:
     key = uuid.uuid4().hex.encode()
     create = rpc_pb2.WatchRequest(create_request=rpc_pb2.WatchCreateRequest(key=key)).SerializeToString()

@@ -72,6 +72,7 @@ async def test_force_new_cluster_leaves_one_voting_member(
     assert removed == {2, 3}
 
 
+@pytest.mark.long
 async def test_force_new_cluster_takes_effect_only_once(tmp_path: Path) -> None:
     """Otherwise a flag that was left in place would remove the new members when all nodes start after a power cut."""
     data_dir = data_of(tmp_path / "data", [member(1)], Membership(voters=frozenset({1})))

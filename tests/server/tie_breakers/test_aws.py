@@ -234,6 +234,7 @@ def test_a_private_ca_is_accepted(private_ca: str, monkeypatch: pytest.MonkeyPat
     read()
 
 
+@pytest.mark.long
 def test_an_unknown_ca_is_refused_even_if_the_bundle_is_empty(private_ca: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_CA_BUNDLE", "")
 

@@ -121,6 +121,7 @@ async def test_records_of_other_clusters_are_not_those_of_a_cluster(tmp_path: Pa
     assert not await Record(SharedDirectory(tmp_path, "7-0"), cluster_id=7, record_id=0).has_cluster()
 
 
+@pytest.mark.long
 async def test_a_server_that_ignores_conditions_is_refused(s3: FakeS3) -> None:
     """Some servers accept `If-Match` and overwrite nevertheless. Then both halves would win."""
     s3.ignores_conditions = True

@@ -13,6 +13,8 @@ from tests.server.tie_breakers.s3_server import FakeS3, Reply
 from tests.server.tie_breakers.test_record import LOST, SEALED, WON
 from tests.support import WAIT_S, free_port
 
+pytestmark = pytest.mark.long
+
 
 def member() -> Record:
     """The record as one more member sees it."""

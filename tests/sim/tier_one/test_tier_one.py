@@ -15,7 +15,7 @@ from tests.sim.tiers import Failure, run_seed
 SEEDS_PER_TEST = 10
 
 
-@pytest.mark.parametrize("block", range(10))
+@pytest.mark.parametrize("block", [0, 1, 2, *(pytest.param(block, marks=pytest.mark.long) for block in range(3, 10))])
 def test_random_faults_break_no_invariant_and_the_cluster_recovers(block: int) -> None:
     for seed in range(block * SEEDS_PER_TEST, (block + 1) * SEEDS_PER_TEST):
         result = run_seed(1, seed)

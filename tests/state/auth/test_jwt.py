@@ -52,6 +52,7 @@ def altered(token: str, **claims: Any) -> str:
     return f"{head}.{urlsafe_b64encode(json.dumps(known | claims).encode()).rstrip(b'=').decode()}.{signature}"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", METHODS)
 def test_a_jwt_is_accepted_only_with_a_valid_signature(method: str, tmp_path: Path) -> None:
     private, public = key_files(tmp_path, method)

@@ -7,6 +7,7 @@ import pytest
 from raftkv.state.auth.passwords import NOBODYS, hashed, is_right
 
 
+@pytest.mark.long
 def test_only_the_correct_password_matches_its_hash() -> None:
     kept = hashed("gehe1m", salt=b"0" * 16)
 

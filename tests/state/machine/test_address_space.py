@@ -29,6 +29,7 @@ def mapped_bytes(state: Path) -> int:
     return sum(size for name in (state / "data.mdb", "/memfd:raftkv-index (deleted)") for _, size in maps_of(name))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("count", "key_bytes", "value_bytes"), [(1, 8, 500_000), (100, 400, 0)], ids=["values", "keys"]
 )

@@ -83,6 +83,7 @@ def in_steps(machine: StateMachine, command: store_pb2.Command) -> tuple[Answer,
         seen.append(answer)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", COMMANDS.values(), ids=list(COMMANDS))
 def test_reads_between_the_steps_of_a_command_do_not_see_its_changes(
     machine: StateMachine, command: store_pb2.Command

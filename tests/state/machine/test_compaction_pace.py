@@ -33,6 +33,7 @@ def not_removed(machine: StateMachine) -> int:
     return machine.revision - max(machine.swept_revision, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("memory_index_from", [1, 2], ids=["index in memory", "index in the file"])
 @pytest.mark.parametrize("size", [1, 10, 500], ids=lambda size: f"jobs of {size}")
 def test_compaction_keeps_up_with_a_constant_load(tmp_path: Path, size: int, memory_index_from: int) -> None:
@@ -137,6 +138,7 @@ def test_a_physical_compaction_ends_the_wait_on_every_member_that_applies_it(tmp
     machine.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("value", "has_spare_space"), [(b"v", False), (bytes(5_000), True)], ids=["little space", "large values"]
 )

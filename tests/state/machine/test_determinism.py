@@ -94,6 +94,7 @@ def live_through(machine: StateMachine, path: Path, log: list[Entry], choose: ra
     return machine
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_equal_logs_produce_equal_states(tmp_path: Path, seed: int) -> None:
     log = random_log(seed, 150)

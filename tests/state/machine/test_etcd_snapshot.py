@@ -116,6 +116,7 @@ def test_a_key_whose_lease_is_missing_does_not_expire(tmp_path):
         assert store.leases.get(7).ttl_s == TTL_MAX_S
 
 
+@pytest.mark.long
 def test_memory_does_not_grow_with_the_file(tmp_path):
     keys = {revision(main): version(b"%d" % main, main, value=bytes(2000)) for main in range(2, 4000)}
     (tmp_path / "etcd.db").write_bytes(bbolt(etcd_buckets() | {b"key": keys}, fanout=50))

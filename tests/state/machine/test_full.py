@@ -16,6 +16,7 @@ from tests.state.machine.support import US, apply, batch, compact, crash_and_reo
 TINY_MAP = 1 << 20
 
 
+@pytest.mark.long
 def test_the_database_map_grows_under_load(tmp_path: Path) -> None:
     """From one megabyte to thirty, with some commits. Usually the map grows early, after a commit."""
     machine = open_machine(tmp_path, map_bytes=TINY_MAP)

@@ -134,6 +134,7 @@ def defragment(machine, _path):
     return machine
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("load", [lambda machine, _: machine, restart, install_snapshot, defragment])
 def test_the_work_of_a_claim_does_not_depend_on_finished_taken_or_waiting_jobs(tmp_path, load):
     def work_at_each_stage(path, size):
@@ -158,6 +159,7 @@ def test_the_work_of_a_claim_does_not_depend_on_finished_taken_or_waiting_jobs(t
     assert max(large) < 2 * max(small)
 
 
+@pytest.mark.long
 def test_a_backlog_needs_no_memory_besides_the_index(machine):
     tracemalloc.start()
     try:
@@ -171,6 +173,7 @@ def test_a_backlog_needs_no_memory_besides_the_index(machine):
     assert kept < 20 * 5000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("area", [b"jobs", b"taken"])
 def test_a_start_and_a_deletion_of_a_range_do_not_visit_each_key(tmp_path, area):
     def work(area):
@@ -190,6 +193,7 @@ def free_jobs_in(keys, prefix, count):
     return free[:count], job_claims.due_ns_of(due[0]) if due else 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 def test_the_free_jobs_depend_only_on_the_keys(tmp_path, seed, monkeypatch):
     """Members start, compact and roll back at different times, and must make the same claims."""

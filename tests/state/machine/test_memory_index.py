@@ -69,6 +69,7 @@ def test_the_move_overtakes_writes_and_reports_its_progress(
     staying.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_memfd", [True, False])
 def test_snapshots_of_both_layouts_can_replace_both(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_memfd: bool
@@ -90,6 +91,7 @@ def test_snapshots_of_both_layouts_can_replace_both(
     machine.close()
 
 
+@pytest.mark.long
 def test_a_full_map_builds_the_index_again_and_spares_a_hash_in_progress(tmp_path: Path) -> None:
     machine = settled(filled(tmp_path, map_bytes=1 << 20))
     before, expected = machine.prepare_hash(), machine.hash_kv()
@@ -125,6 +127,7 @@ def test_a_disk_that_is_too_full_for_a_new_index_ends_the_state_machine(
     machine.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(12))
 def test_a_damaged_value_is_found_without_an_index_on_disk(tmp_path: Path, seed: int) -> None:
     settled(filled(tmp_path)).close()
@@ -143,6 +146,7 @@ def test_a_damaged_value_is_found_without_an_index_on_disk(tmp_path: Path, seed:
         open_machine(tmp_path)
 
 
+@pytest.mark.long
 def test_puts_on_random_keys_write_little_more_than_their_values(tmp_path: Path) -> None:
     """Also while their history is removed. With the index in the file, each would write about two pages."""
 

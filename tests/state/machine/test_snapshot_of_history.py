@@ -9,6 +9,7 @@ import pytest
 from tests.state.machine.support import apply, get, open_machine, put
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("revisions", [40, 60, 3_000])
 def test_a_snapshot_carries_every_revision_of_a_key(tmp_path: Path, revisions: int) -> None:
     """lmdb 3.0.0 crashes (SIGSEGV) when it copies an environment that has pages of fixed-size duplicates. A key has

@@ -197,6 +197,7 @@ def test_compaction_in_slices_of_any_size_has_the_same_result(tmp_path: Path) ->
     assert len(at_or_below) == len(set(at_or_below)) > 80
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("scans", [False, True], ids=["walk", "scan"])
 @pytest.mark.parametrize("round_records", [15, 10_000])
 def test_a_restart_at_any_slice_of_a_sweep_changes_no_result(
@@ -230,6 +231,7 @@ def test_a_restart_at_any_slice_of_a_sweep_changes_no_result(
     store.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(20))
 def test_a_scan_beside_writes_and_compactions_leaves_the_same_records_as_a_walk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
@@ -329,6 +331,7 @@ def test_a_missing_last_version_stops_the_compaction(tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.long
 def test_database_pages_freed_by_compaction_are_reused(tmp_path: Path) -> None:
     """So a store that is compacted does not grow without end."""
     store = Store(tmp_path, map_bytes=MAP_BYTES)

@@ -60,6 +60,7 @@ def history(of: Store) -> list[Change]:
     return found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(20))
 def test_a_deletion_in_slices_has_the_same_result_as_one_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int

@@ -136,6 +136,7 @@ def test_compaction_removes_deleted_long_keys(tmp_path: Path) -> None:
     machine.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [512, 1_500_000])
 def test_snapshots_contain_long_keys(tmp_path: Path, size: int) -> None:
     machine = open_with_long_keys(tmp_path / "state")

@@ -9,6 +9,7 @@ from itertools import chain
 from pathlib import Path
 from unittest.mock import patch
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -197,7 +198,7 @@ class StoreAgainstModel(RuleBasedStateMachine):
         assert self.store.compactor.removed_revision <= max(0, self.store.compact_revision)
 
 
-TestStoreAgainstModel = StoreAgainstModel.TestCase
+TestStoreAgainstModel = pytest.mark.long(StoreAgainstModel.TestCase)
 TestStoreAgainstModel.settings = settings(
     max_examples=60, stateful_step_count=40, deadline=None, suppress_health_check=list(HealthCheck)
 )

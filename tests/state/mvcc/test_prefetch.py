@@ -84,6 +84,7 @@ def test_a_damaged_or_missing_file_causes_no_error(tmp_path, requests):
     assert max(request.stop for request in requests) <= len(data) // PAGE_BYTES
 
 
+@pytest.mark.long
 def test_compaction_fetches_the_pages_of_small_values(tmp_path, requests):
     machine = open_machine(tmp_path, memory_index_from=1)
     while machine.upkeep.do_some():

@@ -45,6 +45,7 @@ def change_everything(store: Store) -> None:
     store.commit()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "compare",
     [

@@ -116,6 +116,7 @@ def test_a_range_of_large_values_is_read_in_slices_of_about_a_megabyte(store: St
     assert sum(sizes) > 4_000_000
 
 
+@pytest.mark.long
 def test_a_key_with_many_versions_is_readable_at_every_revision(store: Store) -> None:
     """Its versions are in a tree of their own."""
     for number in range(5000):
@@ -136,6 +137,7 @@ BY = (
 )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("slice_keys", [1, 7, 1000])
 def test_sorting_in_slices_equals_sorting_at_once(store: Store, slice_keys: int) -> None:
     rng = random.Random(slice_keys)

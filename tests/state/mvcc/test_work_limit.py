@@ -126,6 +126,7 @@ def spend(allowance: Allowance) -> Allowance:
     return allowance
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("slice_keys", [1, 5, 1000])
 @pytest.mark.parametrize("seed", range(10))
 def test_the_work_limit_does_not_depend_on_the_progress_of_compaction(
@@ -258,6 +259,7 @@ def test_a_txn_refused_because_of_earlier_work_can_be_repeated(store: Store) -> 
     assert raised.value.outcome is Outcome.NOT_APPLIED
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("allowance", [Allowance, work_limit.FormerAllowance])
 def test_the_short_way_for_a_comparison_and_a_put_changes_no_result(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, allowance: type[Allowance]

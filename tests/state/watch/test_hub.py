@@ -424,6 +424,7 @@ def test_a_closed_watch_stream_releases_its_watches(store: Store) -> None:
     assert (driver.hub.watch_count, driver.budget.bytes, client.take()) == (1, 0, [])
 
 
+@pytest.mark.long
 def test_a_large_revision_is_not_copied_for_a_client_that_does_not_read(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -454,6 +455,7 @@ def test_a_large_revision_is_not_copied_for_a_client_that_does_not_read(
     assert all(silent.events(watch_id) == driver.log for watch_id in range(50))
 
 
+@pytest.mark.long
 def test_a_large_deletion_is_not_read_for_watches_on_other_keys(driver: Driver) -> None:
     client = driver.open()
     for key, end in ((b"a", b""), (b"k00001", b""), (b"k", b"l"), (b"b", b"k")):
@@ -477,6 +479,7 @@ def test_a_large_deletion_is_not_read_for_watches_on_other_keys(driver: Driver) 
     assert client.events(2) == driver.expected(b"k", b"l", 0)
 
 
+@pytest.mark.long
 def test_an_event_touches_only_matching_watches_among_ten_thousand(driver: Driver) -> None:
     """Operations are counted, not timed: only the buffers of matching watches are used."""
     client = driver.open()

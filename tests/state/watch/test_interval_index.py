@@ -98,6 +98,7 @@ def test_equal_ranges_share_a_node_of_the_interval_index() -> None:
     assert comparisons(index, b"b") == (0, 1)
 
 
+@pytest.mark.long
 def test_chosen_ranges_cannot_unbalance_the_interval_index() -> None:
     """With known priorities, ranges in that order would turn the tree into a list."""
     guessed = random.Random(0)
