@@ -3,7 +3,7 @@
 | marker | for | CI runs |
 |---|---|---|
 | none | all other tests | every case |
-| `rotated` | seeds, old releases, planted bugs and other slow variations | a quarter of each function's cases |
+| `rotated` | seeds, old releases, planted bugs and other slow variations | a sixth of each function's cases |
 | `before_release` | soaks, and tests that download other systems | nothing |
 
 The commit chooses the rotated cases, and the others get the marker `before_release`. The variable ROTATION replaces
@@ -22,15 +22,31 @@ from pathlib import Path
 
 import pytest
 
-SHARE = 1 / 4
+SHARE = 1 / 6
 
 
-def chosen(cases: Iterable[str], commit: str) -> set[str]:
-    """Return the IDs of the cases that CI runs for a commit: a share of each function's, and at least one."""
-    functions = defaultdict(list)
-    for case in sorted(cases, key=lambda case: hashlib.sha256(f"{commit} {case}".encode()).digest()):
-        functions[case.partition("[")[0]].append(case)
-    return {case for own in functions.values() for case in own[: max(1, round(len(own) * SHARE))]}
+def chosen(cases: Iterable[str], commit: str, fixed: Iterable[str] = ()) -> set[str]:
+    """Return the IDs of the cases that CI runs for a commit: a share of each function's, rounded at random.
+
+    A function gets at least one, unless it has a case in `fixed`, which always run.
+    """
+    functions, covered = defaultdict(list), set(map(_function_of, fixed))
+    for case in sorted(cases, key=lambda case: _draw(commit, case)):
+        functions[_function_of(case)].append(case)
+    return {
+        case
+        for name, own in functions.items()
+        for case in own[: max(0 if name in covered else 1, int(len(own) * SHARE + _draw(commit, name)))]
+    }
+
+
+def _function_of(case: str) -> str:
+    return case.partition("[")[0]
+
+
+def _draw(commit: str, name: str) -> float:
+    """Return a number from 0 up to 1 that is the same in every process."""
+    return int.from_bytes(hashlib.sha256(f"{commit} {name}".encode()).digest()[:4]) / (1 << 32)
 
 
 def _commit_of(root: Path) -> str:
@@ -58,7 +74,8 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 @pytest.hookimpl(tryfirst=True)  # Before `-m` selects.
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    in_ci = (item for item in items if not item.get_closest_marker("before_release"))
+    in_ci = [item for item in items if not item.get_closest_marker("before_release")]
     rotated = {item.nodeid: item for item in in_ci if item.get_closest_marker("rotated")}
-    for case in rotated.keys() - chosen(rotated, os.environ["ROTATION"]):
+    fixed = (item.nodeid for item in in_ci if item.nodeid not in rotated)
+    for case in rotated.keys() - chosen(rotated, os.environ["ROTATION"], fixed):
         rotated[case].add_marker(pytest.mark.before_release)

@@ -12,7 +12,7 @@ import pytest
 
 from tests.rotation import chosen
 
-SEEDS = [f"test_a.py::test_seeds[{seed}]" for seed in range(20)]
+SEEDS = [f"test_a.py::test_seeds[{seed}]" for seed in range(18)]
 FEW = ["test_a.py::test_single", "test_a.py::test_pair[0]", "test_a.py::test_pair[1]"]
 MARKED = """
 import pytest
@@ -29,10 +29,16 @@ def test_soak(): ...
 """
 
 
-def test_a_commit_chooses_a_quarter_of_the_cases_of_each_function_and_at_least_one():
+def test_a_commit_chooses_a_sixth_of_the_cases_of_each_function_and_at_least_one():
     functions = Counter(case.partition("[")[0] for case in chosen(SEEDS + FEW, "commit"))
 
-    assert functions == {"test_a.py::test_seeds": 5, "test_a.py::test_single": 1, "test_a.py::test_pair": 1}
+    assert functions == {"test_a.py::test_seeds": 3, "test_a.py::test_single": 1, "test_a.py::test_pair": 1}
+
+
+def test_beside_a_case_that_always_runs_a_rotated_one_runs_for_a_sixth_of_the_commits():
+    runs = [chosen(["test_a.py::test_b[old]"], str(commit), ["test_a.py::test_b[new]"]) for commit in range(600)]
+
+    assert 70 < sum(map(len, runs)) < 130
 
 
 def test_the_choice_depends_neither_on_the_order_nor_on_other_functions():
@@ -40,7 +46,7 @@ def test_the_choice_depends_neither_on_the_order_nor_on_other_functions():
 
 
 def test_a_series_of_commits_chooses_every_case():
-    assert set().union(*(chosen(SEEDS + FEW, str(commit)) for commit in range(30))) == set(SEEDS + FEW)
+    assert set().union(*(chosen(SEEDS + FEW, str(commit)) for commit in range(60))) == set(SEEDS + FEW)
 
 
 @pytest.mark.long

@@ -23,7 +23,7 @@ from tests.versions.clusters import (
 )
 from tests.versions.conftest import StartCluster
 from tests.versions.contents import Contents, contents_of, write_keys
-from tests.versions.releases import RELEASES, Version
+from tests.versions.releases import Version, since
 
 pytestmark = pytest.mark.long
 
@@ -54,7 +54,6 @@ def users_and_roles(endpoint: str) -> tuple[dict[str, list[str]], dict[str, list
     return users, roles
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_keys_history_and_leases_of_a_release_are_complete_after_the_upgrade_and_another_crash(
     released: Version, today: Version, start_cluster: StartCluster
 ) -> None:
@@ -74,7 +73,7 @@ def test_keys_history_and_leases_of_a_release_are_complete_after_the_upgrade_and
     assert all_contents(cluster) == extended
 
 
-@pytest.mark.parametrize("release", [one for one in RELEASES[1:] if not one.is_interim], ids=str)
+@since("efda743")
 def test_users_roles_and_passwords_of_a_release_are_in_force_after_the_upgrade(
     released: Version, today: Version, start_cluster: StartCluster
 ) -> None:

@@ -78,7 +78,7 @@ def test_an_edit_during_the_upgrade_from_0_4_repeats_only_an_unfinished_run(
             assert app.runs.get(timeout=WAIT_S) == expected.timestamp()
 
 
-@pytest.mark.long
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", range(3))
 def test_generated_deployments_run_each_version_only_for_its_own_time(
     kv: raftkv.Client, app: Deployments, seed: int

@@ -125,7 +125,7 @@ def test_messages_with_only_keys_stay_below_the_limit_of_grpc(alone: Serving) ->
     assert max(sizes) < GRPC_BYTES_MAX < sum(sizes)
 
 
-@pytest.mark.long
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", range(4))
 async def test_a_random_stream_equals_range_or_ends_because_of_a_compaction(one: Member, seed: int) -> None:
     """Keys and values have any size. Between two messages, clients write, delete and compact."""

@@ -76,7 +76,7 @@ class Node:
             self.inbox.append(partial(called.done, called.result))
 
 
-@pytest.mark.long
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", range(40))
 async def test_the_watch_feed_reads_every_change_once_when_the_event_loop_is_slow(tmp_path: Path, seed: int) -> None:
     """Changes that are still on their way to the event loop must not count as delivered. Otherwise the feed reads on

@@ -193,7 +193,7 @@ def free_jobs_in(keys, prefix, count):
     return free[:count], job_claims.due_ns_of(due[0]) if due else 0
 
 
-@pytest.mark.long
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", range(8))
 def test_the_free_jobs_depend_only_on_the_keys(tmp_path, seed, monkeypatch):
     """Members start, compact and roll back at different times, and must make the same claims."""

@@ -66,7 +66,7 @@ def other_commands(rng):
     return [delete(random_key(rng)), *(store_pb2.Command(txn=random_txn(rng, some)) for some in (puts[:1], puts))]
 
 
-@pytest.mark.long
+@pytest.mark.rotated
 @pytest.mark.parametrize("seed", range(20))
 def test_short_ways_change_no_response_and_no_hash(tmp_path, monkeypatch, seed):
     rng, sequences, applied_together, predicted = random.Random(seed), iter(range(1, 10_000)), 0, 0
