@@ -41,7 +41,7 @@ JOBS: Final = {
     "ms of processor per turn of a lock": "contended lock: ms of processor per turn",
 }
 
-Samples = Iterator[tuple[str, float]]
+Samples = Iterator[tuple[str, float | None]]
 
 
 def _hiccups(result: Json) -> Samples:
@@ -151,7 +151,12 @@ class Figure:
     def verdict(self) -> Verdict:
         if not self.pairs:
             return Verdict.MISSING
-        return of_counts(self.costs) if self.ratio is None else self.ratio.verdict
+        if self.ratio is not None:
+            return self.ratio.verdict
+        verdict = of_counts(self.costs)
+        # A run that measured 0, such as one without a finished job, leaves no ratio. Equal medians then prove little.
+        is_doubtful = not self.title.endswith(COUNTS) and any(ours > theirs for ours, theirs in self.costs)
+        return Verdict.UNDECIDED if verdict is Verdict.SAME and is_doubtful else verdict
 
     @property
     def needs_runs(self) -> bool:
@@ -166,7 +171,7 @@ def _by_side(result: Json) -> dict[str, Json]:
 def _run_pair(name: str, number: int, release: Mapping[str, str], *, is_short: bool) -> tuple[Json, list[str]]:
     """Return each side's value by title, and the failures. A check that the release fails is none."""
     part, failures = PARTS[name], []
-    values: dict[str, dict[str, float]] = defaultdict(dict)
+    values: dict[str, dict[str, float | None]] = defaultdict(dict)
     for side in SIDES[:1] if part.has_columns else SIDES[:: 1 if number % 2 else -1]:
         label = f"{name}, run {number} of {side}"
         try:
@@ -180,6 +185,8 @@ def _run_pair(name: str, number: int, release: Mapping[str, str], *, is_short: b
         for whose, own in (_by_side(result) if part.has_columns else {side: result}).items():
             for title, value in part.read(own):
                 values[f"{name}: {title}"][whose] = value
+                if value is None and whose == "raftkv":  # No sample, or an infinite latency.
+                    failures.append(f"{label}: {title} has no value")
     return values, failures
 
 
@@ -194,7 +201,7 @@ def measure(
         failures += failed
         for title, sides in values.items():
             figure = figures.setdefault(title, Figure(title))
-            if len(sides) == len(SIDES):
+            if all(sides.get(side) is not None for side in SIDES):
                 figure.pairs.append((sides["raftkv"], sides["release"]))
         if number >= least and not any(figure.needs_runs for figure in figures.values()):
             break

@@ -23,6 +23,8 @@ from tests.versions.releases import ROOT
         ("ms", [20], [10], "undecided"),
         (TITLES["per_s"], [10, 20, 30], [13, 26, 40], "WORSE"),
         (TITLES["per_s"], [0, 0], [13, 26], "WORSE"),
+        (TITLES["per_s"], [20, 0, 21], [20, 20, 20], "undecided"),
+        ("syncs", [0, 0], [0, 0], "same"),
         (TITLES["errors"], [3, 9], [1, 2], "WORSE"),
         ("failed calls", [1], [0], "WORSE"),
         ("failed calls", [0], [0], "same"),
@@ -72,6 +74,14 @@ def test_a_slowdown_within_much_noise_stays_undecided_after_all_pairs(monkeypatc
     assert len(undecided) >= 80
     assert {len(figure.pairs) for figure in undecided} == {compare.PAIRS_MAX}
     assert compare.report(undecided[:1], []).lines[-2] == "Undecided, so these might be worse:"
+
+
+def test_a_figure_for_which_one_side_has_no_sample_is_missing(monkeypatch):
+    invent_outages(monkeypatch, {"build": None, "release": 20}.get)
+
+    (figure,), failures = compare.measure("outages", {"PYTHONPATH": "release"}, 1, is_short=True)
+
+    assert (figure.verdict, failures) == ("MISSING", ["outages, run 1 of raftkv: kill -9: ms has no value"])
 
 
 def test_the_report_ends_with_worse_rows_and_failed_runs(monkeypatch):
