@@ -32,7 +32,7 @@ compiled: $(STAMP)
 
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist worksteal
 
-test: compiled ## Test every package and one failover, in about three minutes
+test: compiled ## Test every package and one failover, in about two minutes
 	$(PYTEST) -m "not long" $(ARGS)
 
 test-long: compiled ## Run the tests that are slow or need other programs; ROTATION=COMMIT repeats the choice of cases of that commit
