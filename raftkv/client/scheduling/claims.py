@@ -123,7 +123,7 @@ class QueueRequests:
 
     async def promote(self, due_ns: int, key: bytes) -> None:
         """Move a delayed job to the waiting jobs, unless another worker has done so."""
-        await self.transact(self.store.promote(due_ns, key, await self.get(self.store.delayed + key)))
+        await self.transact(self.store.promote([(due_ns, key, await self.get(self.store.delayed + key))]))
 
     async def pause(self, job: StoredJob, notes: Notes, claim: QueueEntry, seconds: int) -> None:
         """Attach a claim to a lease that expires after the pause."""

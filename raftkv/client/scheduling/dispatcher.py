@@ -18,22 +18,18 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import islice
-from typing import Final
 
 from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests, Ticket
 from raftkv.client.scheduling.finisher import Finisher
 from raftkv.client.scheduling.held_jobs import HeldJobs, is_recent
 from raftkv.client.scheduling.job_orders import JobOrders, Order
 from raftkv.client.scheduling.job_search import JobSearch
-from raftkv.client.scheduling.job_store import DUE_PAGE, NO_NOTES, JobStore, StoredJob
+from raftkv.client.scheduling.job_store import NO_NOTES, JobStore, StoredJob
 from raftkv.client.scheduling.worker import TICK_S, Worker, bid_for, runs_alone
 from raftkv.client.sending import Sender
 from raftkv.client.transport.engine import closed_error
 from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, RequestError, Unavailable
 from raftkv.pb.job_keys import AHEAD_SHARE, CLAIMED_BYTES, CLAIMS_MAX
-
-PROMOTE_S: Final = 1.0
-"""With a backlog, a client moves delayed jobs to the waiting ones at most this often, because all its rivals do so too."""
 
 
 @dataclass(slots=True, eq=False)
@@ -72,7 +68,6 @@ class Dispatcher:
         self._calls: dict[_Call, None] = {}
         self._serving: asyncio.Task[None] | None = None
         self._is_ordering = False
-        self._promotes_from = 0.0
 
     async def take(self, worker: Worker, ticket: Ticket, timeout: float | None, *, is_loop: bool) -> Claim | None:
         """Wait for a job, and begin it. Returns None after the timeout, or if the worker's loop was stopped."""
@@ -233,7 +228,10 @@ class Dispatcher:
     # Ordering jobs from the store.
 
     def _has_chores(self) -> bool:
-        return self._search.tidy_in_s() <= 0 or (self._is_due() and time.monotonic() >= self._promotes_from)
+        return self._search.tidy_in_s() <= 0 or self._should_promote()
+
+    def _should_promote(self) -> bool:
+        return self._is_due() and (not self._orders.free_count or time.monotonic() >= self._search.due.pauses_until)
 
     def _is_due(self) -> bool:
         return 0 < self._orders.due_ns <= time.time_ns()
@@ -245,11 +243,12 @@ class Dispatcher:
         workers_max = CLAIMS_MAX
         if not orders.free_count:
             await orders.wait(len(self._waiting()), search.tidy_in_s())
-            self._promotes_from, workers_max = 0.0, orders.free_count or CLAIMS_MAX
-        if self._is_due() and time.monotonic() >= self._promotes_from:
-            promoted = await search.promote_due()
+            workers_max = orders.free_count or CLAIMS_MAX
+            if self._is_due() and orders.free_count > 0:
+                search.due.expect_rival()
+        if self._should_promote():
+            promoted = await search.promote_due(has_free_jobs=bool(orders.free_count))
             orders.free_count, orders.due_ns = orders.free_count + promoted, 0
-            self._promotes_from = 0.0 if promoted == DUE_PAGE else time.monotonic() + PROMOTE_S
         if not orders.free_count:
             return
         await _renew_leases(self._wanted(workers_max))

@@ -20,6 +20,7 @@ from typing import Final
 
 from raftkv.client.coordination.key_queue import watch_from
 from raftkv.client.scheduling.claims import QueueRequests
+from raftkv.client.scheduling.due_jobs import DueJobs
 from raftkv.client.scheduling.job_store import Notes, Page, StoredJob, key_beyond, ranges_in
 from raftkv.client.values import TxnResult
 from raftkv.client.watches.watch_cursor import WatchBatch
@@ -58,6 +59,7 @@ class JobSearch:
     def __init__(self, requests: QueueRequests) -> None:
         self.backlog = 0
         self.has_claims = False
+        self.due = DueJobs(requests)
         self._requests = requests
         self._store = requests.store
         self._free: dict[bytes, StoredJob] = {}
@@ -111,9 +113,9 @@ class JobSearch:
         if end is None or not (await self._page(b"", end, PAGE_MIN)).orphans:  # Otherwise, the next step continues.
             await self._sweep_ids()
 
-    async def promote_due(self) -> int:
+    async def promote_due(self, *, has_free_jobs: bool) -> int:
         """Move a page of due jobs to the waiting ones, and return their number. A search does so on its way."""
-        return await self._promote((await self._page(b"", b"\0", 1)).due)
+        return await self._promote((await self._page(b"", b"\0", 1)).due, has_free_jobs=has_free_jobs)
 
     def choose(self, count: int) -> list[StoredJob]:
         """Return up to `count` free jobs. They stay on the list until `forget` is called."""
@@ -161,7 +163,7 @@ class JobSearch:
             page = await self._scan(b"", limit)
             # Thousands of jobs might be in a pause. Passing over them must not take more than a tenth of the time.
             self._skips_until = time.monotonic() + max(FRESH_S, 10 * (time.monotonic() - began))
-        await self._promote(page.due)
+        await self._promote(page.due, has_free_jobs=bool(page.free))
         self._free = {job.key: job for job in page.free}
         if has_rivals and wanted > 1 and page.free:
             last = page.free[-1].key
@@ -204,12 +206,12 @@ class JobSearch:
         if not any(isinstance(sweep, TxnResult) and sweep.succeeded for sweep in sweeps):
             self._ids_swept_until = time.monotonic() + ID_SWEEP_S
 
-    async def _promote(self, delayed: list[tuple[int, bytes]]) -> int:
+    async def _promote(self, delayed: list[tuple[int, bytes]], *, has_free_jobs: bool) -> int:
         now_ns = time.time_ns()
         due = [(due_ns, key) for due_ns, key in delayed if due_ns <= now_ns]
-        await asyncio.gather(*(self._requests.promote(*one) for one in due))
+        are_moved = await self.due.move(due, has_free_jobs=has_free_jobs)
         self._start = min([self._start, *(key for _, key in due)])
-        if len(due) < len(delayed):
+        if are_moved and len(due) < len(delayed):
             self._due_ns = delayed[len(due)][0]
         else:
             self._due_ns = now_ns if due else now_ns + LOOKAHEAD_NS // 2

@@ -24,7 +24,7 @@ import json
 import re
 import secrets
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Final
 
@@ -40,7 +40,9 @@ from raftkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequ
 DIED: Final = "the worker died or lost its lease, or ended without finishing the job"
 ID_BYTES_MAX: Final = 200
 DUE_PAGE: Final = 32
-"""Number of delayed jobs that a worker moves to the waiting jobs at a time."""
+"""Number of delayed jobs that a worker moves to the waiting jobs in one transaction. Each needs up to four
+of its 128 operations.
+"""
 ID_PAGE: Final = 64
 """Number of IDs that a worker checks for their jobs at a time."""
 _TIME: Final = re.compile(rb"[0-9a-f]{16}")
@@ -205,8 +207,10 @@ class JobStore:
 
     # Finding jobs.
 
-    def page(self, start: bytes, end: bytes | None, limit: int, due_before_ns: int) -> TxnRequest:
-        """Read up to `limit` jobs from the KEY `start` to `end` (None: no end), and the first delayed jobs."""
+    def page(
+        self, start: bytes, end: bytes | None, limit: int, due_before_ns: int, due_page: int = DUE_PAGE
+    ) -> TxnRequest:
+        """Read up to `limit` jobs from the KEY `start` to `end` (None: no end), and one delayed job more than `due_page`."""
         reads = [
             RangeRequest(
                 key=area + start,
@@ -217,7 +221,7 @@ class JobStore:
             for area in (self.jobs, self.taken, self.notes)
         ]
         due_end = self._due_key(due_before_ns, b"")
-        reads.append(RangeRequest(key=self.due, range_end=due_end, limit=DUE_PAGE, keys_only=True))
+        reads.append(RangeRequest(key=self.due, range_end=due_end, limit=due_page + 1, keys_only=True))
         return TxnRequest(success=[RequestOp(request_range=read) for read in reads])
 
     def parse_page(self, done: TxnResult) -> Page:
@@ -247,6 +251,12 @@ class JobStore:
         """Read a job and its notes."""
         return TxnRequest(success=[_get(self.jobs + key), _get(self.notes + key)])
 
+    def read_delayed(self, keys: Iterable[bytes]) -> TxnRequest:
+        request = TxnRequest()
+        for key in keys:
+            request.success.add().request_range.key = self.delayed + key
+        return request
+
     def first_notes(self, limit: int) -> TxnRequest:
         read = RangeRequest(key=self.notes, range_end=requests.end_of(self.notes), limit=limit, keys_only=True)
         return TxnRequest(success=[RequestOp(request_range=read)])
@@ -265,18 +275,27 @@ class JobStore:
         sweeps = (TxnRequest(compare=self._is_leftover(index), success=[_delete(index.key)]) for index in indexes)
         return TxnRequest(success=[RequestOp(request_txn=sweep) for sweep in sweeps])
 
-    def promote(self, due_ns: int, key: bytes, delayed: KeyValue | None) -> TxnRequest:
-        """Move a delayed job to the waiting jobs. `delayed` is its key, which was read after its due time."""
-        forget = _delete(self._due_key(due_ns, key))
-        if delayed is None:
-            return TxnRequest(compare=[_missing(self.delayed + key)], success=[forget])
-        notes, value = split_delayed(delayed)
-        if notes.due_ns != due_ns:  # The job was promoted, and was then delayed again.
-            return TxnRequest(compare=[_unchanged(delayed)], success=[forget])
-        writes = [forget, _delete(delayed.key), _put(self.jobs + key, value)]
-        if (notes := replace(notes, due_ns=0)) != NO_NOTES:
-            writes.append(_put(self.notes + key, bytes(notes)))
-        return TxnRequest(compare=[_unchanged(delayed)], success=writes)
+    def promote(self, jobs: Iterable[tuple[int, bytes, KeyValue | None]]) -> TxnRequest:
+        """Move all of several delayed jobs to the waiting ones, or none. Each is given as its due time, its KEY, and its
+        key below `delayed`, which was read after that time.
+        """
+        request, puts = TxnRequest(), []
+        for due_ns, key, delayed in jobs:
+            revision = 0 if delayed is None else delayed.mod_revision
+            request.compare.add(key=self.delayed + key, target=Compare.MOD, mod_revision=revision)
+            request.success.add().request_delete_range.key = self._due_key(due_ns, key)
+            if delayed is None:
+                continue
+            notes, value = split_delayed(delayed)
+            if notes.due_ns == due_ns:  # Otherwise, the job was promoted, and was then delayed again.
+                request.success.add().request_delete_range.key = delayed.key
+                puts.append((self.jobs + key, value))
+                if notes != Notes(due_ns=due_ns):
+                    puts.append((self.notes + key, bytes(replace(notes, due_ns=0))))
+        for key, value in puts:
+            put = request.success.add().request_put
+            put.key, put.value = key, value
+        return request
 
     # Beginning and ending attempts.
 
