@@ -52,13 +52,22 @@ class Crowd:
         self._manager = stack.enter_context(context.Manager())
         self._pool = stack.enter_context(ProcessPoolExecutor(PROCESSES, context))
 
-    def run(self, work: Work, workers: int, servers: Sequence[int], drive: Callable[[float], None] = time.sleep) -> Run:
+    def run(
+        self,
+        work: Work,
+        workers: int,
+        servers: Sequence[int],
+        drive: Callable[[float], None] = time.sleep,
+        *,
+        warms_up: bool = True,
+    ) -> Run:
         """Measure while `drive` runs, which gets its duration. `servers` are process IDs."""
         shares = [range(first, workers, PROCESSES) for first in range(min(PROCESSES, workers))]
         barrier = self._manager.Barrier(len(shares) + 1, timeout=WAIT_S + self._seconds)
         futures = [self._pool.submit(_process, work, share, barrier) for share in shares]
         barrier.wait()
-        drive(min(self._seconds, WARM_S) * max(1, workers / 32))  # Each worker warms up with as many jobs.
+        if warms_up:
+            drive(min(self._seconds, WARM_S) * max(1, workers / 32))  # Each worker warms up with as many jobs.
         barrier.wait()
         begin, cpu_s = time.monotonic(), -sum(map(cpu_seconds, servers))
         drive(self._seconds)

@@ -16,10 +16,12 @@ from benchmarks.harness.systems import note, running
 from benchmarks.many_workers.crowd import WARM_S, Crowd, Run
 from benchmarks.many_workers.systems import JOB_S, RabbitMq, Raftkv, check_rabbitmq, rabbitmq_running
 
-PARTS = ("idle", "lock", "semaphore", "empty", "backlog", "growth")
+PARTS = ("idle", "lock", "semaphore", "empty", "backlog", "due", "growth")
 IDLE_JOBS_PER_S = 20
 JOBS_PER_S_MAX = 2000
 FILL_BATCH = 100
+DUE_JOBS_PER_S = 1000
+"""The part `due` does this many jobs for each second of a run."""
 
 
 class Table:
@@ -54,6 +56,28 @@ class Table:
         if backlog:
             run = self._drain("long", self._workers, backlog)
             self.add(f"jobs/s from a backlog of {backlog:,}", run.per_s, rate, "that rate")
+
+    def due(self, store: Raftkv, seconds: float) -> None:
+        """Each run lasts until its last job, because workers can move all due jobs long before they do them."""
+
+        def run_all(name: str, delay_s: float) -> tuple[float, float]:
+            def until_empty(_: float) -> None:
+                while queue.count():
+                    time.sleep(0.5)
+
+            with store.connect(0) as kv:
+                queue = kv.queue(name)
+                jobs = queue.put_many(range(max(2, int(DUE_JOBS_PER_S * seconds))), delay=delay_s)
+                work = partial(store.do_jobs, name, JOB_S)
+                run = self._crowd.run(work, self._workers, store.pids, until_empty, warms_up=False)
+            if sorted(number for _, number in run.steps) != list(range(jobs)):
+                raise click.ClickException("a job is missing, or has begun twice")
+            return jobs / (run.steps[-1][0] - run.begin), 1000 * run.cpu_s / jobs
+
+        self._crowd.run(store.put, self._workers, store.pids, lambda _: None)  # Starts the processes.
+        (waiting_per_s, waiting_ms), (per_s, ms) = run_all("waiting", 0), run_all("due", 0.001)
+        self.add("jobs/s that are due together", per_s, waiting_per_s, "a backlog")
+        self.add("ms of processor per such job", ms, waiting_ms, "a backlog")
 
     def empty(self) -> None:
         run = self._drain("empty", 1, job_s=0)
@@ -112,6 +136,8 @@ def compare(parts: Sequence[str], workers: int, seconds: float, backlog: int, *,
             for part, run in {"idle": table.idle, **locks, "empty": table.empty}.items():
                 if part in parts:
                     run()
+            if "due" in parts:
+                table.due(store, seconds)
             if "backlog" in parts or "growth" in parts:
                 rate = table.backlog(crowd.run(store.put, workers, store.pids).per_s)
                 if "growth" in parts:
