@@ -28,9 +28,14 @@ def note(text: str) -> None:
 
 @contextmanager
 def running(
-    system: str, *, quota_bytes: int = QUOTA_BYTES, tls: bool = False, command: Sequence[str] | None = None
+    system: str,
+    *,
+    nodes: int = 3,
+    quota_bytes: int = QUOTA_BYTES,
+    tls: bool = False,
+    command: Sequence[str] | None = None,
 ) -> Iterator[LocalCluster]:
-    """Run three new nodes of raftkv or etcd on a real disk until the block ends, with default settings except for the
+    """Run new nodes of raftkv or etcd on a real disk until the block ends, with default settings except for the
     quota.
 
     With TLS, the nodes do not require client certificates, because h2load has none.
@@ -38,9 +43,9 @@ def running(
     flags = ["--quota-backend-bytes", str(quota_bytes), *(("--trusted-ca-file", "") if tls else ())]
     parent = scratch_directory()
     with LocalCluster.temporary(
-        command=command or COMMANDS[system], flags=flags, proxy=False, tls=tls, parent=parent
+        nodes=nodes, command=command or COMMANDS[system], flags=flags, proxy=False, tls=tls, parent=parent
     ) as cluster:
-        note(f"{system}: starting 3 nodes in {cluster.directory}")
+        note(f"{system}: starting {', '.join(cluster.names)} in {cluster.directory}")
         cluster.up()
         yield cluster
 
