@@ -12,6 +12,7 @@ import math
 import re
 from base64 import b64decode
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from json.encoder import encode_basestring
 from typing import TYPE_CHECKING, Any, Final
@@ -33,6 +34,8 @@ _JSON_NAME: Final = re.compile(rf"{_JSON_STRING}(\s*:)?")
 _JSON_COMMENT: Final = re.compile(rf"({_JSON_STRING})|(?://|#).*|/\*(?s:.*?)\*/")
 _JSON_LAST_COMMA: Final = re.compile(rf"({_JSON_STRING})|,(?=\s*[\]}}])")
 _BLANKS: Final = re.compile(r"\s*")
+_TOML_STRINGS: Final = (r'"""(?s:\\.|[^\\])*?"{3,5}', r"'''(?s:.*?)'{3,5}", _JSON_STRING, r"'[^'\n]*'")
+_TOML_TOKEN: Final = re.compile("|".join((*_TOML_STRINGS, "#.*", r"[\[\]{}=\n]")))
 _YAML_TAG: Final = "tag:yaml.org,2002:"
 _YAML_TYPES: Final = {"str", "int", "float", "bool", "null", "timestamp", "binary", "merge", "value", "map", "seq"}
 
@@ -47,12 +50,13 @@ class Bare:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """Names with their lines (0: unknown) and values."""
+    """Names with their lines and values."""
 
     fields: list[tuple[str, int, Node]]
 
 
 Node = str | bytes | Bare | Table | list["Node"]
+Names = tuple[str, ...]
 NULL: Final = Bare("", "null")
 
 
@@ -256,29 +260,62 @@ def toml_document(text: str) -> Node:
     from tomlkit.exceptions import TOMLKitError
 
     try:
-        return _from_toml(tomlkit.parse(text), 0)
+        return _from_toml(tomlkit.parse(text), _lines_of_toml(text), (), 1, 0)
     except RecursionError:
         raise BadInput(0, TOO_DEEP) from None
     except TOMLKitError as error:
         reason = str(error)
     try:
-        tomllib.loads(text)  # Some errors of tomlkit have no line, or that of the table's end.
+        with suppress(RecursionError):
+            tomllib.loads(text)  # Some errors of tomlkit have no line, or that of the table's end.
     except tomllib.TOMLDecodeError as error:
         reason = str(error)
-    except RecursionError:
-        reason = TOO_DEEP
     place = re.search(r" \(?at line (\d+).*", reason)
     line = int(place[1]) if place else len(text.splitlines())
     raise BadInput(line, f"invalid TOML: {reason[: place.start()] if place else reason}")
 
 
-def _from_toml(value: Any, depth: int) -> Node:
+def _lines_of_toml(text: str) -> dict[Names, int]:
+    """Return the line of each header and assignment in valid TOML, which the parsers do not report."""
+    lines: dict[Names, int] = {}
+    table: Names = ()
+    line, start, depth, is_value = 1, 0, 0, False
+    for found in _TOML_TOKEN.finditer(text):
+        part = found[0]
+        depth += (part in "[{") - (part in "]}")
+        line += part.count("\n")
+        if depth:
+            continue
+        if part == "\n":
+            start, is_value = found.end(), False
+        elif part == "=":
+            lines[table + _toml_names(text[start : found.start()])], is_value = line, True
+        elif part == "]" and not is_value:
+            table = _toml_names(text[start : found.start()].strip("[] \t"))
+            lines.setdefault(table, line)
+    return lines
+
+
+def _toml_names(dotted: str) -> Names:
+    import tomllib
+
+    names: list[str] = []
+    with suppress(tomllib.TOMLDecodeError):  # tomlkit accepts the escapes of a newer TOML.
+        found = tomllib.loads(f"{dotted}=0")
+        while found:
+            ((name, found),) = found.items()
+            names.append(name)
+    return tuple(names)
+
+
+def _from_toml(value: Any, lines: dict[Names, int], path: Names, line: int, depth: int) -> Node:
     if depth > DEPTH_MAX:
-        raise BadInput(0, TOO_DEEP)
+        raise BadInput(line, TOO_DEEP)
     if isinstance(value, Mapping):
-        return Table([(str(name), 0, _from_toml(item, depth + 1)) for name, item in value.items()])
+        fields = ((str(name), lines.get((*path, name), line), item) for name, item in value.items())
+        return Table([(name, at, _from_toml(item, lines, (*path, name), at, depth + 1)) for name, at, item in fields])
     if isinstance(value, list):
-        return [_from_toml(item, depth + 1) for item in value]
+        return [_from_toml(item, {}, path, line, depth + 1) for item in value]
     if isinstance(value, str):
         return str(value)
     text = json.dumps(value) if isinstance(value, bool) else value.as_string()

@@ -106,6 +106,8 @@ def test_yaml_merges_do_not_replace_own_or_earlier_names(tmp_path: Path) -> None
         ("a.txt", "\nhello\n", 2, "--format"),
         pytest.param("a.json", "[" * 100_000, 1, "too deeply", id="deep JSON"),
         pytest.param("a.yaml", "[" * 150, 1, "too deeply", id="deep YAML"),
+        pytest.param("a.toml", "a = 1\nb = " + "[" * 5000 + "]" * 5000 + "\nc = 1", 2, "(?i)nest", id="deep TOML"),
+        pytest.param("a.toml", "a = 1\n" + "b." * 150 + "b = 1\nc = 1", 2, "(?i)nest", id="long TOML name"),
         pytest.param("a.yaml", LAUGHS, 15, "aliases repeat too much", id="aliases"),
         pytest.param("a.yaml", "#" * (BYTES_MAX["yaml"] + 1), 0, "allowed: 2 MiB", id="large"),
     ],
@@ -115,6 +117,19 @@ def test_an_error_names_its_line(tmp_path: Path, name: str, content: str | bytes
         read(tmp_path / name, content)
 
     assert caught.value.line == line
+
+
+def test_each_row_of_toml_has_its_line(tmp_path: Path) -> None:
+    text = [
+        *('a = """', '[no] = \\"', '"""""  # [', "b = [", "  [1], {c = ']'},", "]", "[t . 'x]']", "d.e = {f = 1}"),
+        *("[[list]]", "g = 1", "[[list]]", "[t]", "\"h=\\u00e9\" = '''", "'''", "[empty]"),
+    ]
+    (tmp_path / "a.toml").write_text("\n".join(text))
+
+    with opened(str(tmp_path / "a.toml"), "", Progress()) as source:
+        lines = {key.decode(): line for key, line, _, _ in source.rows}
+
+    assert lines == {"a": 1, "b": 4, "t/x]/d/e/f": 8, "list": 9, "t/h=é": 13, "empty": 15}
 
 
 def test_a_folder_gives_its_files_unchanged_without_hidden_ones(tmp_path: Path) -> None:
