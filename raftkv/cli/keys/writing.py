@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from itertools import islice
 from typing import Final
 
 from raftkv.cli.keys.changes import Change
@@ -81,12 +83,12 @@ class Writer:
         might_fit = len(first) == len(changes) > 0
         handlers = [signal.signal(number, self._interrupt) for number in SIGNALS]
         try:
-            for group in [first] if might_fit else _groups(changes, CHUNK_ROWS, CHUNK_BYTES):
+            for group, request in self._prepared([first] if might_fit else _groups(changes, CHUNK_ROWS, CHUNK_BYTES)):
                 if self.is_interrupted:
                     break
                 if len(self._flying) >= CHUNKS_IN_FLIGHT:
                     self._settle(*self._flying.popleft())
-                self._flying.append((group, self._begin(group)))
+                self._flying.append((group, self._send(request)))
             while self._flying:
                 self._settle(*self._flying.popleft())
         finally:
@@ -95,6 +97,12 @@ class Writer:
                     self._wait(*self._flying.popleft())
             for number, handler in zip(SIGNALS, handlers, strict=True):
                 signal.signal(number, handler)
+
+    def _prepared(self, groups: Iterable[list[Change]]) -> Iterator[tuple[list[Change], TxnRequest]]:
+        """Build requests in advance. A server often answers all transactions in flight together, and then has no work."""
+        rest = iter(groups)
+        while ready := [(group, self._request(group)) for group in islice(rest, CHUNKS_IN_FLIGHT)]:
+            yield from ready
 
     def _interrupt(self, *_: object) -> None:
         self.is_interrupted = True
@@ -105,9 +113,10 @@ class Writer:
         except RequestError as error:
             if len(group) > 1 and (error.message.startswith(TOO_MANY_OPERATIONS) or _is_too_large(error)):
                 for part in _groups(group, min(CHUNK_ROWS, (len(group) + 1) // 2), CHUNK_BYTES):
-                    self._settle(part, self._begin(part))
+                    self._settle(part, self._send(self._request(part)))
             elif attempts > 1 and self._sender.expiry.forget(error) and self._sender.evictable.forget(error):
-                self._settle(group, self._begin(group), attempts - 1)  # A lease with a short TTL has ended.
+                # A lease with a short TTL has ended.
+                self._settle(group, self._send(self._request(group)), attempts - 1)
             else:
                 raise
 
@@ -124,9 +133,10 @@ class Writer:
         if any(one.HasField("response_put") or one.response_delete_range.deleted for one in response.responses):
             self.revisions.add(response.header.revision)
 
-    def _begin(self, group: list[Change]) -> Result:
+    def _request(self, group: list[Change]) -> TxnRequest:
         request = TxnRequest()
         add = request.success.add
+        leases = iter(self._leases_for([change[3] for change in group if change[3]]))
         for key, _, value, expiry, _, undo in group:
             if undo:
                 request.compare.add(key=key, target=Compare.MOD, mod_revision=undo[0])
@@ -136,22 +146,27 @@ class Writer:
             put = add().request_put
             put.key, put.value = key, value
             if expiry:
-                put.lease = self._lease_for(expiry)
+                put.lease = next(leases)
             elif undo:
                 put.lease = undo[1]
-        return self._send(request)
+        return request
 
     def _send(self, request: TxnRequest) -> Result:
         operation = Operation[TxnResponse](TXN, request.SerializeToString(), lambda response: response)
         return self._sender.runner.begin(operation, self._sender.timeout)
 
-    def _lease_for(self, expiry: Expiry) -> int:
-        ttl, is_evictable = expiry
+    def _leases_for(self, expiries: list[Expiry]) -> list[int]:
+        """Request the missing leases together, because the keys of a cache have many different TTLs."""
         sender = self._sender
-        leases = sender.evictable if is_evictable else sender.expiry
-        return leases.at_hand(ttl) or sender.runner.run(
-            lambda _: leases.take(ttl, timeout=sender.timeout), sender.timeout
-        )
+        wanted = [(sender.evictable if is_evictable else sender.expiry, ttl) for ttl, is_evictable in expiries]
+        found = [leases.at_hand(ttl) for leases, ttl in wanted]
+        missing = [one for one, lease in zip(wanted, found, strict=True) if not lease]
+
+        async def take_all(_: object) -> list[int]:
+            return await asyncio.gather(*(leases.take(ttl, timeout=sender.timeout) for leases, ttl in missing))
+
+        taken = iter(sender.runner.run(take_all, sender.timeout) if missing else ())
+        return [lease or next(taken) for lease in found]
 
 
 def _is_too_large(error: RequestError) -> bool:
