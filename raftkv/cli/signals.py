@@ -1,4 +1,4 @@
-"""The signals that end `raftkv lock` and `raftkv elect`."""
+"""The signals that end long commands, such as `raftkv lock` and `raftkv elect`."""
 
 from __future__ import annotations
 

@@ -68,12 +68,14 @@ def changes_of(rows: Spool[Row], prefix: bytes, stored: Stored, pruned: bytes, c
 
     if not rows:
         return
+    if not prefix + rows.bounds[0]:
+        raise BadInput(next(iter(rows))[1], "a key is empty")
     items = stored.current_keys(pruned, prefix_end(pruned)) if pruned else _stored_at(rows, prefix, stored)
     item = next(items, None)
-    previous: Row = (b"", 0, None, None)
+    previous: Row | None = None
     for row in rows:
         name, line, value, expiry = row
-        if name == previous[0]:
+        if previous is not None and name == previous[0]:
             _check_repetition(previous, row)
             continue
         previous, key = row, prefix + name
@@ -100,11 +102,8 @@ def changes_of(rows: Spool[Row], prefix: bytes, stored: Stored, pruned: bytes, c
 
 
 def _check_repetition(first: Row, second: Row) -> None:
-    if not second[0]:
-        raise BadInput(second[1], "a key is empty")
     if first[2:] != second[2:]:
-        where = f"in line {first[1]}" if first[1] else "in the file"
-        raise BadInput(second[1], f"the key {shown(first[0][:200])} already has another value {where}")
+        raise BadInput(second[1], f"the key {shown(first[0][:200])} already has another value in line {first[1]}")
 
 
 def _has_expiry(item: KeyValue, expiry: Expiry, stored: Stored) -> bool:
@@ -126,7 +125,7 @@ def _stored_at(rows: Spool[Row], prefix: bytes, stored: Stored) -> Iterator[KeyV
 
 
 def _one_by_one(rows: Iterable[Row], prefix: bytes, stored: Stored) -> Iterator[KeyValue]:
-    keys = (prefix + row[0] for row in rows if row[0])
+    keys = (prefix + row[0] for row in rows)
     while some := list(islice(keys, GETS_AT_ONCE)):
         items = [item for item in stored.kv.get_many(some).values() if item is not None]
         stored.look_up(items)

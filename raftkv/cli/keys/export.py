@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING
 import click
 
 from raftkv.cli.clients import client_of
-from raftkv.cli.exits import Failure
+from raftkv.cli.exits import Exit, Failure
 from raftkv.cli.keys.spelling import counted, json_field
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Integer, Settings, wants_json
 from raftkv.cli.progress import Progress, bar
+from raftkv.cli.signals import Interrupted, interruptible
 from raftkv.errors import Compacted, RaftkvError
 from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.pb.key_ranges import prefix_end
@@ -48,11 +49,14 @@ def export(settings: Settings, arguments: tuple[str, ...], rev: int) -> None:
 
     is_json = wants_json(settings)
     try:
-        revision, counts = _export(settings, os.fsencode(arguments[0]) if arguments else b"", rev)
-    except (RaftkvError, KeyboardInterrupt) as error:
+        with interruptible():
+            revision, counts = _export(settings, os.fsencode(arguments[0]) if arguments else b"", rev)
+    except (RaftkvError, Interrupted) as error:
         # An import must not take the lines so far for all keys, and prune the others.
         with suppress(BrokenPipeError):
             click.echo(json.dumps({INCOMPLETE: str(error) or "interrupted"}))
+        if isinstance(error, Interrupted):
+            raise Failure("interrupted; the export is incomplete", Exit.INTERRUPTED) from None
         if isinstance(error, Compacted):
             raise Failure("the revision of the export was compacted; export again, at a later revision") from None
         raise

@@ -11,7 +11,7 @@ from raftkv.client.coordination.lease_calls import TIME_TO_LIVE
 from raftkv.client.operation import Operation
 from raftkv.client.pages import Pages
 from raftkv.client.values import KeyValue
-from raftkv.errors import Compacted
+from raftkv.errors import Compacted, DeadlineExceeded, ResourceExhausted
 from raftkv.pb.key_queue_requests import key_of
 from raftkv.pb.rpc_pb2 import LeaseTimeToLiveRequest, LeaseTimeToLiveResponse
 
@@ -35,6 +35,8 @@ class Stored:
     def pages(self, start: bytes, end: bytes, revision: int) -> Iterator[Sequence[KeyValue]]:
         """Yield the keys of a range at one revision, and request each page while the caller uses the previous one.
 
+        Pages grow while values are small. If large values follow and a page fails, they begin small again.
+
         Raises:
             RequestError, such as Compacted.
         """
@@ -44,7 +46,13 @@ class Stored:
         while (operation := pages.next_page()) is not None:
             result = sender.runner.begin(operation, sender.timeout)
             yield items
-            items = pages.got(result())
+            try:
+                items = pages.got(result())
+            except (DeadlineExceeded, ResourceExhausted):
+                if request.limit <= PAGE_FIRST:
+                    raise
+                request = calls.range_request(request.key, end, revision=pages.revision)
+                pages, items = Pages(request, page=PAGE_FIRST), ()
             self.look_up(items)
         yield items
 

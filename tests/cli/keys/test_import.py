@@ -4,12 +4,25 @@ from __future__ import annotations
 
 import json
 import shlex
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from raftkv import Client, connect
-from tests.cli.conftest import Command, Outcome, etcdctl
+from raftkv.cli.exits import Exit
+from raftkv.cli.keys.stored import PAGE_FIRST, Stored
+from raftkv.client.operation import Operation
+from raftkv.client.values import RangeResult
+from raftkv.errors import DeadlineExceeded
+from raftkv.errors import Outcome as RequestOutcome
+from raftkv.pb.rpc_pb2 import RangeRequest
+from tests.cli.conftest import PATIENCE_S, Command, Outcome, etcdctl
 from tests.server.process import servers_in
 
 pytestmark = pytest.mark.long
@@ -42,6 +55,32 @@ def test_text_bytes_and_ttls_survive_an_export_and_an_import(call: Command, kv: 
     assert (3400 < kv.time_to_live("a/ttl") <= 3600, kv.time_to_live("a/text")) == (True, None)
 
 
+def test_each_imported_key_gets_its_own_ttl(call: Command, kv: Client) -> None:
+    ttls = {f"k{number:03}": 1000 * (number % 7) for number in range(300)}
+    file = "\n".join(json.dumps({"key": key, "value": "", "ttl": ttl or None}) for key, ttl in ttls.items())
+
+    call("import", "-", stdin=file.encode())
+
+    found = map(json.loads, call("export").out.splitlines())
+    assert {one["key"]: round(one.get("ttl", 0), -3) for one in found} == ttls
+
+
+def test_reading_continues_at_its_revision_after_a_page_was_too_long(kv: Client) -> None:
+    def begin(operation: Operation[RangeResult], timeout: float) -> Callable[[], RangeResult]:
+        def too_slow() -> RangeResult:
+            kv.put("k099", "later")
+            raise DeadlineExceeded("the page has large values", outcome=RequestOutcome.NOT_APPLIED)
+
+        is_long = RangeRequest.FromString(operation.request).limit > PAGE_FIRST
+        return too_slow if is_long else kv.sender.runner.begin(operation, timeout)
+
+    kv.put_many({f"k{number:03}": "" for number in range(100)})
+    before = list(kv.range())
+    slow: Any = SimpleNamespace(sender=SimpleNamespace(runner=SimpleNamespace(begin=begin), timeout=PATIENCE_S))
+
+    assert list(Stored(slow).keys(b"k", b"l", 0)) == before
+
+
 def test_keys_of_renewed_leases_are_counted_and_neither_exported_nor_pruned(call: Command, kv: Client) -> None:
     kv.put("a/plain", "1")
     with kv.lock("a/lock", ttl=600), kv.register("a/web", "up", ttl=60):
@@ -64,6 +103,31 @@ def test_an_export_reads_one_revision_and_a_failed_one_cannot_be_imported(call: 
 
     assert (failed.code, refused.code, kv.count()) == (1, 3, 1)
     assert b"line 2: the export that wrote this file has failed" in refused.err
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_an_export_that_a_signal_ends_says_so_in_its_last_line(kv: Client, endpoint: str, number: int) -> None:
+    kv.put_many({f"k{at}": "v" * 20_000 for at in range(100)})
+    command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "export"]
+
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as export:
+        assert export.stdout is not None
+        export.stdout.readline()  # The rest does not fit into the pipe.
+        export.send_signal(number)
+        out, err = export.communicate(timeout=PATIENCE_S)
+
+    assert out.endswith(b'{"incomplete_export": "interrupted"}\n')
+    assert (export.returncode, err) == (Exit.INTERRUPTED, b"Error: interrupted; the export is incomplete\n")
+
+
+def test_the_key_of_a_folder_in_consul_moves_with_its_keys(call: Command, kv: Client) -> None:
+    file = b'[{"key": "app/", "flags": 0, "value": ""}, {"key": "app/a", "flags": 0, "value": "MQ=="}]'
+    arguments = "import", "-", "--strip-prefix", "app/", "--prefix", "new/"
+
+    call(*arguments, stdin=file)
+
+    assert content(kv) == {b"new/": b"", b"new/a": b"1"}
+    assert b"2 unchanged" in call(*arguments, stdin=file).out
 
 
 def test_a_small_import_is_one_revision_and_its_last_line_undoes_it(call: Command, kv: Client, raftkv: Command) -> None:
@@ -122,6 +186,7 @@ def test_the_json_of_etcdctl_is_copied_to_another_prefix_without_leased_keys(
         (lines(**{f"k{n}": "" for n in range(300)}) + b"oops\n", "", "line 301: invalid JSON"),
         (lines(a="1", b="1") + lines(a="2"), "", "line 3: the key a already has another value in line 1"),
         (b'{"a/b": 1,\n"a": {"b": 2}}', "", "line 2: the key a/b already has"),
+        (b'"a/b" = 1\n[a]\nb = 2', "--format toml", "line 3: the key a/b already has another value in line 1"),
         (lines(a="1", **{"": "1"}), "", "line 2: a key is empty"),
         (lines(a="1", z="x" * 1_600_000), "", "line 2: z has 1,600,001 bytes"),
         (lines(a="1", z="x" * 5_000_000), "", "line 2: z has 5,000,001 bytes"),
