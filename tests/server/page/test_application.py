@@ -64,7 +64,7 @@ def edit(page: Browser, key: str) -> None:
 
 @in_browser
 def test_the_page_shows_keys_as_folders_and_searches_them(kv: raftkv.Client, page: Browser) -> None:
-    kv.put_many({f"shop/cache/{number:03}": "" for number in range(150)} | {"shop/db/Host": "a", "shop/mode": "b"})
+    kv.put_many({f"shop/cache/{number:03}": "" for number in range(150)} | {"shop/db/Host": "a", "shop/mode\n ": "b"})
 
     page.click("#keys form button", "Show")
     page.click("#keys li button", "shop/")
@@ -72,7 +72,7 @@ def test_the_page_shows_keys_as_folders_and_searches_them(kv: raftkv.Client, pag
     assert [text.split() for text in page.texts("#keys li")] == [
         ["cache/", "150", "keys"],
         ["db/", "1", "key"],
-        ["mode"],
+        [r"mode\x0a\x20"],
     ]
     page.click("#keys li button", "cache/")
     page.click("#more")

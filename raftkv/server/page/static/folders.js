@@ -3,7 +3,7 @@
 import { byId, count, counted, element, say } from "./dom.js";
 import { createKey, openKey } from "./keys.js";
 import { post } from "./server.js";
-import { exactText, fromBase64, toBase64, visible } from "./text.js";
+import { exactText, fromBase64, toBase64, visible, visibleName } from "./text.js";
 
 const SLASH = 0x2f;
 const SEARCH_RESULTS = 100;
@@ -82,7 +82,7 @@ async function more() {
 
 function entry({ name, is_folder: isFolder, keys }, { folder, question }) {
   const bytes = fromBase64(name);
-  const label = element("span", {}, visible(bytes.length > folder.length ? bytes.subarray(folder.length) : bytes));
+  const label = element("span", {}, visibleName(bytes.length > folder.length ? bytes.subarray(folder.length) : bytes));
   const onclick = isFolder ? () => enter(bytes) : () => openKey(name, question.revision);
   const size = isFolder ? element("small", {}, counted(keys, "key")) : null;
   return element("button", { class: isFolder ? "key folder" : "key", title: visible(bytes), "data-key": name, onclick }, label, size);

@@ -34,6 +34,9 @@ export const visibleText = (text) => String(text).replace(UNSEEN, (character) =>
 
 export const visible = (bytes) => visibleText(textOf(bytes));
 
+/** A name in a list: a line break would look like two names, and a blank at an end like none. */
+export const visibleName = (bytes) => visible(bytes).replace(/[\t\n]|^ | $/g, (blank) => escaped([blank.charCodeAt(0)]));
+
 const LINES_MAX = 1000;
 
 /** Lines of both texts: [sign, line], "+" only in the later one, "-" only in the earlier one. */
