@@ -35,7 +35,7 @@ class Stored:
     def pages(self, start: bytes, end: bytes, revision: int) -> Iterator[Sequence[KeyValue]]:
         """Yield the keys of a range at one revision, and request each page while the caller uses the previous one.
 
-        Pages grow while values are small. If large values follow and a page fails, they begin small again.
+        Pages grow while values are small. If large values follow and a page fails, they begin again with one key.
 
         Raises:
             RequestError, such as Compacted.
@@ -49,10 +49,10 @@ class Stored:
             try:
                 items = pages.got(result())
             except (DeadlineExceeded, ResourceExhausted):
-                if request.limit <= PAGE_FIRST:
+                if request.limit == 1:
                     raise
                 request = calls.range_request(request.key, end, revision=pages.revision)
-                pages, items = Pages(request, page=PAGE_FIRST), ()
+                pages, items = Pages(request, page=1), ()
             self.look_up(items)
         yield items
 

@@ -16,7 +16,7 @@ import pytest
 
 from raftkv import Client, connect
 from raftkv.cli.exits import Exit
-from raftkv.cli.keys.stored import PAGE_FIRST, Stored
+from raftkv.cli.keys.stored import Stored
 from raftkv.client.operation import Operation
 from raftkv.client.values import RangeResult
 from raftkv.errors import DeadlineExceeded
@@ -71,7 +71,7 @@ def test_reading_continues_at_its_revision_after_a_page_was_too_long(kv: Client)
             kv.put("k099", "later")
             raise DeadlineExceeded("the page has large values", outcome=RequestOutcome.NOT_APPLIED)
 
-        is_long = RangeRequest.FromString(operation.request).limit > PAGE_FIRST
+        is_long = RangeRequest.FromString(operation.request).limit > 16
         return too_slow if is_long else kv.sender.runner.begin(operation, timeout)
 
     kv.put_many({f"k{number:03}": "" for number in range(100)})
