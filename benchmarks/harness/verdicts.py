@@ -50,7 +50,8 @@ class Ratio(NamedTuple):
         return Verdict.SAME if self.most < SAME_BELOW else Verdict.UNDECIDED
 
     def __str__(self) -> str:
-        return f"{self.mean:.2f} ({self.least:.2f}-{self.most:.2f})"
+        most = self.most if self.most < 100 else math.inf  # Two noisy pairs can give twenty digits.
+        return f"{self.mean:.2f} ({self.least:.2f}-{most:.2f})"
 
 
 def of_counts(costs: Pairs) -> Verdict:

@@ -36,6 +36,10 @@ def test_the_verdict_on_a_figure_follows_from_its_pairs(title, ours, theirs, ver
     assert compare.Figure(title, list(zip(ours, theirs, strict=True))).verdict == verdict
 
 
+def test_a_very_wide_interval_fits_into_its_column():
+    assert str(compare.Figure("ms", [(28, 203), (331, 106)]).ratio) == "0.66 (0.00-inf)"
+
+
 def invent_outages(monkeypatch, outage_ms):
     def run(_command, _limit_s, environment):
         rounds = [{"fault": "kill", "outage_ms": outage_ms("release" if environment else "build")}]
