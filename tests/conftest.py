@@ -5,17 +5,20 @@ from __future__ import annotations
 import gc
 import logging
 import os
+import re
 import signal
 import sys
 from collections.abc import Generator, Iterator
 from dataclasses import is_dataclass
 from enum import Enum
+from pathlib import Path
 
 import pytest
 
 pytest_plugins = ["tests.needs", "tests.rotation", "tests.folder_times"]
 
 PARAMETER_CHARACTERS_MAX = 60
+ALL_LONG = re.compile(rb"^pytestmark = \[?pytest\.mark\.long\b", re.MULTILINE)
 
 # Without keys, botocore would ask the metadata service of a cloud. The nodes that tests start inherit the variable.
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
@@ -45,6 +48,12 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.collect()
         gc.freeze()
         gc.enable()
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """`make test` does not import the files that have only long tests, which saves a quarter of the collection."""
+    is_candidate = config.getoption("markexpr") == "not long" and collection_path.match("test_*.py")
+    return True if is_candidate and ALL_LONG.search(collection_path.read_bytes()) else None
 
 
 def pytest_sessionfinish() -> None:
