@@ -8,6 +8,7 @@ import pytest
 
 import raftkv
 import raftkv.testing
+from raftkv.client.transport.engine import Engine
 from tests.client.bad_network import network_to
 from tests.needs import needs
 from tests.server.etcd_process import etcd_in
@@ -107,3 +108,19 @@ def test_a_mirror_does_not_read_its_keys_again_after_a_restart(caplog):
         wait_until_current(mirror)
 
     assert "reads its keys again" not in caplog.text
+
+
+def test_a_mirror_sends_no_reads_while_no_server_accepts_its_watch(monkeypatch):
+    async def refuse(*_):
+        read_at.append(time.monotonic())
+        raise raftkv.Unavailable("etcdserver: no leader")
+
+    with raftkv.testing.cluster(1) as cluster, cluster.connect(timeout=WAIT_S) as kv, kv.mirror("p/") as mirror:
+        wait_until_current(mirror)
+        read_at = [time.monotonic()]
+        monkeypatch.setattr(Engine, "perform", refuse)
+
+        cluster.kill("n1")
+
+        killed_at = time.monotonic()
+        wait_for(lambda: time.monotonic() > max(killed_at, read_at[-1]) + 0.5, "a pause of five checks")

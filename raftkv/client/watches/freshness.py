@@ -99,6 +99,9 @@ class Freshness:
         """Check regularly. Returns the reason when the mirror must read all keys again."""
         while True:
             await asyncio.sleep(self._checked_at + CHECK_S - now())
+            if self._cursor is not None and self._cursor.is_interrupted:
+                self._checked_at = now()  # Without a quorum, the retries of a read would delay serializable calls.
+                continue
             self._checked_at, reading = self._shared_read()
             if not (revision := await asyncio.shield(reading)):
                 continue

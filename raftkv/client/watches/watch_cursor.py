@@ -149,6 +149,7 @@ class WatchCursor:
     Attributes:
         revision: all changes up to this revision were received; 0: unknown.
         is_created: whether a server has accepted the watch.
+        is_interrupted: whether it has left that server, and none has accepted it again.
         resume_count: how often a server has accepted it again.
         is_for_mirror: whether the watch belongs on the stream of mirrors.
     """
@@ -162,7 +163,7 @@ class WatchCursor:
         self._arrived: list[WatchEvent] = []
         """Events of the earlier fragments of a response, until the last fragment has arrived."""
         self.revision = 0
-        self.is_created = False
+        self.is_created = self.is_interrupted = False
         self.resume_count = 0
         self.is_for_mirror = is_for_mirror
 
@@ -221,7 +222,7 @@ class WatchCursor:
             self.resume_count += 1
         else:
             self.begin(revision)
-        self.is_created = True
+        self.is_created, self.is_interrupted = True, False
 
     def _is_new(self, revision: int) -> bool:
         return revision > self.revision and revision >= self._first

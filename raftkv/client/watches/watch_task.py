@@ -196,7 +196,7 @@ class WatchTask:
             why = await self._left
         finally:
             place.leave()
-            self._place = None
+            self._place, self.cursor.is_interrupted = None, self.cursor.is_created
         if why is None:
             while not self.buffer.has_room:
                 self._room.clear()
