@@ -105,7 +105,7 @@ def install() -> None:
     _before(Wal, "append", lambda _self, _saves: "encodes a record")
     _around(OsFileSystem, "write", "writes and syncs", "synced")
     _before(ApplyQueue, "apply", lambda _self, _entries: "entry is committed")
-    _around(ApplyQueue, "_apply_held", "applies", "applied")
+    _around(ApplyQueue, "_apply_small", "applies", "applied")
     _around(StateMachine, "gets", "reads the state", "state read")
     signal.signal(signal.SIGUSR2, report)
 

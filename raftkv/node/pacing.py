@@ -54,7 +54,7 @@ SNAPSHOT_HELP_S: Final = 60.0
 SLOW_SNAPSHOT_S: Final = 0.3
 """This help pauses for so long after each report that the follower takes its snapshot slowly."""
 BACKLOG_BYTES_MIN: Final = 64 << 10
-"""Fewer bytes are no backlog, because a follower delays this many on purpose (`applier.PART_BYTES`)."""
+"""Fewer bytes are no backlog, because they are applied in one step (`applier.PART_BYTES`)."""
 SPEED_BYTES_MIN: Final = 256 << 10
 """Lowest assumed speed. A single slow command, such as the deletion of a large range, says little about the next."""
 BURST_S: Final = 0.05

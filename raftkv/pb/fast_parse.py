@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from raftkv.pb import store_pb2, tags
+from raftkv.pb import tags
 from raftkv.pb.varint import varint
 
-_ORIGIN_TAG = tags.tag_of(store_pb2.CommandBatch, "origin")
 (_KEY_TAG,) = tags.REQUEST_KEY
 SERIALIZABLE = tags.RANGE_SERIALIZABLE + varint(1)
 """The serialized field `RangeRequest.serializable = true`, which follows the key."""
@@ -47,11 +46,6 @@ def _value_heads(field_bytes: int) -> tuple[bytes, ...]:
     sizes = [size for size in (field_bytes - 2, field_bytes - 3) if size >= 0]
     heads = [tags.PUT_VALUE + varint(size) for size in sizes if 1 + len(varint(size)) + size == field_bytes]
     return tuple(heads)
-
-
-def has_origin(batch: bytes) -> bool:
-    """Return whether a serialized CommandBatch has an origin, as all with commands of clients do."""
-    return batch.startswith(_ORIGIN_TAG)
 
 
 def begins_with_header(response: bytes) -> bool:

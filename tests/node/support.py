@@ -40,9 +40,9 @@ from raftkv.raft import (
 )
 from raftkv.raft.types import NodeId
 from raftkv.state.auth import NOBODY
-from raftkv.state.machine import AppliedBatch, StateMachine
+from raftkv.state.machine import StateMachine
 from raftkv.transport.events import PeerCondition, PeerLoad, Received, SnapshotReceived
-from tests.state.machine.support import BOOTSTRAP, CLUSTER, get, open_machine, put
+from tests.state.machine.support import BOOTSTRAP, CLUSTER, Clock, get, open_machine, put
 from tests.support import eventually
 
 INCARNATION = 5
@@ -121,14 +121,14 @@ class HeldApplier:
         self._waiting: deque[Callable[[], None]] = deque()
         self._observer = None
         self.given_index = machine.applied_index
+        self.committing_index = None
 
     def observe(self, observer) -> None:
         self._observer = observer
 
-    def apply(self, entries: Sequence[Entry]) -> Sequence[AppliedBatch]:
+    def apply(self, entries: Sequence[Entry]) -> None:
         self.given_index = entries[-1].index
         self._do(lambda: self._apply(entries))
-        return ()
 
     def install(self, path: Path, snapshot: SnapshotMeta) -> None:
         self.installs.append(snapshot)
@@ -142,6 +142,7 @@ class HeldApplier:
         *,
         is_short: bool = False,
         is_local: bool = False,
+        is_ordered: bool = False,
     ) -> None:
         self._do(lambda: self._post(JobDone(done, job(self.machine))))
 
@@ -265,7 +266,8 @@ class Member:
         self.path.mkdir()
         self.network = network or Network()
         self.network.members[node] = self
-        self.machine = open_machine(self.path / "state")
+        self.clock = Clock()
+        self.machine = open_machine(self.path / "state", clock=self.clock)
         self.raft = new_raft(node, voters=voters)
         self.log = HeldLog()
         self.link = Link(self.network)
@@ -329,20 +331,20 @@ class Member:
 def held_commit(machine: StateMachine, begin: Callable[[], None]) -> Iterator[None]:
     """The machine is in a commit, which `begin` brings about on its thread, for as long as this is entered."""
     store, began, may_end = machine._store, threading.Event(), threading.Event()
-    original = store.commit
+    original = store.write_commit
 
-    def slow(**options: bool) -> None:
+    def slow() -> None:
         began.set()
         assert may_end.wait(TIMEOUT_S)
-        original(**options)
+        original()
 
-    store.commit = slow  # type: ignore[method-assign]
+    store.write_commit = slow  # type: ignore[method-assign]
     begin()
     try:
         assert began.wait(TIMEOUT_S)
         yield
     finally:
-        store.commit = original  # type: ignore[method-assign]
+        store.write_commit = original  # type: ignore[method-assign]
         may_end.set()
 
 

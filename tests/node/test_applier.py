@@ -12,22 +12,12 @@ from typing import Any, TypeVar
 import pytest
 
 from raftkv.errors import CorruptionError, InvalidArgument, RequestError
-from raftkv.node import Applier, early_acks
-from raftkv.node.applier import LOOP_BYTES_MAX, PART_BYTES, ApplyQueue
-from raftkv.node.early_acks import PutForecast
-from raftkv.node.events import (
-    AnsweredEarly,
-    Applied,
-    ApplierIdle,
-    Committing,
-    Durable,
-    Event,
-    Failed,
-    Installed,
-    JobDone,
-)
+from raftkv.node import Applier
+from raftkv.node.applier import PART_BYTES, ApplyQueue
+from raftkv.node.events import Applied, Durable, Event, Failed, Installed, JobDone
 from raftkv.raft import Entry, EntryKind, Membership
 from raftkv.state.machine import StateMachine
+from raftkv.state.machine.state_machine import SMALL_BYTES_MAX
 from raftkv.state.mvcc import commands, selection
 from raftkv.system.process import wait_until
 from tests.node.support import held_commit, noop
@@ -43,7 +33,9 @@ class Bench:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.clock = Clock()
-        self.machine = open_machine(path, clock=self.clock)
+        self.machine = open_machine(path, clock=self.clock, memory_index_from=1)
+        while self.machine.upkeep.do_some():
+            pass
         self.events: Queue[Event] = Queue()
         self.applier = Applier(self.machine, self.events.put, wanted=US)
         self.applier.start()
@@ -54,10 +46,7 @@ class Bench:
             event = self.events.get(timeout=WAIT_S)
             if isinstance(event, kind):
                 return event
-            if isinstance(event, ApplierIdle):
-                event.hand_over()
-            else:
-                assert isinstance(event, Durable), event
+            assert isinstance(event, Durable), event
 
     @contextmanager
     def commit(self, *, begin: Callable[[], None] = lambda: None) -> Iterator[None]:
@@ -102,7 +91,7 @@ def test_jobs_run_in_order(bench: Bench) -> None:
     """So a read behind the entries it must see needs no further waiting."""
     for index in range(1, 21):
         bench.applier.apply([batch(index, put(b"key", b"%d" % index))])
-        bench.applier.call(lambda machine: (machine.applied_index, get(machine, b"key")), lambda result: None)
+        bench.applier.call(lambda machine: (machine.applied_index, get(machine, b"key")), print, is_ordered=True)
 
     for index in range(1, 21):
         assert bench.next(Applied).index == index
@@ -189,61 +178,70 @@ def revisions(batches: Iterable[Any]) -> list[tuple[int, list[int]]]:
 
 
 @pytest.mark.long
-def test_puts_are_acknowledged_during_a_commit(bench: Bench) -> None:
+def test_puts_are_applied_during_a_commit_and_a_long_job_waits(bench: Bench) -> None:
     bench.applier.apply([batch(1, put(b"a"))])
     bench.next(Applied)
 
     with bench.commit():
-        first = bench.applier.apply([batch(2, put(b"b"), put(b"c")), batch(3, put(b"a"), origin=9)])
+        bench.applier.apply([batch(2, put(b"b"), put(b"c")), batch(3, put(b"a"), origin=9)])
         bench.applier.call(everything, lambda result: None)
-        second = bench.applier.apply([batch(4, put(b"b"))])
-        first[0].answers[0].header.raft_term = 7  # Whoever answers a client completes it so.
+        bench.applier.apply([batch(4, put(b"d"))])
+        assert [revisions(bench.next(Applied).batches) for _ in range(2)] == [[(2, [3, 4])], [(4, [6])]]
         assert bench.events.empty()
-        assert bench.machine.applied_index == 1
+        assert bench.applier.committing_index == 1
 
-    assert revisions([*first, *second]) == [(2, [3, 4]), (4, [6])]
-    assert revisions(bench.next(Applied).batches) == revisions(first)
-    assert list(bench.next(JobDone).result) == [b"a", b"b", b"c"]
-    assert bench.next(Applied).batches == second
+    assert list(bench.next(JobDone).result) == [b"a", b"b", b"c", b"d"]
 
 
 @pytest.mark.long
-def test_queued_puts_are_acknowledged_when_a_commit_begins(bench: Bench) -> None:
+def test_queued_puts_and_gets_are_done_when_a_commit_begins(bench: Bench) -> None:
     is_busy, may_begin = threading.Event(), threading.Event()
     bench.applier.apply([batch(1, put(b"a"))])
     bench.next(Applied)
     bench.applier.call(lambda machine: is_busy.set() or may_begin.wait(WAIT_S), lambda result: None)
     assert is_busy.wait(WAIT_S)
     bench.applier.apply([batch(2, put(b"b"))])
+    bench.applier.call(lambda machine: get(machine, b"b"), print, is_short=True)
 
     with bench.commit(begin=may_begin.set):
         bench.next(JobDone)
-        bench.next(Committing).acknowledge()
-        told = bench.next(AnsweredEarly)
+        assert revisions(bench.next(Applied).batches) == [(2, [3])]
+        assert bench.next(JobDone).result == b"v"
 
-    assert revisions(told.batches) == [(2, [3])]
-    assert revisions(bench.next(Applied).batches) == [(2, [3])]
+
+@pytest.mark.long
+def test_a_get_does_not_overtake_an_entry_that_waits_for_a_commit(bench: Bench) -> None:
+    bench.applier.apply([batch(1, put(b"a"))])
+    bench.next(Applied)
+
+    with bench.commit():
+        bench.applier.apply([batch(2, delete(b"a", b"b"))])
+        bench.applier.call(lambda machine: get(machine, b"a"), print, is_short=True)
+        assert bench.events.empty()
+
+    assert bench.next(Applied).index == 2
+    assert bench.next(JobDone).result is None
 
 
 def rests(bench: Bench) -> bool:
     """Whether its thread waits for something to do."""
-    is_free = bench.applier._early_acks._state_lock.acquire(timeout=WAIT_S)
-    bench.applier._early_acks._state_lock.release()
+    is_free = bench.applier._state_lock.acquire(timeout=WAIT_S)
+    bench.applier._state_lock.release()
     return is_free
 
 
-@pytest.mark.long
-def test_a_put_is_acknowledged_at_once_by_an_idle_node(bench: Bench) -> None:
-    for index in (1, 2, 3):
-        assert rests(bench)
-        told = bench.applier.apply([batch(index, put(b"a"))])
+def test_a_put_is_applied_at_once_by_an_idle_node(tmp_path: Path) -> None:
+    machine, events = open_machine(tmp_path), []
+    applier = ApplyQueue(machine, events.append, wanted=US)
+    applier.pause()
 
-        assert revisions(told) == [(index, [index + 1])]
-        assert revisions(bench.next(Applied).batches) == revisions(told)
+    applier.apply([batch(1, put(b"a"))])
+
+    assert (revisions(events[0].batches), applier.backlog) == ([(1, [2])], 0)
+    machine.close()
 
 
 def test_an_idle_node_runs_a_short_job_on_the_loop_after_earlier_puts(bench: Bench) -> None:
-    bench.call(lambda machine: get(machine, b"key"))  # The first use after a commit opens the transaction.
     assert rests(bench)
     bench.applier.apply([batch(1, put(b"key", b"1"))])
     found: list[Any] = []
@@ -270,8 +268,9 @@ def test_the_loop_reads_no_value_after_a_large_one(bench: Bench) -> None:
 
 
 def test_a_short_job_waits_for_the_thread_while_that_is_busy(bench: Bench) -> None:
-    may_end, found = threading.Event(), list[Any]()
-    bench.applier.call(lambda _: may_end.wait(WAIT_S), lambda _: None)
+    is_busy, may_end, found = threading.Event(), threading.Event(), list[Any]()
+    bench.applier.call(lambda _: is_busy.set() or may_end.wait(WAIT_S), lambda _: None)
+    assert is_busy.wait(WAIT_S)
 
     bench.applier.call(lambda _: threading.get_ident(), found.append, is_short=True)
 
@@ -289,7 +288,7 @@ def test_an_idle_node_applies_a_watched_put_on_the_loop(bench: Bench) -> None:
     ran_on.clear()
     assert rests(bench)
 
-    assert bench.applier.apply([batch(1, put(b"key"))])
+    bench.applier.apply([batch(1, put(b"key"))])
     bench.next(Applied)
 
     assert ran_on == [threading.get_ident()]
@@ -298,13 +297,12 @@ def test_an_idle_node_applies_a_watched_put_on_the_loop(bench: Bench) -> None:
 def test_an_observer_sees_a_put_that_the_loop_applied_before_it_began(tmp_path: Path) -> None:
     """Otherwise, a new watch gets the event of this put only after another write."""
     machine = open_machine(tmp_path)
-    applier = ApplyQueue(machine, lambda event: isinstance(event, ApplierIdle) and event.hand_over(), wanted=US)
-    get(machine, b"key")  # The first use after a commit opens the transaction.
+    applier = ApplyQueue(machine, lambda _: None, wanted=US)
     seen: list[bytes | None] = []
     applier.observe(lambda machine: seen.append(get(machine, b"key")))
 
     applier.pause()
-    assert applier.apply([batch(1, put(b"key"))])
+    applier.apply([batch(1, put(b"key"))])
     applier.resume()
     applier.work()
 
@@ -316,15 +314,14 @@ def test_an_observer_sees_a_put_that_the_loop_applied_before_it_began(tmp_path: 
 def test_a_put_on_the_loop_does_not_overtake_an_earlier_job(tmp_path: Path) -> None:
     """Otherwise, a new watch begins after a put that was sent later."""
     machine = open_machine(tmp_path)
-    applier = ApplyQueue(machine, lambda event: isinstance(event, ApplierIdle) and event.hand_over(), wanted=US)
-    get(machine, b"key")  # The first use after a commit opens the transaction.
+    applier = ApplyQueue(machine, lambda _: None, wanted=US)
     seen: list[bytes | None] = []
     applier.observe(lambda _: None)
     applier.work()
 
     applier.pause()
-    applier.call(lambda machine: seen.append(get(machine, b"key")), lambda _: None)
-    assert applier.apply([batch(1, put(b"key"))])
+    applier.call(lambda machine: seen.append(get(machine, b"key")), lambda _: None, is_ordered=True)
+    applier.apply([batch(1, put(b"key"))])
     applier.resume()
     applier.finish()
     while applier.work():
@@ -333,7 +330,7 @@ def test_a_put_on_the_loop_does_not_overtake_an_earlier_job(tmp_path: Path) -> N
     assert seen == [None]
 
 
-def test_a_large_put_is_acknowledged_at_once_and_applied_on_the_thread(bench: Bench) -> None:
+def test_a_large_put_is_applied_on_the_thread(bench: Bench) -> None:
     bench.call(lambda machine: get(machine, b"key"))
     ran_on: list[int] = []
     bench.applier.observe(lambda _: ran_on.append(threading.get_ident()))
@@ -341,38 +338,12 @@ def test_a_large_put_is_acknowledged_at_once_and_applied_on_the_thread(bench: Be
     ran_on.clear()
     assert rests(bench)
 
-    told = bench.applier.apply([batch(1, put(b"key", bytes(LOOP_BYTES_MAX)))])
+    bench.applier.apply([batch(1, put(b"key", bytes(SMALL_BYTES_MAX)))])
 
-    assert revisions(told) == revisions(bench.next(Applied).batches) == [(1, [2])]
+    assert revisions(bench.next(Applied).batches) == [(1, [2])]
     bench.call(lambda _: None)
     assert len(ran_on) == 1
     assert ran_on != [threading.get_ident()]
-
-
-@pytest.mark.long
-def test_a_node_stops_if_a_result_differs_from_its_early_ack(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    bench.applier.apply([batch(1, put(b"a"))])
-    bench.next(Applied)
-    monkeypatch.setattr(
-        early_acks, "PutForecast", lambda records, _, wanted, leases: PutForecast(records, 7, wanted=wanted)
-    )
-
-    with bench.commit():
-        assert revisions(bench.applier.apply([batch(2, put(b"b"))])) == [(2, [8])]
-
-    assert "batch 2 was acknowledged with" in str(bench.next(Failed).error)
-
-
-@pytest.mark.long
-def test_a_node_stops_if_an_acknowledged_put_is_not_applied(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    bench.applier.apply([batch(1, put(b"a"), sequence=1)])
-    bench.next(Applied)
-    monkeypatch.setattr(PutForecast, "_admits", lambda self, batch: True)
-
-    with bench.commit():
-        assert revisions(bench.applier.apply([batch(2, put(b"a"), sequence=1)])) == [(1, [3])]
-
-    assert "batches [1] were acknowledged and never applied" in str(bench.next(Failed).error)
 
 
 def test_an_idle_applier_removes_compacted_versions(bench: Bench) -> None:
@@ -399,7 +370,7 @@ def test_space_that_a_compaction_frees_is_reported_without_a_further_entry(tmp_p
 
 def test_a_busy_applier_removes_compacted_versions(bench: Bench) -> None:
     are_queued = threading.Event()
-    bench.applier.call(lambda machine: are_queued.wait(WAIT_S), lambda result: None)
+    bench.applier.call(lambda machine: are_queued.wait(WAIT_S), lambda result: None, is_ordered=True)
     bench.applier.apply([batch(1, *(put(b"key", b"%d" % n) for n in range(50))), batch(2, compact(40))])
     for _ in range(100):
         bench.applier.call(lambda machine: machine.swept_revision, lambda result: None)

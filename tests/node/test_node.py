@@ -14,6 +14,7 @@ import pytest
 from raftkv.errors import DeadlineExceeded, InvalidArgument, Outcome, RequestError, Unavailable
 from raftkv.node.membership.transfer import hand_over
 from raftkv.node.requests.requests import CONTEXT_BITS
+from raftkv.pb import store_pb2
 from raftkv.raft import (
     AppendRequest,
     HeartbeatRequest,
@@ -23,8 +24,9 @@ from raftkv.raft import (
     ReadIndexResponse,
     RoleName,
 )
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import NOBODY, THE_NODE
 from raftkv.transport.events import Received
+from raftkv.version import CLUSTER_VERSION
 from tests.node.support import (
     INCARNATION,
     TIMEOUT_S,
@@ -108,20 +110,21 @@ async def test_a_read_waits_for_the_state_machine(tmp_path: Path) -> None:
         assert await read == b"v"
 
 
-async def test_puts_are_answered_during_a_commit_and_reads_wait(tmp_path: Path) -> None:
+@pytest.mark.long
+async def test_puts_and_gets_are_answered_during_a_commit_and_ranges_wait(tmp_path: Path) -> None:
     async with member(tmp_path, is_threaded=True) as only:
         await only.put(b"key", b"old")
-        with held_commit(
-            only.machine, lambda: only.applier.call(lambda machine: machine.commit(), lambda result: None)
-        ):
-            assert (await only.put(b"key", b"new")).header.revision == 3
-            confirmed = reading(only, b"key")
-            local = asyncio.create_task(only.node.read_local(lambda machine: get(machine, b"key"), timeout_s=TIMEOUT_S))
-            await settled()
-            assert not confirmed.done()
-            assert not local.done()
+        upgrade = store_pb2.BatchRequest(commands=[{"raise_version": CLUSTER_VERSION}]).SerializeToString()
+        await only.node.submit(upgrade, 1, caller=THE_NODE, timeout_s=TIMEOUT_S)
+        await eventually(lambda: only.machine.has_memory_index)
+        await only.put(b"other", b"")
+        with held_commit(only.machine, lambda: setattr(only.clock, "now_s", 1000.0)):
+            assert (await only.put(b"key", b"new")).header.revision == 4
+            long_read = reading(only, b"key")
+            short = await only.node.read(lambda machine: get(machine, b"key"), timeout_s=TIMEOUT_S, is_short=True)
+            assert (short, long_read.done()) == (b"new", False)
 
-        assert await confirmed == await local == b"new"
+        assert await long_read == b"new"
 
 
 @pytest.mark.long

@@ -11,7 +11,6 @@ from typing import Any
 from raftkv.errors import TIMED_OUT, Outcome, Unavailable
 from raftkv.node import recovery
 from raftkv.node.compaction import LogRetention
-from raftkv.node.early_acks import PutForecast
 from raftkv.node.node import Node
 from raftkv.node.requests.proposals import Batch, Proposals
 from raftkv.node.requests.reads import Reads
@@ -90,9 +89,9 @@ def applied_index_is_committed_apart_from_the_data(plant: Planter) -> None:
         if self._commits % 2:  # type: ignore[attr-defined]
             state_machine.records.write_changed(self._store, self.records)
         self._measure_use(self._store)
-        self._store.commit()
+        self._store.prepare_commit()
 
-    plant(StateMachine, "_commit", commit)
+    plant(StateMachine, "_prepare_commit", commit)
 
 
 @bug(49, tier=2, seed=0)
@@ -118,16 +117,25 @@ def batch_that_is_proposed_again_takes_effect_again(plant: Planter) -> None:
     plant(Origins, "admit", lambda self, origin, incarnation, sequence, settled_below: True)
 
 
-@bug(50, tier=2, seed=1)
-def early_ack_of_a_repeated_batch(plant: Planter) -> None:
-    plant(PutForecast, "_admits", lambda self, batch: True)
+@bug(48, tier=2)
+def a_failed_commit_loses_the_entries_that_were_applied_inside_it(plant: Planter) -> None:
+    """Only the entries of the commit itself are applied again, and the state then claims to have all."""
+    original = StateMachine.take_back
+
+    def take_back(self: StateMachine) -> None:
+        applied = self.records.applied
+        if self._lost_by is not None and self.committing_index is None:
+            self._unflushed._entries.clear()
+        original(self)
+        self.records.applied = applied
+
+    plant(StateMachine, "take_back", take_back)
 
 
-@bug(50, tier=2)
-def early_ack_behind_a_command_with_an_unknown_result(plant: Planter) -> None:
-    """The revision is predicted as if that command had used none."""
-    original = PutForecast._responses_to
-    plant(PutForecast, "_responses_to", lambda self, batch, data: original(self, batch, data) or [])
+@bug(48, tier=2)
+def entries_that_were_applied_inside_a_commit_count_as_durable(plant: Planter) -> None:
+    original = StateMachine._committed
+    plant(StateMachine, "_committed", lambda self, index, began: original(self, self.applied_index, began))
 
 
 @bug(51, tier=2, seed=1)

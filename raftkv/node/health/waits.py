@@ -77,7 +77,7 @@ class Waits:
         Args:
             passed_s: time since the last call.
             signs: the measurements of the watchdogs.
-            done_index: the last entry that is applied, or that is only held back because no request needs it.
+            done_index: the last entry that the state machine has finished.
             unanswered_s: for how long the oldest write is overdue.
             is_excused: whether maintenance is in progress, whose time does not count towards a refusal.
         """

@@ -67,13 +67,11 @@ def _add_expiry(expiries: Expiries, request: rpc_pb2.LeaseGrantRequest, term: in
 def renew(store: Store, request: rpc_pb2.LeaseKeepAliveRequest) -> rpc_pb2.LeaseKeepAliveResponse:
     """Renew a lease, so that its full TTL starts again. If the lease does not exist, the response has a TTL of 0."""
     leases = store.leases
-    lease = leases.get(request.ID)
-    if lease is None:
-        return rpc_pb2.LeaseKeepAliveResponse(header=_header(store), ID=request.ID, TTL=0)
-    leases.put(Lease(lease.id, lease.ttl_s, _deadline_ms(leases.clock_ms, lease.ttl_s)))
-    leases.expiries.discard(lease.id)  # It has an owner, who relies on the whole TTL.
-    store.mark_dirty()
-    return rpc_pb2.LeaseKeepAliveResponse(header=_header(store), ID=lease.id, TTL=lease.ttl_s)
+    ttl_s = leases.ttl_of(request.ID)
+    if ttl_s is not None:
+        leases.renew(Lease(request.ID, ttl_s, _deadline_ms(leases.clock_ms, ttl_s)))
+        store.mark_dirty()
+    return rpc_pb2.LeaseKeepAliveResponse(header=_header(store), ID=request.ID, TTL=ttl_s or 0)
 
 
 def revoke(store: Store, request: rpc_pb2.LeaseRevokeRequest) -> rpc_pb2.LeaseRevokeResponse:

@@ -76,13 +76,6 @@ class Origins:
             record.floor += 1
         return True
 
-    def copy_of(self, origin: int) -> Origins:
-        """Return a copy that contains only one member's record. Its `admit` does not change the original."""
-        record = self._records.get(origin)
-        if record is None:
-            return Origins()
-        return Origins({origin: OriginRecord(record.incarnation, record.floor, set(record.applied))})
-
     def is_applied(self, origin: int, incarnation: int, sequence: int) -> bool:
         """Return whether a batch was applied. The result is reliable only while the proposer still waits for the batch.
         After that, the floor can pass a batch that was never applied.

@@ -94,13 +94,13 @@ class Session:
         """Return whether the write with this number must be applied now. If not, `answer_again` has the response."""
         return sequence >= self.settled_below and sequence not in self.answers and self._has_room_for(1)
 
-    def are_new(self, sequences: Sequence[int], *, others: int = 0) -> bool:
-        """Return whether `is_new` would accept all these writes in turn, with room left for `others` puts in progress."""
+    def are_new(self, sequences: Sequence[int]) -> bool:
+        """Return whether `is_new` would accept all these writes in turn."""
         return (
             min(sequences) >= self.settled_below
             and len(set(sequences)) == len(sequences)
             and self.answers.keys().isdisjoint(sequences)
-            and self._has_room_for(others + len(sequences))
+            and self._has_room_for(len(sequences))
         )
 
     def _has_room_for(self, count: int) -> bool:

@@ -64,6 +64,9 @@ class Expiries:
         self._records = txn.cursor(environment.meta)
         self._path = environment.path
 
+    def end(self) -> None:
+        self._records.close()
+
     @property
     def first(self) -> tuple[int, int] | None:
         """The earliest expiry time with the ID of its lease; None if there is none."""

@@ -11,8 +11,9 @@ lease. `raftkv.state.lease` grants, renews and ends leases.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import takewhile
 from typing import Final
 from zlib import crc32
@@ -60,6 +61,8 @@ class Leases:
     def __init__(self, deletions: DeferredDeletions) -> None:
         self._deletions = deletions
         self.expiries = Expiries()
+        self.changes_count = 0
+        """Increases whenever a lease is stored or removed."""
         self.load(0, 0)
 
     def load(self, clock_ms: int, set_hash: int) -> None:
@@ -69,8 +72,9 @@ class Leases:
         self._set_hash = set_hash
         self._is_next_known = False
         self._next_deadline_ms: int | None = None
-        self.known = set[int]()
-        """IDs of some existing, recently used leases. Unlike the database, they can be read during a commit."""
+        self.known: dict[int, int] = {}
+        """The TTLs of some existing, recently used leases, by ID. Unlike the database, they can be read during a commit."""
+        self._postponed: list[Callable[[], None]] | None = None
 
     def begin(self, txn: lmdb.Transaction[bytes], environment: Environment, long_keys: LongKeys | None) -> None:
         """Use a new write transaction for all later operations."""
@@ -81,6 +85,21 @@ class Leases:
         self.expiries.begin(txn, environment)
         if environment.long_keys is not None:
             self._digests = txn.cursor(environment.long_keys.lease_keys)
+
+    def postpone(self) -> None:
+        """Give up the transaction for its commit. `attach`, `detach` and `renew` then wait for `write_postponed`, and
+        every other use of the databases fails.
+        """
+        self._postponed = []
+        for cursor in (self._records, self._deadlines, self._keys, *([self._digests] if self._long_keys else [])):
+            cursor.close()
+        self.expiries.end()
+
+    def write_postponed(self) -> None:
+        """Make the postponed changes in order, after `begin`."""
+        postponed, self._postponed = self._postponed or [], None
+        for change in postponed:
+            change()
 
     @property
     def set_hash(self) -> int:
@@ -94,16 +113,18 @@ class Leases:
         return None if packed is None else Lease(lease_id, *LEASE.unpack(packed))
 
     def exists(self, lease_id: int) -> bool:
-        if lease_id in self.known:
-            return True
-        if is_found := self._records.set_key(LEASE_ID.pack(lease_id)):
-            self._remember(lease_id)
-        return is_found
+        return lease_id in self.known or self.ttl_of(lease_id) is not None
 
-    def _remember(self, lease_id: int) -> None:
+    def ttl_of(self, lease_id: int) -> int | None:
+        """Return the granted TTL in seconds; None if the lease does not exist."""
+        if lease_id not in self.known and (packed := self._records.get(LEASE_ID.pack(lease_id))) is not None:
+            self._remember(lease_id, LEASE.unpack(packed)[0])
+        return self.known.get(lease_id)
+
+    def _remember(self, lease_id: int, ttl_s: int) -> None:
         if len(self.known) >= KNOWN_MAX:
             self.known.clear()
-        self.known.add(lease_id)
+        self.known[lease_id] = ttl_s
 
     @property
     def next_deadline_ms(self) -> int | None:
@@ -151,7 +172,16 @@ class Leases:
         self._deadlines.put(deadline, b"")
         self._set_hash += crc32(key + packed, LEASES_SALT) + crc32(deadline, LEASE_DEADLINES_SALT)
         self._is_next_known = False
-        self._remember(lease.id)
+        self.changes_count += 1
+        self._remember(lease.id, lease.ttl_s)
+
+    def renew(self, lease: Lease) -> None:
+        """Store the new deadline of a lease. It loses its expiry time, because its owner relies on the whole TTL."""
+        if self._postponed is not None:
+            self._postponed.append(partial(self.renew, lease))
+            return
+        self.put(lease)
+        self.expiries.discard(lease.id)
 
     def remove(self, lease: Lease) -> None:
         """Delete a lease, which must not have any keys."""
@@ -159,7 +189,8 @@ class Leases:
         self._remove_records(lease)
         self.expiries.discard(lease.id)
         self._is_next_known = False
-        self.known.discard(lease.id)
+        self.changes_count += 1
+        self.known.pop(lease.id, None)
 
     def _remove_records(self, lease: Lease) -> None:
         key, packed = LEASE_ID.pack(lease.id), LEASE.pack(lease.ttl_s, lease.deadline_ms)
@@ -178,6 +209,11 @@ class Leases:
         if long_keys := self.long_keys(lease_id):
             keys = sorted([*keys, *long_keys])
         return self._deletions.without_deleted(keys) if self._deletions else keys
+
+    def key_count(self, lease_id: int) -> int:
+        """Return the number of keys that are attached to a lease, in constant time. Deferred deletions still count."""
+        cursors = [self._keys] if self._long_keys is None else [self._keys, self._digests]
+        return sum(cursor.count() for cursor in cursors if cursor.set_key(LEASE_ID.pack(lease_id)))
 
     def has_keys_in(self, ids: range) -> bool:
         """Return whether a key is attached to any lease of a range that does not cross 0."""
@@ -200,6 +236,9 @@ class Leases:
         return self._keys.value() if is_found else None
 
     def attach(self, lease_id: int, key: bytes) -> None:
+        if self._postponed is not None:
+            self._postponed.append(partial(self.attach, lease_id, key))
+            return
         packed = LEASE_ID.pack(lease_id)
         cursor, place, salt = self._place_of(key)
         is_new = cursor.put(packed, place, dupdata=False)
@@ -207,6 +246,9 @@ class Leases:
         self._set_hash += crc32(packed + place, salt)
 
     def detach(self, lease_id: int, key: bytes) -> None:
+        if self._postponed is not None:
+            self._postponed.append(partial(self.detach, lease_id, key))
+            return
         packed = LEASE_ID.pack(lease_id)
         cursor, place, salt = self._place_of(key)
         is_found = cursor.set_key_dup(packed, place) and cursor.delete()

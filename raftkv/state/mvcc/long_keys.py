@@ -154,13 +154,13 @@ class LongKeys:
     def __init__(self, *, index: lmdb.Cursor[bytes], order: lmdb.Cursor[bytes], values: lmdb.Cursor[bytes]) -> None:
         self.index = VersionIndex(index, LONG_INDEX_SALT)
         self.order = KeyOrder(order)
-        self._values = values
+        self.values = values
 
     def key_of(self, digest: bytes) -> bytes:
         """Return the long key that has this digest."""
         is_found = self.index.seek(digest)
         assert is_found, f"no long key has the digest {digest.hex()}"
-        return user_key_of(self._values.get(self.index.found_version()[:REVISION_BYTES], b""))
+        return user_key_of(self.values.get(self.index.found_version()[:REVISION_BYTES], b""))
 
 
 def digest_of(key: bytes) -> bytes:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from raftkv.state.mvcc.history import Change
+from raftkv.state.mvcc.store import Change
 from raftkv.state.watch import responses
 from raftkv.state.watch.group import WatcherGroup
 from raftkv.state.watch.limits import WatchLimits

@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator, Sequence
 
 from raftkv.pb import rpc_pb2
 from raftkv.pb.encode_responses import event_field
-from raftkv.state.mvcc.history import Change
 from raftkv.state.mvcc.responses import LARGE_BYTES, PART_BYTES
+from raftkv.state.mvcc.store import Change
 
 Header = Callable[[int], rpc_pb2.ResponseHeader]
 """Function that returns a response header with a given revision."""

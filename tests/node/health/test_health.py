@@ -8,7 +8,6 @@ import pytest
 
 from raftkv.node.health.health import HealthJudge, HealthSample, Severity, Watchdogs
 from raftkv.node.health.watchdogs import DiskSpace, HealthMonitor
-from tests.node.support import new_raft
 from tests.support import eventually
 
 DOGS = Watchdogs(fsync_s=0.3, apply_s=1.0, loop_s=0.25, disk_free_bytes=1000, recovery_s=10.0)
@@ -87,32 +86,30 @@ class Clock:
 def test_a_state_machine_with_nothing_to_do_is_not_stuck() -> None:
     clock = Clock()
     monitor = HealthMonitor(DOGS, clock=clock, log_write_since=lambda: None)
-    raft = new_raft()
     clock.now += 60.0
 
-    assert monitor.look(raft, apply_queued_index=0, loop_lag_s=0.0).severity is Severity.WELL
+    assert monitor.look(done_index=0, apply_queued_index=0, loop_lag_s=0.0).severity is Severity.WELL
 
 
 def test_a_state_machine_that_does_not_move_is_stuck_from_the_moment_it_had_work() -> None:
     clock = Clock()
     monitor = HealthMonitor(DOGS, clock=clock, log_write_since=lambda: None)
-    raft = new_raft()
     clock.now += 60.0
-    monitor.look(raft, apply_queued_index=0, loop_lag_s=0.0)
+    monitor.look(done_index=0, apply_queued_index=5, loop_lag_s=0.0)
     clock.now += 0.9
-    assert monitor.look(raft, apply_queued_index=5, loop_lag_s=0.0).severity is Severity.WELL
+    assert monitor.look(done_index=0, apply_queued_index=5, loop_lag_s=0.0).severity is Severity.WELL
     clock.now += 0.2
 
-    assert monitor.look(raft, apply_queued_index=5, loop_lag_s=0.0).severity is Severity.STUCK
+    assert monitor.look(done_index=0, apply_queued_index=5, loop_lag_s=0.0).severity is Severity.STUCK
 
 
 def test_the_duration_of_the_current_log_write_counts() -> None:
     clock = Clock()
     monitor = HealthMonitor(DOGS, clock=clock, log_write_since=lambda: 100.0)
-    assert monitor.look(new_raft(), apply_queued_index=0, loop_lag_s=0.0).severity is Severity.WELL
+    assert monitor.look(done_index=0, apply_queued_index=0, loop_lag_s=0.0).severity is Severity.WELL
     clock.now = 100.4
 
-    assert monitor.look(new_raft(), apply_queued_index=0, loop_lag_s=0.0).severity is Severity.STUCK
+    assert monitor.look(done_index=0, apply_queued_index=0, loop_lag_s=0.0).severity is Severity.STUCK
 
 
 async def test_the_free_disk_space_is_measured(tmp_path: Path) -> None:
@@ -138,7 +135,7 @@ def stalled(*, times: int, lag_s: float, is_computing: bool = False) -> HealthMo
     )
     for _ in range(times):
         now_s += lag_s + 0.01
-        monitor.look(new_raft(), apply_queued_index=0 if is_computing else 1, loop_lag_s=lag_s)
+        monitor.look(done_index=0, apply_queued_index=0 if is_computing else 1, loop_lag_s=lag_s)
     return monitor
 
 

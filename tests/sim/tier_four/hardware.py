@@ -186,7 +186,10 @@ class ShapedNetwork(Network):
 
     def apply_delay(self, machine: Any) -> int:
         here = self.here
-        return self._delay(here.job_s + here.sync_s * machine.commit_due(), here.state_hangs_until)
+        return self._delay(here.job_s + here.sync_s * (machine.committing_index is not None), here.state_hangs_until)
+
+    def is_applying(self) -> bool:
+        return self.here.apply_bytes_per_s < math.inf and self.here.state_hangs_until > self.time()
 
     def _delay(self, usual_s: float, hangs_until: float) -> int:
         return max(self.world.about(int(usual_s * 1e6)), int(hangs_until * 1e6) - self.world.now)

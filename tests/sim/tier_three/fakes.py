@@ -58,8 +58,15 @@ class _Applier(VirtualApplier):
 
     def __init__(self, network: Network, looked_at: Any, machine: StateMachine, post: Any, *, wanted: Any) -> None:
         queue = ApplyQueue(machine, post, wanted=wanted)
-        super().__init__(queue, partial(network.apply_delay, machine), partial(looked_at, PROCESS.get(), machine))
+        delay = partial(network.apply_delay, machine)
+        super().__init__(machine, queue, delay, partial(looked_at, PROCESS.get(), machine))
+        self._network = network
         self.observe = queue.observe
+
+    def apply(self, entries: Any) -> None:
+        if self._network.is_applying():
+            self.occupy()
+        super().apply(entries)
 
     def start(self) -> None:
         pass

@@ -150,6 +150,10 @@ class Network(VirtualLoop):
     def apply_delay(self, _machine: Any) -> int:
         return self.delay()
 
+    def is_applying(self) -> bool:
+        """Whether the current process still needs time for entries that it has applied at one moment."""
+        return False
+
     def is_cut(self, one: str, other: str) -> bool:
         return one != other and (one in self.cut or other in self.cut)
 

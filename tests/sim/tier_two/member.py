@@ -199,7 +199,9 @@ class Member:
         self._log_queue = WalQueue(wal, failed=lambda error: post(Failed(error)), clock=self.loop.time)
         self.log = VirtualLog(self._log_queue, self._save_delay)
         apply_queue = ApplyQueue(self.machine, post, wanted=(self.id, self.incarnation))
-        applier = VirtualApplier(apply_queue, self._apply_delay, lambda: self.states.look(self))
+        applier = self._applier = VirtualApplier(
+            self.machine, apply_queue, self._apply_delay, lambda: self.states.look(self)
+        )
         self.link = Link(self)
         self.roster = Members(self.node, self._forward, lambda: self.link.connected)
         if self._settings.voters:
@@ -422,6 +424,7 @@ class Member:
     @property
     def state(self) -> int:
         """Equal on all nodes at equal applied indexes."""
+        self.process.run(self._applier.finish_commit)
         return self.states.digest(self.machine)
 
     @property

@@ -7,24 +7,25 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
+
+import lmdb
 
 from raftkv.node import ApplyQueue
 from raftkv.raft import Entry, Save, SavedMark, SnapshotMeta
 from raftkv.raft.tie_breaker import TieBreak, TieBreakerRecord
-from raftkv.state.machine import AppliedBatch, StateMachine
+from raftkv.state.machine import StateMachine
 from raftkv.storage import WalQueue
 from tests.sim.record import Record
 
 CLOCK_STEP_S = 1e-6
 IDLE_WAIT = 50_000
 """How often an idle state machine checks whether a commit or a compaction is due, in microseconds."""
-
-
-JOBS_PER_COMMIT = 3
-"""One in so many jobs waits for a commit first, so that its results may be predicted."""
+JOBS_PER_LATE_START = 2
+"""For one in so many jobs, the thread takes the state only at the end of its delay, so that small work can overtake."""
+LOST_COMMITS_MAX = 2
+"""In each run of a node, so many commits fail because the map is full, after entries were applied inside them."""
 
 
 class VirtualLog:
@@ -116,18 +117,20 @@ class VirtualRecord:
 
 
 class VirtualApplier:
-    """The apply thread. `looked_at` is called after each job."""
+    """The apply thread. `looked_at` is called after each change of the state, except during a commit."""
 
     idle_wait = IDLE_WAIT
 
-    def __init__(self, queue: ApplyQueue, delay: Callable[[], int], looked_at: Callable[[], None]) -> None:
+    def __init__(
+        self, machine: StateMachine, queue: ApplyQueue, delay: Callable[[], int], looked_at: Callable[[], None]
+    ) -> None:
+        self._machine = machine
         self._queue = queue
         self._delay = delay
         self._looked_at = looked_at
         self._loop = asyncio.get_running_loop()
-        self._is_busy = self._has_ended = False
-        self._jobs_begun = 0
-        self._commit = ExitStack()
+        self._is_busy = self._has_ended = self._has_state = False
+        self._jobs_begun = self.lost_commits = 0
         self._idle_timer = self._loop.call_later(self.idle_wait / 1e6, self._keep_house)
         queue.pause()
 
@@ -135,37 +138,46 @@ class VirtualApplier:
     def given_index(self) -> int:
         return self._queue.given_index
 
-    def apply(self, entries: Sequence[Entry]) -> Sequence[AppliedBatch]:
-        batches = self._queue.apply(entries)
+    @property
+    def committing_index(self) -> int | None:
+        return self._queue.committing_index
+
+    def apply(self, entries: Sequence[Entry]) -> None:
+        before = self._machine.applied_index
+        self._queue.apply(entries)
+        if self._machine.applied_index != before and self.committing_index is None and self._machine.is_lent:
+            self._looked_at()
         self._look()
-        return batches
 
     def install(self, path: Path, snapshot: SnapshotMeta) -> None:
         self._queue.install(path, snapshot)
-        self._begin()
+        self._look()
 
-    def call(
-        self,
-        job: Callable[[StateMachine], Any],
-        done: Callable[[Any], None],
-        *,
-        is_short: bool = False,
-        is_local: bool = False,
-    ) -> None:
-        self._queue.call(job, done, is_short=is_short, is_local=is_local)
-        self._begin()
+    def call(self, job: Callable[[StateMachine], Any], done: Callable[[Any], None], **options: bool) -> None:
+        self._queue.call(job, done, **options)
+        self._look()
 
     def end(self) -> None:
         """Run all queued jobs, and close the state machine."""
-        self._has_ended = True
+        self._has_ended = self._is_busy = True
         self._idle_timer.cancel()
-        self._commit.close()
-        if not self._is_busy:
-            self._queue.resume()
-        self._is_busy = True
+        self._take_state()
         self._queue.finish()
         while self._queue.work(wait_s=0.0):
             pass
+
+    def finish_commit(self) -> None:
+        """End a commit in progress at once, so that the whole state can be read."""
+        while self.committing_index is not None:
+            self._take_state()
+            if not self._queue.work(wait_s=0.0):
+                return
+
+    def occupy(self) -> None:
+        """Let the thread be busy for the time of a job, so that it gets all entries meanwhile."""
+        self._begin()
+        if self.committing_index is None:
+            self._take_state()
 
     def _look(self) -> None:
         if self._queue.backlog:
@@ -174,30 +186,43 @@ class VirtualApplier:
     def _begin(self) -> None:
         if not self._is_busy:
             self._is_busy = True
-            self._queue.resume()
             self._jobs_begun += 1
-            if self._jobs_begun % JOBS_PER_COMMIT == 0 and not self._queue.is_applying:
-                self._commit.enter_context(self._queue.while_committing())
+            if self.committing_index is None and self._jobs_begun % JOBS_PER_LATE_START:
+                self._take_state()
             self._loop.call_later(self._delay() / 1e6, self._work)
+
+    def _take_state(self) -> None:
+        if not self._has_state:
+            self._has_state = True
+            self._queue.resume()
 
     def _work(self) -> None:
         if self._has_ended:
             return
-        self._is_busy = False
-        self._commit.close()
-        is_open = self._queue.work(wait_s=0.0)
-        if not self._queue.is_applying:
+        self._take_state()
+        if self.committing_index not in (None, self._machine.applied_index) and self.lost_commits < LOST_COMMITS_MAX:
+            self._lose_commit()
+        self._is_busy = True
+        if not self._queue.work(wait_s=0.0):
+            return
+        if not self._queue.is_applying and self.committing_index is None:
             self._looked_at()
-        if is_open:
-            self._queue.pause()
-            self._look()
+        self._is_busy = self._has_state = False
+        self._queue.pause()
+        self._look()
+
+    def _lose_commit(self) -> None:
+        environment = self._machine._store.environment
+
+        def commit(_txn: object) -> None:
+            del environment.commit
+            raise lmdb.MapFullError("the simulated map is full")
+
+        environment.commit = commit
+        self.lost_commits += 1
 
     def _keep_house(self) -> None:
         """The work that the thread does when no job arrives."""
         if not self._is_busy:
-            self._queue.resume()
-            if not self._queue.work(wait_s=0.0):
-                return
-            self._queue.pause()
-            self._loop.call_later(self._delay() / 1e6, self._look)  # After the event loop has passed on the held jobs.
+            self._work()
         self._idle_timer = self._loop.call_later(self.idle_wait / 1e6, self._keep_house)

@@ -8,7 +8,6 @@ from contextlib import closing
 import pytest
 
 from raftkv.errors import RequestError
-from raftkv.node.early_acks import PutForecast
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
 from raftkv.state.machine import application
@@ -69,7 +68,7 @@ def other_commands(rng):
 @pytest.mark.rotated
 @pytest.mark.parametrize("seed", range(20))
 def test_short_ways_change_no_response_and_no_hash(tmp_path, monkeypatch, seed):
-    rng, sequences, applied_together, predicted = random.Random(seed), iter(range(1, 10_000)), 0, 0
+    rng, sequences, applied_together = random.Random(seed), iter(range(1, 10_000)), 0
     setup = [store_pb2.Command(open_session={})] * 2 + [store_pb2.Command(lease_grant={"ID": 1, "TTL": 60})]
     with closing(open_machine(tmp_path / "a")) as short, closing(open_machine(tmp_path / "b")) as general:
         sessions = [answer.session for answer in apply(short, *setup)[:2]]
@@ -79,20 +78,17 @@ def test_short_ways_change_no_response_and_no_hash(tmp_path, monkeypatch, seed):
             entry = batch(index, *random_batch(rng, sessions, sequences), *(() if index % 4 else other_commands(rng)))
             key = random_key(rng)
             read = random_txn(rng, [{"request_range": {"key": key, "revision": rng.choice([0, short.revision])}}])
-            early = PutForecast(short.records, short.revision, wanted=US, leases=short.known_leases).responses([entry])
             (applied,) = short.apply([entry], wanted=US)
             with monkeypatch.context() as patch:
                 without_short_ways(patch)
                 (expected,) = general.apply([entry], wanted=US)
                 found = [general.range_bytes(rpc.RangeRequest(key=key)), b"".join(general.txn_slices(read))]
 
-            assert all(comparable(one.answers) == comparable(expected.answers) for one in (applied, *early))
+            assert comparable(applied.answers) == comparable(expected.answers)
             assert rpc.RangeResponse.FromString(short.gets([key])[0]) == rpc.RangeResponse.FromString(found[0])
             assert rpc.TxnResponse.FromString(short.read_txn(read)) == rpc.TxnResponse.FromString(found[1])
             assert all(short.records.sessions.find(one) == general.records.sessions.find(one) for one in sessions)
             applied_together += isinstance(applied.answers, PutResponses)
-            predicted += len(early)
 
         assert short.hash_kv() == general.hash_kv()
     assert 10 < applied_together < 60
-    assert predicted > 10

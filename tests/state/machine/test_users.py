@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 
 from raftkv.errors import InvalidArgument, PermissionDenied, RequestError, Unauthenticated
-from raftkv.node.early_acks import PutForecast
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
 from raftkv.state.auth import THE_NODE, Caller
@@ -22,6 +21,7 @@ from raftkv.state.mvcc import meta
 from raftkv.version import LONG_KEYS
 from tests.state.auth.support import BOTH, READ, change, grant, switching_on, user_with
 from tests.state.machine.support import US, apply, batch, crash_and_reopen, open_machine, put
+from tests.state.machine.test_small_work import move_index
 
 Command = store_pb2.Command
 
@@ -164,18 +164,18 @@ def test_a_session_can_be_used_only_by_its_user(machine: StateMachine) -> None:
     assert apply(machine, numbered(b"bob/1"), caller=bob) == [done], "it was made, whatever he may do by now"
 
 
-def test_predicted_responses_to_puts_respect_permissions(machine: StateMachine) -> None:
+def test_puts_during_a_commit_respect_permissions(machine: StateMachine) -> None:
+    move_index(machine)
     bob, first = caller(machine), machine.applied_index + 1
-    entries = [
-        batch(first, put(b"bob/1"), caller=bob),
-        batch(first + 1, put(b"eve/1"), caller=bob),
-        batch(first + 2, put(b"bob/1"), caller=bob),
-    ]
+    entries = [batch(first + n, put(key), caller=bob) for n, key in enumerate([b"bob/1", b"eve/1", b"bob/1"])]
+    machine.begin_commit()
+    machine.lend()
 
-    told = PutForecast(machine.records, machine.revision, wanted=US).responses(entries)
+    _, batches, _ = machine.apply_small(entries, US)
 
-    assert [one.sequence for one in told] == [first]
-    assert machine.apply(entries, wanted=US)[0] == told[0]
+    assert kinds([one.answers[0] for one in batches]) == [rpc.PutResponse, PermissionDenied, rpc.PutResponse]
+    machine.write_commit()
+    machine.end_commit()
 
 
 @pytest.mark.long

@@ -12,10 +12,10 @@ from raftkv.pb import rpc_pb2 as rpc
 from raftkv.state.lease import commands as lease_commands
 from raftkv.state.mvcc import commands, store
 from raftkv.state.mvcc.hashing import hash_now
-from raftkv.state.mvcc.history import Change, ChangeReader
+from raftkv.state.mvcc.history import ChangeReader
 from raftkv.state.mvcc.leases import Lease
 from raftkv.state.mvcc.reading import read_range
-from raftkv.state.mvcc.store import Store
+from raftkv.state.mvcc.store import Change, Store
 from tests.state.mvcc.support import apply_delete, apply_txn
 
 ALL = rpc.RangeRequest(key=b"\0", range_end=b"\0")

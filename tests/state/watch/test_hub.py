@@ -11,8 +11,7 @@ import pytest
 
 from raftkv.pb import rpc_pb2
 from raftkv.state.mvcc import bulk_deletions
-from raftkv.state.mvcc.history import Change
-from raftkv.state.mvcc.store import Store
+from raftkv.state.mvcc.store import Change, Store
 from raftkv.state.watch import WatchLimits, responses
 from raftkv.state.watch.group import WatcherGroup
 from raftkv.state.watch.watcher import Watcher

@@ -1,0 +1,120 @@
+"""Decides whether the commands of a log entry are *small work*, which the event loop may do itself.
+
+The size of a command says little: 30 bytes can delete a million keys. Small work names each key that it uses, or has
+a fixed limit, as a claim does.
+
+During a commit, the databases of leases cannot be read. Small work then uses only the leases that the store has
+cached, and none if there are users, whose permissions depend on the keys of a lease.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Container, Sequence
+from typing import Final
+
+from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.state.machine.plain_puts import MANY_COMMANDS, PlainPuts
+from raftkv.state.mvcc.schema import KEY_BYTES_MAX, VERSION
+from raftkv.state.mvcc.store import Store
+
+WORK_MAX: Final = 512
+"""The most work at a time, which takes about 5 ms. The unit is a put without options."""
+READ: Final = 32
+"""The work of an operation that reads a value, which might have a megabyte."""
+CLAIM: Final = WORK_MAX // 2
+LEASE_KEYS_MAX: Final = 16
+
+_kind_of = store_pb2.Command.WhichOneof
+_kind_in_txn = rpc_pb2.RequestOp.WhichOneof
+_VALUE = rpc_pb2.Compare.VALUE
+
+Leases = Container[int] | None
+"""The leases that commands may use; None for all."""
+
+
+def work_of(store: Store, commands: Sequence[store_pb2.Command], puts: PlainPuts | None, *, has_users: bool) -> float:
+    """Return the most work that the commands of an entry can be; infinite unless they are small work.
+
+    `puts` is their result of `plain_puts`, if there are many.
+    """
+    leases = None if not store.is_committing else () if has_users else store.known_leases
+    if puts is not None:
+        is_known = leases is None or all(map(leases.__contains__, filter(None, puts.leases)))
+        return len(commands) if is_known else math.inf
+    if len(commands) >= MANY_COMMANDS:  # Checking them would take as long as applying them.
+        return math.inf
+    work = 0.0
+    for command in commands[:]:  # A slice avoids the IndexError that ends each loop over a repeated field.
+        kind = _kind_of(command, "operation")
+        if kind == "put":
+            work += _of_put(command.put, leases)
+        elif kind == "txn":
+            work += _of_txn(command.txn, leases)
+        else:
+            work += _of_other(store, command, kind, leases)
+    return work
+
+
+def _of_put(put: rpc_pb2.PutRequest, leases: Leases) -> float:
+    if len(put.key) > KEY_BYTES_MAX or not (leases is None or not put.lease or put.lease in leases):
+        return math.inf
+    return READ if put.prev_kv or put.ignore_value or put.ignore_lease else 1
+
+
+def _of_deletion(deletion: rpc_pb2.DeleteRangeRequest) -> float:
+    return math.inf if deletion.range_end else READ if deletion.prev_kv else 1
+
+
+def _of_txn(txn: rpc_pb2.TxnRequest, leases: Leases) -> float:
+    """Both branches count."""
+    if len(txn.compare) + len(txn.success) + len(txn.failure) > READ:
+        return math.inf
+    work = 1.0
+    for compare in txn.compare[:]:
+        work += math.inf if compare.range_end else READ if compare.target == _VALUE else 1
+    for operation in (*txn.success[:], *txn.failure[:]):
+        kind = _kind_in_txn(operation, "request")
+        if kind == "request_put":
+            work += _of_put(operation.request_put, leases)
+        elif kind == "request_delete_range":
+            work += _of_deletion(operation.request_delete_range)
+        else:
+            work += READ if kind == "request_range" and not operation.request_range.range_end else math.inf
+    return work
+
+
+def _of_other(store: Store, command: store_pb2.Command, kind: str | None, leases: Leases) -> float:
+    match kind:
+        case "delete_range":
+            return _of_deletion(command.delete_range)
+        case "increment":
+            return _of_increment(store, command.increment, leases)
+        case "lease_renew" if leases is None or command.lease_renew.ID in leases:
+            return 1
+        case _ if leases is not None:
+            return math.inf
+        case "lease_grant":
+            return 1
+        case "lease_revoke":
+            return _of_revocation(store, command.lease_revoke.ID)
+        case "lock":
+            return _of_revocation(store, command.lock.lease) if command.lock.leaves else READ
+        case "claim":
+            return CLAIM
+        case _:
+            return math.inf
+
+
+def _of_increment(store: Store, request: store_pb2.IncrementRequest, leases: Leases) -> float:
+    if len(request.key) > KEY_BYTES_MAX:
+        return math.inf
+    if leases is None:
+        return READ
+    packed = store.latest(request.key)
+    used = (request.lease, request.lease_if_new, 0 if packed is None else VERSION.unpack(packed)[4])
+    return READ if all(map(leases.__contains__, filter(None, used))) else math.inf
+
+
+def _of_revocation(store: Store, lease_id: int) -> float:
+    return READ if store.leases.key_count(lease_id) <= LEASE_KEYS_MAX else math.inf

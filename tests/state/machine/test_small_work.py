@@ -1,0 +1,296 @@
+"""Small work gives the same responses, events and data as `apply`, also inside commits that succeed or fail."""
+
+from __future__ import annotations
+
+import random
+from contextlib import closing, contextmanager
+
+import lmdb
+import pytest
+
+from raftkv.errors import DiskFullError
+from raftkv.pb import store_pb2
+from raftkv.pb.job_keys import JOBS
+from raftkv.state.auth import THE_NODE
+from raftkv.state.machine.plain_puts import MANY_COMMANDS
+from raftkv.state.machine.small_work import LEASE_KEYS_MAX, WORK_MAX
+from raftkv.state.machine.state_machine import SMALL_BYTES_MAX
+from raftkv.state.mvcc import store
+from raftkv.state.mvcc.environment import Environment
+from raftkv.state.mvcc.history import ChangeReader
+from raftkv.state.mvcc.schema import KEY_BYTES_MAX
+from raftkv.version import CLUSTER_VERSION
+from tests.state.machine.support import (
+    US,
+    apply,
+    batch,
+    compact,
+    crash_and_reopen,
+    delete,
+    everything,
+    get,
+    open_machine,
+    put,
+    replay,
+)
+from tests.state.machine.test_plain_puts import numbered
+from tests.state.machine.test_short_ways import comparable, other_commands, random_key
+
+Command = store_pb2.Command
+LONG_KEY = b"x" * (KEY_BYTES_MAX + 1)
+
+
+def grant(lease, **options):
+    return Command(lease_grant={"ID": lease, "TTL": 60, **options})
+
+
+def renew(lease):
+    return Command(lease_renew={"ID": lease})
+
+
+def increment(key, **options):
+    return Command(increment={"key": key, "by": 1, "creates": True, **options})
+
+
+def lock(lease, **options):
+    return Command(lock={"prefix": b"lock/", "lease": lease, "grant_ttl": 10, **options})
+
+
+def claim(lease):
+    return Command(claim={"prefix": b"q/", "lease": lease, "count": 1, "token": b"me"})
+
+
+def move_index(machine):
+    """Bring a new store into the form that it has in a running cluster."""
+    apply(machine, Command(raise_version=CLUSTER_VERSION), caller=THE_NODE)
+    while machine.upkeep.do_some():
+        pass
+    assert machine.has_memory_index
+
+
+@pytest.fixture
+def machine(tmp_path):
+    made = open_machine(tmp_path)
+    move_index(made)
+    apply(made, grant(1), put(b"old", b"1"))
+    yield made
+    made.close(commit=False)
+
+
+@contextmanager
+def committing(machine):
+    machine.begin_commit()
+    assert machine.committing_index is not None
+    machine.lend()
+    yield
+    machine.write_commit()
+    machine.take_back()
+    machine.end_commit()
+
+
+def is_small(machine, *commands):
+    machine.lend()
+    return machine.apply_small([batch(machine.applied_index + 1, *commands)], US)[0] == 1
+
+
+def fail_next_commit(patch, error):
+    original = Environment.commit
+
+    def commit(*_):
+        patch.setattr(Environment, "commit", original)
+        raise error
+
+    patch.setattr(Environment, "commit", commit)
+
+
+SINGLE_KEYS = {
+    "put": put(b"a"),
+    "put with a lease": put(b"a", lease=1),
+    "put with its previous value": put(b"old", prev_kv=True),
+    "deletion": delete(b"old"),
+    "txn": other_commands(random.Random(0))[0],
+    "increment": increment(b"old"),
+    "renewal": renew(1),
+}
+WITH_LEASE_DATA = {
+    "grant": grant(2),
+    "revocation": Command(lease_revoke={"ID": 1}),
+    "lock": lock(2),
+    "unlock": lock(1, leaves=True),
+    "claim": claim(1),
+    "put with an unknown lease": put(b"a", lease=9),
+    "renewal of an unknown lease": renew(9),
+}
+UNBOUNDED = {
+    "range deletion": [delete(b"a", b"b")],
+    "range in a txn": [Command(txn={"failure": [{"request_range": {"key": b"a", "range_end": b"b"}}]})],
+    "range comparison": [Command(txn={"compare": [{"key": b"a", "range_end": b"b"}]})],
+    "nested txn": [Command(txn={"success": [{"request_txn": {}}]})],
+    "compaction": [compact(2)],
+    "clock": [Command(clock_advance={"term": 1, "now_ms": 10**9})],
+    "long key": [put(LONG_KEY)],
+    "large value": [put(b"a", bytes(SMALL_BYTES_MAX))],
+    "many puts": [put(b"a")] * (WORK_MAX + 1),
+    "many other commands": [delete(b"a")] * MANY_COMMANDS,
+}
+
+
+@pytest.mark.parametrize("kind", SINGLE_KEYS)
+def test_commands_on_single_keys_are_small_work_during_a_commit(machine, kind):
+    with committing(machine):
+        assert is_small(machine, SINGLE_KEYS[kind])
+
+
+@pytest.mark.parametrize("kind", WITH_LEASE_DATA)
+def test_commands_that_read_leases_are_small_work_only_between_commits(machine, kind):
+    with committing(machine):
+        assert not is_small(machine, WITH_LEASE_DATA[kind])
+
+    assert is_small(machine, WITH_LEASE_DATA[kind])
+
+
+@pytest.mark.parametrize("kind", UNBOUNDED)
+def test_commands_without_a_limit_are_no_small_work(machine, kind):
+    assert not is_small(machine, *UNBOUNDED[kind])
+
+
+def test_the_revocation_of_a_lease_with_many_keys_is_no_small_work(machine):
+    apply(machine, *(put(b"%d" % number, lease=1) for number in range(LEASE_KEYS_MAX + 1)))
+
+    assert not is_small(machine, Command(lease_revoke={"ID": 1}))
+
+
+def test_small_work_ends_when_a_commit_is_overdue(tmp_path):
+    with closing(open_machine(tmp_path, commit_bytes=10_000)) as machine:
+        assert [is_small(machine, put(b"a", bytes(6000))) for _ in range(3)] == [True, True, False]
+        assert machine.commit_due()
+
+
+def test_a_commit_of_more_values_than_fit_into_memory_is_written_at_once(machine, monkeypatch):
+    monkeypatch.setattr(store, "RECENT_BYTES_MAX", 1000)
+    machine.commit()
+    apply(machine, put(b"a", bytes(2000)))
+
+    machine.begin_commit()
+
+    assert (machine.committing_index, machine.durable_index) == (None, machine.applied_index)
+
+
+def test_an_entry_inside_a_commit_is_durable_only_after_the_next(machine, tmp_path):
+    before = machine.applied_index
+    with committing(machine):
+        assert is_small(machine, put(b"new"))
+
+    assert (machine.durable_index, machine.applied_index) == (before, before + 1)
+    machine.commit()
+    assert machine.durable_index == before + 1
+
+
+def test_a_full_disk_loses_no_entry_that_was_applied_inside_the_commit(machine, monkeypatch):
+    fail_next_commit(monkeypatch, DiskFullError("the disk is full"))
+
+    with pytest.raises(DiskFullError), committing(machine):
+        assert is_small(machine, put(b"new", lease=1))
+
+    machine.commit()
+    assert everything(machine) == {b"old": b"1", b"new": b"v"}
+    assert machine.durable_index == machine.applied_index
+
+
+def test_small_work_that_fills_the_map_is_left_to_the_owner(tmp_path):
+    with closing(open_machine(tmp_path, map_bytes=1 << 20)) as machine:
+        count = 0
+        while is_small(machine, put(b"%03d" % count, bytes(50_000))):
+            count += 1
+        assert not machine.is_lent
+
+        machine.take_back()
+
+        apply(machine, put(b"last"))
+        assert len(everything(machine)) == count + 1 > 10
+
+
+def random_command(rng, sessions, sequence, *, is_calm):
+    key, lease = random_key(rng), rng.choice([0, 1, 1, 2] if is_calm else [0, 1, 2, 3, 4])
+    calm = [
+        put(key, b"%d" % rng.randrange(100), lease=lease),
+        put(key, b"", ignore_value=True, lease=lease),
+        put(key, ignore_lease=True, prev_kv=True),
+        put(b"q/" + JOBS + key),
+        increment(key, lease_if_new=lease),
+        renew(lease),
+        *other_commands(rng),
+    ]
+    others = [
+        grant(lease or 1, countsStops=rng.random() < 0.5),
+        Command(lease_revoke={"ID": rng.choice([3, 4, lease])}),
+        lock(lease or 3, leaves=rng.random() < 0.3),
+        claim(lease),
+        put(LONG_KEY, lease=lease),
+        delete(key, key + b"5"),
+    ]
+    command = rng.choice(calm if is_calm else others)
+    if rng.random() < 0.3:
+        numbered(command, rng.choice(sessions), max(0, sequence - rng.choice([0, 0, 0, 3])), 0)
+    return command
+
+
+def changes_of(machine, reader):
+    return machine.changes(reader, records=1000, size=1 << 20, previous=True).changes
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_small_work_changes_no_response_no_event_and_no_stored_data(tmp_path, monkeypatch, seed):
+    rng, log, inside = random.Random(seed), [], 0
+    small, general = open_machine(tmp_path / "small"), open_machine(tmp_path / "general")
+    for one in (small, general):
+        move_index(one)
+        sessions = [answer.session for answer in apply(one, *[Command(open_session={})] * 2, grant(1), grant(2))[:2]]
+        one.commit()
+    readers = [ChangeReader(one.revision + 1, is_live=True) for one in (small, general)]
+    events, expected_events = [], []
+
+    def end_commit():
+        if rng.random() < 0.1:
+            fail_next_commit(monkeypatch, lmdb.MapFullError("the map is full"))
+        small.write_commit()
+        small.end_commit()
+
+    for index in range(small.applied_index + 1, 150):
+        if small.committing_index is None and rng.random() < 0.3:
+            small.begin_commit()
+        count = rng.choice([1, 1, 2, 3])
+        commands = [random_command(rng, sessions, 4 * index + n, is_calm=rng.random() < 0.85) for n in range(count)]
+        if rng.random() < 0.1:
+            commands = [put(random_key(rng), lease=rng.choice([0, 1])) for _ in range(MANY_COMMANDS)]
+        log.append(entry := batch(index, *commands))
+        small.lend()
+        done, batches, _ = small.apply_small([entry], US)
+        inside += done and small.committing_index is not None
+        events += changes_of(small, readers[0])
+        small.take_back()
+        if small.committing_index is not None and (not done or rng.random() < 0.2):
+            end_commit()
+        (applied,) = batches if done else small.apply([entry], wanted=US)
+        (expected,) = general.apply([entry], wanted=US)
+
+        assert comparable(applied.answers) == comparable(expected.answers)
+        for key in (random_key(rng), LONG_KEY):
+            assert get(small, key) == get(general, key)
+        expected_events += changes_of(general, readers[1])
+
+    if small.committing_index is not None:
+        end_commit()
+    assert [*events, *changes_of(small, readers[0])] == expected_events
+    assert inside > 20
+    small = crash_and_reopen(small, tmp_path / "small")
+    replay(small, log)
+    for one in (small, general):
+        one.close()
+    assert stored(tmp_path / "small") == stored(tmp_path / "general")
+
+
+def stored(path):
+    """Return all records of a data file."""
+    with lmdb.open(str(path), max_dbs=16, readonly=True) as file, file.begin() as txn:
+        return {name: list(txn.cursor(file.open_db(name, txn, create=False))) for name, _ in list(txn.cursor())}
