@@ -8,7 +8,7 @@ disk. When the leader fails, the other nodes elect a new one in a higher term. O
 entries can win an election.
 
 This package has no clock, no socket, no disk and no random numbers of its own. The code that runs the Raft core, called
-the driver (`raftkv.node`), passes inputs to its methods and collects the outputs with `ready()`. The same inputs and
+the driver (`raftkv.node`), passes inputs to its methods and collects the outputs with `take_ready()`. The same inputs and
 the same seed give exactly the same outputs:
 
       tick()   step(message)   propose()   read_index()   saved(mark)   applied(index)
@@ -19,7 +19,7 @@ the same seed give exactly the same outputs:
     |    role:   Follower | PreCandidate | Candidate | Leader (+ Replication)     |
     |    shared: State = Log + MembershipHistory + Saves + Ready                  |
     +-----------------------------------------------------------------------------+
-                                        | ready()
+                                        | take_ready()
         +-------------------+-----------+------------+---------------------+
         v                   v                        v                     v
     messages             save                    committed            read_states

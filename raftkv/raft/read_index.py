@@ -2,7 +2,7 @@
 
 When a read arrives, the leader records its commit index. The read may use the state at this index once a quorum has
 answered a later heartbeat, which proves that the node was still the leader. Heartbeat rounds are therefore numbered
-within a term, and followers return the number. All reads between two calls of `Raft.ready()` share the next round.
+within a term, and followers return the number. All reads between two calls of `Raft.take_ready()` share the next round.
 
 A follower's request is itself such a proof if it has the leader's term, and the two nodes are a quorum. It then needs no
 round. It proves nothing about other reads, which might have arrived after it was sent.
@@ -68,7 +68,8 @@ class ReadIndexQueue:
     def start_round(self) -> int:
         """Begin a heartbeat round for all reads so far, and return its number."""
         self.round += 1
-        self._waiting.extend((self.round, read, index) for read, index in self.unsent)
+        for read, index in self.unsent:
+            self._waiting.append((self.round, read, index))
         self.unsent.clear()
         return self.round
 

@@ -92,27 +92,32 @@ class Roles:
                 pass
 
     def _dispatch(self, message: Message) -> None:
+        """Answer the messages that every role treats alike, and pass the others to the current role."""
         state = self.state
         match message:
             case AppendResponse() | HeartbeatResponse():  # The most frequent messages to a leader come first.
-                self.change_role(self.role.step(state, message))
+                pass
             case AppendRequest() | HeartbeatRequest() | InstallSnapshot():
                 if state.leader != message.sender:
                     if state.leader != NO_NODE:
                         raise LogConflictError(f"{state.leader:x} and {message.sender:x} both lead term {state.term}")
                     cause = Loss.LEADER_FOUND
                     self.change_role(ToFollower(message.term, message.sender, cause=cause, by=message.sender))
-                self.change_role(self.role.step(state, message))
             case PreVoteRequest():
                 answer_pre_vote(state, message)
+                return
             case VoteRequest():
                 if answer_vote(state, message):
                     state.vote = message.sender
                     state.election_elapsed_ticks = 0
+                return
             case ProposeRequest() | ReadIndexRequest() if not isinstance(self.role, Leader):
                 refuse_request(state, message)
+                return
             case _:
-                self.change_role(self.role.step(state, message))
+                pass
+        if (transition := self.role.step(state, message)) is not None:
+            self.change_role(transition)
 
     # Roles
 

@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.node import commit_notifier as commit_news
 from raftkv.node.commit_notifier import CommitNotifier
-from raftkv.raft import AppendRequest, HeartbeatRequest, Message, ProposeRequest, ReadIndexRequest
+from raftkv.raft import AppendRequest, HeartbeatRequest, Message
 from tests.support import eventually
 
 
@@ -53,7 +53,7 @@ async def test_a_follower_that_requests_a_read_gets_its_delayed_commit_index_at_
     way = CommitNotifier(sent)
     way.send([news(2, 5), news(3, 5)])
 
-    way.received([ReadIndexRequest(sender=3, receiver=1, term=1, context=1)])
+    way.forwarded_by(3)
 
     assert sent.messages == [news(3, 5)]
 
@@ -84,7 +84,7 @@ async def test_a_follower_with_clients_gets_commit_indexes_at_once(monkeypatch: 
     monkeypatch.setattr(commit_news, "ASKS_S", 3600.0)
     sent = Sent()
     way = CommitNotifier(sent)
-    way.received([ProposeRequest(sender=3, receiver=1, term=1, proposals=())])
+    way.forwarded_by(3)
 
     way.send([news(2, 5), news(3, 5)])
 

@@ -47,3 +47,6 @@ class Call(Protocol):
         Raises:
             TimeoutError: the client has read nothing for `stalled_s` seconds.
         """
+
+    def write_now(self, response: bytes) -> bool:
+        """Send a small response if that needs no wait; otherwise return False. No `write` may be in progress."""

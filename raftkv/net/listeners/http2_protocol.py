@@ -156,8 +156,8 @@ class Http2Protocol(asyncio.Protocol):
             self.flush()
 
     def _write_last(self, data: bytes) -> None:
-        """Write the response to the only open request at once, because no other response can be sent with it. If
-        earlier data is being collected, the response is queued behind that data.
+        """Write a response at once, because no other one can be sent with it. If earlier data is being collected, the
+        response is queued behind that data.
         """
         if self.is_collecting:
             self._write(data)
@@ -192,13 +192,14 @@ class Http2Protocol(asyncio.Protocol):
     def _accept(self, _connection: Connection, number: int, head: RequestHead) -> Stream:
         if head is self._last_head:
             return self._call(number, self._last_headers)
-        path, content_type = head.path.decode("latin-1"), dict(head.fields).get(b"content-type", b"")
+        path, fields = head.path.decode("latin-1"), dict(head.fields)
+        content_type = fields.get(b"content-type", b"")
         if head.method == b"POST" and is_grpc(content_type):
             headers = CallHeaders(path, head.fields, self._rpcs, message_bytes_max=self._message_bytes_max)
             if headers.rpc is not None and headers.rpc.raw is not None:
                 return headers.rpc.raw(self, number)
             call = self._call(number, headers)
-            if awaits_continue(head.fields):
+            if b"expect" in fields and awaits_continue(head.fields):
                 self.carrier.begin(call, CONTINUE)
             else:
                 self._last_head, self._last_headers = head, headers

@@ -63,14 +63,13 @@ class PendingCall(Protocol):
     @property
     def metadata(self) -> Metadata: ...
 
-    def answer(self, response: Response) -> None:
-        """Send the serialized response."""
+    def answer(self, response: Response, *, is_alone: bool = False) -> None:
+        """Send the serialized response, unless the call has ended. Responses are collected until the event loop's next
+        iteration, except with `is_alone`.
+        """
 
     def fail(self, error: RequestError) -> None:
         """Send an error."""
-
-    def flush(self) -> None:
-        """Send written data immediately instead of in the event loop's next iteration."""
 
 
 Raw = Callable[[Port, int], Served]

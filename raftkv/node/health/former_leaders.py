@@ -26,6 +26,10 @@ class FormerLeaders:
         self._peers = peers
         self._left_s: dict[NodeId, float] = {}
 
+    @property
+    def is_waiting(self) -> bool:
+        return min(self._left_s.values(), default=math.inf) < math.inf
+
     def replaced(self, node: NodeId) -> None:
         self._left_s[node] = math.inf
 

@@ -104,7 +104,7 @@ class HealthJudge:
         return self._health
 
     def observe(self, signs: HealthSample, now_s: float) -> Health:
-        """Return the node's health after this sample. Call it at every tick, with the time of a monotonic clock."""
+        """Return the node's health after this sample. Call it regularly and after every late tick, with the time of a monotonic clock."""
         self._measure_strain(signs, now_s)
         found = self._symptoms(signs, now_s)
         if found:

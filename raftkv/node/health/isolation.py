@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftkv.node.health.peer_table import PeerTable
-from raftkv.node.health.serving import ISOLATED, NO_QUORUM, Trouble
+from raftkv.node.health.serving import ISOLATED, NO_QUORUM, NO_TROUBLE, Trouble
 from raftkv.node.health.waits import PATIENCE_S, WAIT_RATIO
 from raftkv.raft import Raft
 from raftkv.raft.quorum import has_quorum, is_half, quorum_value
@@ -37,12 +37,12 @@ class Isolation:
         # The core needs more than an election timeout to detect a cut.
         waited_s = max(self._cut_off_s and self._cut_off_s + min(self._timeout_s, PATIENCE_S), self._silence_s())
         if not waited_s:
-            return Trouble()
+            return NO_TROUBLE
         if not self._might_others_serve():
             self._needed_at = self._now_s
         if min(waited_s, self._now_s - self._needed_at) > PATIENCE_S:
             return Trouble(ISOLATED, waited_s)
-        return Trouble(NO_QUORUM, waited_s) if self._cut_off_s else Trouble()
+        return Trouble(NO_QUORUM, waited_s) if self._cut_off_s else NO_TROUBLE
 
     def _silence_s(self) -> float:
         """Return for how long the leader and a quorum have been silent; 0 unless a quorum would have stopped waiting."""

@@ -29,8 +29,8 @@ from raftkv.node.ports import TransportPort
 from raftkv.raft import Raft
 from raftkv.raft.types import NO_NODE, NodeId
 
-PING_EVERY_S: Final = 0.2
-"""Interval between pings to the leader while there are requests."""
+PING_EVERY_S: Final = 0.15
+"""Minimum interval between pings to the leader while there are requests. A calm node sends one at each of its checks."""
 ARRIVING_S: Final = 0.1
 """A large message counts as late for this time after each report of its progress."""
 BUSY_DELAY_S: Final = 0.5
@@ -86,6 +86,11 @@ class LeaderLink:
     def objects(self) -> bool:
         return self._now() < self._objects_until
 
+    @property
+    def is_suspect(self) -> bool:
+        """Whether a ping has taken longer than one call of `tick`, or the leader's messages were late."""
+        return bool(self._ping_s or self._late_s)
+
     def progressed(self) -> None:
         self._arriving_until = self._now() + ARRIVING_S
 
@@ -103,6 +108,9 @@ class LeaderLink:
         `is_lost` means that this node has stopped waiting for it.
         """
         now, leader = self._now(), self._leader
+        is_measuring = self._ping_s is not None or self._is_ping_late or self._late_s or self._distances_s
+        if not (is_used or is_lost or is_measuring or now < self._arriving_until):
+            return
         reach_s = to_quorum(round_trips_s, self._raft.membership, self._raft.node_id, leader)
         # If all members are far apart, every ping would be late, and one hiccup would then begin a trial.
         usual_s = BETTER * reach_s if reach_s < math.inf else 0.0

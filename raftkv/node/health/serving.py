@@ -39,6 +39,9 @@ class Trouble(NamedTuple):
     waited_s: float = 0.0
 
 
+NO_TROUBLE: Final = Trouble()
+
+
 class Serving:
     """Decides what this member refuses. `timeout_s` is the configured election timeout.
 

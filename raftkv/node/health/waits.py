@@ -25,7 +25,7 @@ from typing import Final
 from raftkv.node.health.entry_ages import EntryAges
 from raftkv.node.health.health import HealthSample
 from raftkv.node.health.peer_table import PeerTable
-from raftkv.node.health.serving import REFUSE_AFTER_S, Trouble
+from raftkv.node.health.serving import NO_TROUBLE, REFUSE_AFTER_S, Trouble
 from raftkv.raft import Raft
 from raftkv.raft.quorum import has_quorum, quorum_value
 
@@ -58,7 +58,7 @@ class Waits:
         self._has_caught_up = False
         self._term = raft.term
         self._known = EntryAges(0, 0.0)
-        self._trouble = Trouble()
+        self._trouble = NO_TROUBLE
         self.patience_s = math.inf
 
     @property
@@ -86,7 +86,7 @@ class Waits:
         if is_excused:
             self._excused_at = self._now_s
         behind_s = self._behind_s(done_index)
-        self.patience_s, trouble = math.inf, Trouble()
+        self.patience_s, trouble = math.inf, NO_TROUBLE
         if raft.leader == raft.node_id:
             self._lead(max(behind_s, signs.log_write_s, signs.starved_s))
         # A report from before the election counts, too, because the next one might wait behind large messages.

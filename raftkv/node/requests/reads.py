@@ -73,7 +73,7 @@ class Reads:
         """Move all waiting reads into a new round, and return the context to pass to `Raft.read_index`. Returns None if
         no read waits, or if they must wait for earlier rounds.
         """
-        if not self.waiting or len(self._asked) >= self._window.size or (self._gets and not self._window.is_widened):
+        if (self._asked and len(self._asked) >= self._window.size) or (self._gets and not self._window.is_widened):
             return None
         self.waiting = [read for read in self.waiting if not read.future.done()]
         if not self.waiting:
@@ -113,7 +113,9 @@ class Reads:
             else:
                 later.append((index, reads))
         self.confirmed = later
-        self._gets.update([read for read in ready if read.weight == 1])
+        for read in ready:
+            if read.weight == 1:
+                self._gets.add(read)
         return ready
 
     def begin(self, reads: list[Read]) -> None:

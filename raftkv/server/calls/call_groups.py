@@ -144,7 +144,7 @@ class CallGroups(Generic[T]):
         self._carry_out = handler.carry_out
         self._counts = counts
         self._hold_s = hold_s
-        self._is_crowded = is_crowded if handler.writes else lambda: False
+        self._is_crowded = is_crowded if handler.writes else None
         self._loop = asyncio.get_running_loop()
         self._groups: dict[_Key, _Group[T]] = {}
         self._under_way = 0
@@ -155,7 +155,7 @@ class CallGroups(Generic[T]):
 
     def add(self, request: T, size: int, call: PendingCall, caller: Caller) -> None:
         """Add a call to a group, which is processed and answered soon."""
-        connection = call.connection if self._is_crowded() else SEVERAL
+        connection = call.connection if self._is_crowded is not None and self._is_crowded() else SEVERAL
         if self._is_lone and not self._under_way and not self._groups:
             self._serve(_Group([request], [call], size), caller, connection)
             return
@@ -172,13 +172,10 @@ class CallGroups(Generic[T]):
 
     def refuse(self, call: PendingCall, error: RequestError) -> None:
         """Send an error to a call that joins no group."""
-        self._count_started(1)
+        self._counts.started += 1
+        self._counts.received += 1
         self._counts.handled[error.code] += 1
         call.fail(error)
-
-    def _count_started(self, count: int) -> None:
-        self._counts.started += count
-        self._counts.received += count
 
     def _serve_waiting(self, group: _Group[T], key: _Key) -> None:
         if self._groups.get(key) is group:
@@ -188,7 +185,8 @@ class CallGroups(Generic[T]):
     def _serve(self, group: _Group[T], caller: Caller, connection: str) -> None:
         count, was_idle = len(group.calls), not self._under_way
         self._under_way += 1
-        self._count_started(count)
+        self._counts.started += count
+        self._counts.received += count
         together = Together(group.requests, caller, self._hold_s(group.calls[0].deadline), connection)
         self._carry_out(together, partial(self._answer, group, self._loop.time()))
         # Calls that are answered at once never overlap, so they would always look like those of a lone caller.
@@ -210,10 +208,8 @@ class CallGroups(Generic[T]):
                 call.fail(answer)
                 handled[answer.code] += 1
             else:
-                call.answer(answer)
+                call.answer(answer, is_alone=len(calls) == 1)
                 answered_count += 1
-        if len(calls) == 1:
-            calls[0].flush()
         self._counts.durations.add(self._loop.time() - began, len(calls))
         if answered_count:
             handled[Code.OK] += answered_count

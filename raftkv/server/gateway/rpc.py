@@ -81,6 +81,9 @@ class JsonCall:
     its own certificate to the gRPC server, not the client's.)
     """
 
+    def write_now(self, response: bytes) -> bool:
+        return False
+
     async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
         async with asyncio.timeout(stalled_s):
             await self.send(response)
@@ -110,16 +113,13 @@ class _PendingJsonCall:
         self.metadata = call.metadata
         self.response: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
 
-    def answer(self, response: Response) -> None:
+    def answer(self, response: Response, *, is_alone: bool = False) -> None:
         if not self.response.done():
             self.response.set_result(response)
 
     def fail(self, error: RequestError) -> None:
         if not self.response.done():
             self.response.set_exception(error)
-
-    def flush(self) -> None:
-        """Do nothing, because the task that handles the request sends the HTTP response."""
 
 
 class Rpcs:

@@ -84,6 +84,9 @@ class PageCall:
         self.identity: Identity | None = None
         self.metadata: Metadata = tuple((name, value) for name, value in exchange.headers if name == "authorization")
 
+    def write_now(self, response: bytes) -> bool:
+        return False
+
     async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
         raise AssertionError("a report is one answer")
 

@@ -77,6 +77,9 @@ class InnerWatch:
         """Return a unique connection name, so that limits per connection do not affect this watch."""
         return f"inner:{id(self):x}"
 
+    def write_now(self, response: bytes) -> bool:
+        return False
+
     async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
         async with asyncio.timeout(stalled_s):
             await self._responses.put(whole(response))

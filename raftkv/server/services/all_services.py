@@ -88,7 +88,7 @@ class AllServices:
             node, limits, turns, gate.audit, min_ttl_s=ttl_s, cluster_version=lambda: parts.versions.present
         )
         hold_s = HOLD_BASE_S + 2 * max(config.election_timeout_ms / 1000, HOLD_ELECTION_MIN_S)
-        self._batches = BatchStreams(self._store.batch)
+        self._batches = BatchStreams(self._store.batch, self._store.begin_lone)
         self.leases = LeaseService(
             node,
             limits,

@@ -1,6 +1,7 @@
 """Serves the batches that a client sends on one gRPC stream. They are processed in parallel, and answered in any order.
 
     frames ─► reader ─► a task for each batch ─► carry_out ─► its response, one at a time ─► the client
+                     └───► a lone get or put ─────► begin_lone ─────────────────────────────────┘
 
 A batch is in progress from its arrival until its response is sent. While a stream has the maximum number in progress,
 the server reads no more from it. A client that reads nothing of a response for STALLED_S counts as disconnected. These
@@ -15,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from functools import partial
 from typing import Final
 
 from raftkv import wire
@@ -26,6 +28,7 @@ from raftkv.errors import (
 )
 from raftkv.net.listeners.call import Call, Response
 from raftkv.net.listeners.rpc import parsed
+from raftkv.node.requests.deadlines import Reply
 from raftkv.pb import store_pb2
 from raftkv.pb.encode_responses import batch_response_head
 from raftkv.server.calls import dispatch
@@ -46,13 +49,16 @@ _TAKEN: Final = store_pb2.NumberedResponse().SerializeToString()
 
 CarryOut = Callable[[bytes, Context], Awaitable[list[bytes]]]
 """Takes an encoded BatchRequest. Returns the pieces of an encoded BatchResponse, or raises RequestError."""
+BeginLone = Callable[[bytes, Context, Callable[[list[bytes]], None]], Reply | None]
+"""See `StoreService.begin_lone`."""
 
 
 class BatchStreams:
     """Serves all streams of batches that clients open to a node."""
 
-    def __init__(self, carry_out: CarryOut) -> None:
+    def __init__(self, carry_out: CarryOut, begin_lone: BeginLone = lambda *_: None) -> None:
         self._carry_out = carry_out
+        self._begin_lone = begin_lone
         self._streams: OpenStreams[_Stream] = OpenStreams(
             per_connection_max=STREAMS_PER_CONNECTION_MAX,
             too_many=TOO_MANY_STREAMS,
@@ -61,7 +67,7 @@ class BatchStreams:
 
     async def serve(self, requests: AsyncIterator[bytes], call: Call, context: Context) -> None:
         """Serve one stream of batches."""
-        stream = _Stream(self._carry_out, call, context)
+        stream = _Stream(self._carry_out, self._begin_lone, call, context)
         with self._streams.admitted(call, stream):
             await call.write(_TAKEN)
             await stream.run(requests)
@@ -79,12 +85,15 @@ class BatchStreams:
 class _Stream:
     """One stream of batches, with the batches in progress."""
 
-    def __init__(self, carry_out: CarryOut, call: Call, context: Context) -> None:
+    def __init__(self, carry_out: CarryOut, begin_lone: BeginLone, call: Call, context: Context) -> None:
         self._carry_out = carry_out
+        self._begin_lone = begin_lone
         self._call = call
         self._context = context
         self.untaken_bytes = 0
         self._under_way: set[asyncio.Task[None]] = set()
+        self._lone: Reply | None = None
+        """The batch without a task. It begins only while no other one is in progress."""
         self._has_room = asyncio.Event()
         self._writing = asyncio.Lock()
         self._reading: asyncio.Task[None] | None = None
@@ -103,9 +112,15 @@ class _Stream:
         reading = self._reading = asyncio.create_task(self._read(requests), name="raftkv-batches-reader")
         try:
             await asyncio.wait([reading])
+            while self._lone is not None and self._broken_by is None:
+                self._has_room.clear()
+                await self._has_room.wait()
             if self._under_way and self._broken_by is None:
                 await asyncio.wait(self._under_way, return_when=asyncio.FIRST_EXCEPTION)
         finally:
+            if self._lone is not None:
+                self._lone.cancel()
+                self._lone = None
             tasks = [reading, *self._under_way]
             for task in tasks:
                 task.cancel()
@@ -133,14 +148,24 @@ class _Stream:
         under_way = self._under_way
         try:
             async for raw in requests:
-                task = _begun(self._answer(parsed(store_pb2.NumberedRequest.FromString, raw)))
-                under_way.add(task)
-                task.add_done_callback(self._landed)
-                while len(under_way) >= UNDER_WAY_MAX:
+                request = parsed(store_pb2.NumberedRequest.FromString, raw)
+                context = self._context_of(request)
+                is_alone = self._lone is None and not under_way
+                respond = partial(self._answer_lone, request.number)
+                if is_alone and (reply := self._begin_lone(request.batch, context, respond)) is not None:
+                    self._lone = None if reply.done() else reply
+                else:
+                    self._begin(self._answer(request, context))
+                while len(under_way) + (self._lone is not None) >= UNDER_WAY_MAX:
                     self._has_room.clear()
                     await self._has_room.wait()
         except RequestError as error:
             self._ends_with = self._ends_with or error
+
+    def _begin(self, work: Coroutine[None, None, None]) -> None:
+        task = _begun(work)
+        self._under_way.add(task)
+        task.add_done_callback(self._landed)
 
     def _landed(self, task: asyncio.Task[None]) -> None:
         self._under_way.discard(task)
@@ -150,18 +175,23 @@ class _Stream:
             assert self._reading is not None, "the batch has not been read"
             self._reading.cancel()
 
-    async def _answer(self, request: store_pb2.NumberedRequest) -> None:
-        """Process a batch and send its response. Raises DeadlineExceeded if the client does not read it."""
-        answer = store_pb2.NumberedResponse(number=request.number)
-        encoded: Response
+    def _answer_lone(self, number: int, response: list[bytes]) -> None:
+        self._lone = None
+        self._has_room.set()
+        encoded, size = _numbered(number, response)
+        if self._writing.locked() or isinstance(encoded, list) or not self._call.write_now(encoded):
+            self._begin(self._send(encoded, size))
+
+    async def _answer(self, request: store_pb2.NumberedRequest, context: Context) -> None:
         try:
-            response = await self._carry_out(request.batch, self._context_of(request))
-            size = sum(map(len, response))
-            pieces = [answer.SerializeToString() + batch_response_head(size), *response]
-            encoded = pieces if size >= LARGE_BYTES else b"".join(pieces)
+            encoded, size = _numbered(request.number, await self._carry_out(request.batch, context))
         except RequestError as error:
-            answer.failure.CopyFrom(wire.encode_error(error))
-            size, encoded = 0, answer.SerializeToString()
+            failure = store_pb2.NumberedResponse(number=request.number, failure=wire.encode_error(error))
+            encoded, size = failure.SerializeToString(), 0
+        await self._send(encoded, size)
+
+    async def _send(self, encoded: Response, size: int) -> None:
+        """Raises DeadlineExceeded if the client does not read the response."""
         self.untaken_bytes += size
         async with self._writing:
             self.untaken_bytes -= size  # From now on, the connection counts the bytes of this response.
@@ -175,6 +205,13 @@ class _Stream:
             return self._context
         caller, _, address, common_name = self._context
         return Context(caller, min(time_budget_s(request.hold_ms / 1000), HOLD_MAX_S), address, common_name)
+
+
+def _numbered(number: int, response: list[bytes]) -> tuple[Response, int]:
+    """Return the message with the response to a batch, and the size of that response."""
+    size = sum(map(len, response))
+    pieces = [store_pb2.NumberedResponse(number=number).SerializeToString() + batch_response_head(size), *response]
+    return pieces if size >= LARGE_BYTES else b"".join(pieces), size
 
 
 def _begun(work: Coroutine[None, None, None]) -> asyncio.Task[None]:

@@ -28,9 +28,11 @@ from raftkv.errors import (
 )
 from raftkv.net.listeners.rpc import parsed
 from raftkv.node import Node
+from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.proposals import BATCH_COMMANDS_MAX
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.encode_responses import answer_head, put_answers
+from raftkv.pb.fast_parse import plain_key
 from raftkv.server.audit import AuditLog
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
@@ -53,6 +55,8 @@ JOB_GETS_MAX = 256
 """Maximum number of gets in one step of the state machine's thread. A range counts as `JOB_GETS_PER_RANGE` gets."""
 JOB_GETS_PER_RANGE = 64
 JOB_BYTES = 1024 * 1024
+LONE_BYTES_MAX = 16 * 1024
+"""A larger batch takes the general way without a look at its commands."""
 QUIET_S = 0.05
 SEND_AWAY_MAX_S = 0.4
 
@@ -91,6 +95,38 @@ class StoreService:
         began = self._asked_at = loop.time()
         while (left_s := min(self._asked_at + QUIET_S, began + SEND_AWAY_MAX_S) - loop.time()) > 0:  # noqa: ASYNC110 - the loop waits for time to pass
             await asyncio.sleep(left_s)
+
+    def begin_lone(self, raw: bytes, context: Context, respond: Callable[[list[bytes]], None]) -> Reply | None:
+        """Like `batch` without a task, for one plain put or linearizable get. Returns None for all other batches.
+
+        `respond` gets the response, possibly before this call returns.
+        """
+        node, limits, serving = self._node, self._limits, self._node.serving
+        is_calm = self._audit is None and not (serving.is_stopping or serving.reason or limits.is_evicting())
+        if not (is_calm and len(raw) <= LONE_BYTES_MAX and limits.admits(len(raw))):
+            return None
+        try:
+            request = _parse(raw)
+        except RequestError:
+            return None
+        if len(request.commands) != 1:
+            return None
+
+        def complete(answers: Sequence[Any] | RequestError) -> None:
+            answers = [answers] if isinstance(answers, RequestError) else answers
+            respond([*_respond(node, request, answers, limits), _version_field(self._cluster_version())])
+
+        caller, timeout_s = context.caller, context.hold_s
+        if plain_puts(request, raw) is not None:
+            commands = request.SerializeToString()
+            return node.submit_then(
+                commands, 1, complete, caller=caller, timeout_s=timeout_s, connection=context.address
+            )
+        if type(key := plain_key(request.commands[0].range.SerializeToString())) is bytes:
+            return node.read_then(
+                lambda machine: machine.gets([key], caller), complete, timeout_s=timeout_s, is_short=True
+            )
+        return None
 
     async def batch(self, raw: bytes, context: Context) -> list[bytes]:
         """Process the operations of a batch independently. Returns the pieces of the serialized BatchResponse.
@@ -310,7 +346,7 @@ def _respond(node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any]
     just the revision. Large answers become separate pieces and are not copied, which works because protobuf merges
     concatenated messages.
     """
-    if isinstance(answers, PutResponses):
+    if type(answers) is PutResponses:
         return [header_bytes(node, 0), put_answers(answers.revisions)]
     pieces: list[bytes] = []
     response = store_pb2.BatchResponse(header=header(node, 0))

@@ -60,28 +60,28 @@ class DeferredDeletions:
     """All large deletions for which tombstones must still be written to the index."""
 
     def __init__(self) -> None:
-        self._deletions: list[_Deletion] = []
+        self.pending: list[_Deletion] = []
         """Deletions with unwritten tombstones, in the order of their revisions."""
 
     def __bool__(self) -> bool:
-        return bool(self._deletions)
+        return bool(self.pending)
 
     def clear(self) -> None:
         """Drop all deferred deletions, because the writes since the last commit were undone."""
-        self._deletions.clear()
+        self.pending.clear()
 
     def add(self, main: int, sub: int, keys: Sequence[bytes], *, has_leases: bool) -> None:
         """Record the deletion of existing keys, in ascending order, at revision `main` from change number `sub` on.
         `has_leases` tells whether any of the keys has a lease. Such a key is detached from its lease when its tombstone
         is written.
         """
-        self._deletions.append(_Deletion(main, sub, keys, has_leases))
+        self.pending.append(_Deletion(main, sub, keys, has_leases))
 
     # --- reads --------------------------------------------------------------------------------------------------------
 
     def revision_of(self, key: bytes) -> int | None:
         """Return the revision at which a key was deleted, if its tombstone is not written yet; otherwise None."""
-        for deletion in self._deletions:
+        for deletion in self.pending:
             if deletion.find(key) is not None:
                 return deletion.main
         return None
@@ -91,24 +91,24 @@ class DeferredDeletions:
         and `versions` are their latest versions in the index.
         """
         deleted: dict[bytes, bytes] = {}
-        for deletion in self._deletions:
+        for deletion in self.pending:
             if gone := deletion.between(keys[0], keys[-1]):
                 deleted |= dict.fromkeys(gone, VERSION.pack(deletion.main, 0, 0, 0, 0, 0))
         return list(map(deleted.get, keys, versions)) if deleted else versions
 
     def without_deleted(self, keys: list[bytes]) -> list[bytes]:
         """Return `keys`, which must be in ascending order, without those whose tombstones are still to be written."""
-        deleted = {key for one in self._deletions for key in one.between(keys[0], keys[-1])} if keys else None
+        deleted = {key for one in self.pending for key in one.between(keys[0], keys[-1])} if keys else None
         return [key for key in keys if key not in deleted] if deleted else keys
 
     @property
     def first_revision(self) -> int:
         """The lowest revision with a deletion whose tombstones are not completely written."""
-        return self._deletions[0].main
+        return self.pending[0].main
 
     def first_from(self, revision: int) -> Record | None:
         """Return the first unwritten tombstone with a revision of at least `revision`."""
-        for deletion in self._deletions:
+        for deletion in self.pending:
             if deletion.main >= revision:
                 return deletion.main, deletion.sub + deletion.position
         return None
@@ -117,7 +117,7 @@ class DeferredDeletions:
 
     def take(self, key: bytes) -> Tombstones | None:
         """Remove and return the unwritten tombstone of a key, if there is one. The caller must write it at once."""
-        for deletion in self._deletions:
+        for deletion in self.pending:
             position = deletion.find(key)
             if position is not None:
                 deletion.written.add(position)
@@ -126,11 +126,11 @@ class DeferredDeletions:
 
     def take_next(self, count: int) -> Tombstones:
         """Remove and return up to `count` unwritten tombstones. The caller must write them at once."""
-        deletion = self._deletions[0]
+        deletion = self.pending[0]
         start = deletion.position
         end = deletion.position = min(start + count, len(deletion.keys))
         if end == len(deletion.keys):
-            del self._deletions[0]
+            del self.pending[0]
         left = [one for one in range(start, end) if one not in deletion.written]
         keys = [deletion.keys[one] for one in left]
         return deletion.main, [deletion.sub + one for one in left], keys, deletion.has_leases

@@ -55,7 +55,7 @@ class Allowance:
         """If `bytes_max` or `keys_max` is set, it replaces the default limit."""
         self._keys = self._keys_max = KEYS_MAX if keys_max is None else keys_max
         self._bytes = self._bytes_max = BYTES_MAX if bytes_max is None else bytes_max
-        self._before = self.left
+        self._before = self._keys, self._bytes
         self._break_at = self._keys - STEP_KEYS, self._bytes - STEP_BYTES
 
     @property

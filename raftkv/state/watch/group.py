@@ -70,5 +70,4 @@ class WatcherGroup:
 
     def watching(self, key: bytes) -> list[Watcher]:
         """Return the watchers in this group that watch `key`."""
-        same_key = self._by_key.get(key, ())
-        return [*same_key, *self._by_range.at(key)] if self._by_range else list(same_key)
+        return [*self._by_key.get(key, ()), *self._by_range.at(key)]

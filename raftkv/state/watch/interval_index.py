@@ -64,8 +64,9 @@ class IntervalIndex(Generic[T]):
             del self._nodes[start, end]
             self._root = _remove(self._root, node)
 
-    def at(self, key: bytes) -> Iterator[T]:
+    def at(self, key: bytes) -> list[T]:
         """Return the values of all ranges that contain `key`."""
+        found: list[T] = []
         pending = [self._root]
         while pending:
             node = pending.pop()
@@ -74,8 +75,9 @@ class IntervalIndex(Generic[T]):
             if node.start <= key:  # If this range starts after the key, all ranges in the right subtree do, too.
                 pending.append(node.right)
                 if key < node.end:
-                    yield from node.values
+                    found += node.values
             pending.append(node.left)
+        return found
 
     def check(self) -> None:
         """Assert the invariants."""

@@ -50,6 +50,11 @@ def progress(header: rpc_pb2.ResponseHeader, watch_id: int) -> bytes:
     return rpc_pb2.WatchResponse(header=header, watch_id=watch_id).SerializeToString()
 
 
+def small(header: rpc_pb2.ResponseHeader, watch_id: int, events: Sequence[bytes]) -> bytes:
+    """Like `with_events`, in one piece."""
+    return b"".join((rpc_pb2.WatchResponse(header=header, watch_id=watch_id).SerializeToString(), *events))
+
+
 def with_events(
     header: rpc_pb2.ResponseHeader, watch_id: int, events: Sequence[bytes], *, fragment_bytes: int = 0
 ) -> Iterator[bytes | list[bytes]]:

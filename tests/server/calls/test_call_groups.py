@@ -14,14 +14,11 @@ class FakeCall:
     deadline = None
     result = None
 
-    def answer(self, response):
+    def answer(self, response, *, is_alone=False):
         self.result = response
 
     def fail(self, error):
         self.result = error
-
-    def flush(self):
-        """The result is already visible."""
 
 
 class Echo:

@@ -333,8 +333,8 @@ class Member:
     def advance(self) -> None:
         raft = self.raft
         self._pump()
-        while raft.has_ready():
-            self._carry_out(raft.ready())
+        while (ready := raft.take_ready()) is not None:
+            self._carry_out(ready)
             self._pump()
         self.checkers.after(self)
         self._note_configuration()

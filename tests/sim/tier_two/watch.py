@@ -24,10 +24,11 @@ def watch_core(member: Member) -> None:
     A node processes several inputs before it requests a Ready, and may have been the leader in between.
     """
     raft, checkers, world = member.raft, member.checkers, member.world
-    hand_out, step, propose_membership = raft.ready, raft.step, raft.propose_membership
+    hand_out, step, propose_membership = raft.take_ready, raft.step, raft.propose_membership
 
-    def ready() -> Ready:
-        result = hand_out()
+    def ready() -> Ready | None:
+        if (result := hand_out()) is None:
+            return None
         if world.trace is not None and (soft := result.soft_state) is not None:
             world.say(member, f"is {soft.role.value} in term {soft.term}, leader {soft.leader or '?'}")
         checkers.ready(member, result)
@@ -58,7 +59,7 @@ def watch_core(member: Member) -> None:
 
         setattr(raft, name, take)
 
-    raft.ready, raft.step = ready, watched_step  # type: ignore[method-assign]
+    raft.take_ready, raft.step = ready, watched_step  # type: ignore[method-assign]
     raft.propose_membership = watched_change  # type: ignore[method-assign]
     watched("saved")
 
