@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache
 
 from raftkv.pb import rpc_pb2
 from raftkv.pb.encode_responses import event_field
@@ -15,6 +16,7 @@ Header = Callable[[int], rpc_pb2.ResponseHeader]
 PROGRESS_ID = -1
 """Watch ID of the response to a progress request, which applies to all watches of the stream."""
 REFUSED_ID = -1
+HEADER_BYTES_MAX = 48
 
 
 def event_of(change: Change, *, previous: bool) -> bytes:
@@ -50,9 +52,9 @@ def progress(header: rpc_pb2.ResponseHeader, watch_id: int) -> bytes:
     return rpc_pb2.WatchResponse(header=header, watch_id=watch_id).SerializeToString()
 
 
-def small(header: rpc_pb2.ResponseHeader, watch_id: int, events: Sequence[bytes]) -> bytes:
-    """Like `with_events`, in one piece."""
-    return b"".join((rpc_pb2.WatchResponse(header=header, watch_id=watch_id).SerializeToString(), *events))
+@lru_cache(maxsize=1024)
+def id_field(watch_id: int) -> bytes:
+    return rpc_pb2.WatchResponse(watch_id=watch_id).SerializeToString()
 
 
 def with_events(
