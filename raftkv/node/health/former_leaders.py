@@ -28,7 +28,7 @@ class FormerLeaders:
 
     @property
     def is_waiting(self) -> bool:
-        return min(self._left_s.values(), default=math.inf) < math.inf
+        return bool(self._left_s)
 
     def replaced(self, node: NodeId) -> None:
         self._left_s[node] = math.inf
