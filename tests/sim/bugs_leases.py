@@ -14,7 +14,7 @@ from raftkv.state.mvcc.leases import Leases
 from tests.sim.planting import Planter, bug
 
 
-@bug(0, tier=2, seed=45)
+@bug(0, tier=2, seed=20)
 def deadline_does_not_allow_for_the_leaders_lead(plant: Planter) -> None:
     plant(commands, "_deadline_ms", lambda clock_ms, ttl_s: clock_ms + ttl_s * 1000)
 
@@ -35,7 +35,7 @@ def new_leader_counts_the_time_before_it_led(plant: Planter) -> None:
     plant(LeaderClock, "passed", passed)
 
 
-@bug(0, tier=2, seed=16)
+@bug(0, tier=2, seed=3)
 def time_stands_still_after_a_change_of_leaders(plant: Planter) -> None:
     original = LeaderClock.passed
 

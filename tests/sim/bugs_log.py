@@ -135,11 +135,16 @@ def match_index_goes_back(plant: Planter) -> None:
 
 @bug(10)
 def leader_counts_itself_before_its_disk(plant: Planter) -> None:
-    plant(
-        Leader,
-        "_match_index",
-        lambda self, state, node: state.log.last_index if node == state.node_id else self.replication.match_index(node),
-    )
+    original = Leader._advance_commit
+
+    def advance_commit(self: Leader, state: State) -> Any:
+        saved_index, state.log.saved_index = state.log.saved_index, state.log.last_index
+        try:
+            return original(self, state)
+        finally:
+            state.log.saved_index = saved_index
+
+    plant(Leader, "_advance_commit", advance_commit)
 
 
 @bug(10, seed=200, is_rare=True)

@@ -83,7 +83,7 @@ def a_voter_waits_for_the_snapshot_of_a_spare(plant: Planter) -> None:
     plant(SnapshotSender, "_send", send)
 
 
-@bug(0, tier=4, seed=130, is_rare=True)
+@bug(0, tier=4, seed=4638, is_rare=True)
 def a_replaced_leader_keeps_its_full_link(plant: Planter) -> None:
     plant(FormerLeaders, "replaced", nothing)
 

@@ -72,7 +72,7 @@ def runs_are_not_counted(plant: Planter) -> None:
     plant(data_dir, "_next_run", lambda found, random_bytes: replace(original(found, random_bytes), incarnation=1))
 
 
-@bug(12, tier=2, seed=81)
+@bug(12, tier=2, seed=43, is_rare=True)
 def state_ahead_of_its_log_is_not_noticed(plant: Planter) -> None:
     plant(recovery, "unapplied_entries", lambda machine, base, entries: entries)
 
@@ -94,7 +94,7 @@ def applied_index_is_committed_apart_from_the_data(plant: Planter) -> None:
     plant(StateMachine, "_prepare_commit", commit)
 
 
-@bug(49, tier=2, seed=0)
+@bug(49, tier=2, seed=2)
 def apply_looks_at_the_clock(plant: Planter) -> None:
     original = Application._apply_command
 
@@ -112,12 +112,12 @@ def apply_looks_at_the_clock(plant: Planter) -> None:
     plant(application, "plain_puts", nothing)
 
 
-@bug(50, tier=2)
+@bug(50, tier=2, seed=1)
 def batch_that_is_proposed_again_takes_effect_again(plant: Planter) -> None:
     plant(Origins, "admit", lambda self, origin, incarnation, sequence, settled_below: True)
 
 
-@bug(48, tier=2)
+@bug(48, tier=2, seed=1)
 def a_failed_commit_loses_the_entries_that_were_applied_inside_it(plant: Planter) -> None:
     """Only the entries of the commit itself are applied again, and the state then claims to have all."""
     original = StateMachine.take_back
@@ -132,7 +132,7 @@ def a_failed_commit_loses_the_entries_that_were_applied_inside_it(plant: Planter
     plant(StateMachine, "take_back", take_back)
 
 
-@bug(48, tier=2)
+@bug(48, tier=2, seed=76, is_rare=True)
 def entries_that_were_applied_inside_a_commit_count_as_durable(plant: Planter) -> None:
     original = StateMachine._committed
     plant(StateMachine, "_committed", lambda self, index, began: original(self, self.applied_index, began))
@@ -149,7 +149,7 @@ def snapshot_forgets_who_has_had_what_applied(plant: Planter) -> None:
     plant(StateMachine, "install", install)
 
 
-@bug(50, tier=2, seed=2)
+@bug(50, tier=2, seed=8)
 def write_of_a_session_that_comes_again_takes_effect_again(plant: Planter) -> None:
     plant(Session, "is_new", lambda self, sequence: True)
     plant(Session, "are_new", lambda self, sequences, **_options: True)
@@ -178,7 +178,7 @@ def snapshot_is_announced_beyond_its_data(plant: Planter) -> None:
     plant(StateMachine, "prepare_snapshot", prepare)
 
 
-@bug(46, tier=2, seed=35, is_rare=True)
+@bug(46, tier=2, seed=76, is_rare=True)
 def log_starts_anew_before_the_snapshot_is_the_state(plant: Planter) -> None:
     plant(SaveQueue, "hold", nothing)
     plant(SaveQueue, "is_holding", property(lambda self: False))
@@ -197,7 +197,7 @@ def log_is_compacted_to_what_is_not_committed(plant: Planter) -> None:
 # Results for clients
 
 
-@bug(29, tier=2)
+@bug(29, tier=2, seed=1)
 def reads_are_answered_from_what_is_there(plant: Planter) -> None:
     plant(Node, "read", Node.read_local)
 
@@ -231,7 +231,7 @@ def timeout_is_reported_as_a_failure(plant: Planter) -> None:
     plant(Requests, "_expire", expire)
 
 
-@bug(50, tier=2)
+@bug(50, tier=2, seed=1)
 def batch_that_is_proposed_again_counts_as_another(plant: Planter) -> None:
     original = Proposals.unresolved
 
