@@ -210,6 +210,20 @@ def test_queued_puts_and_gets_are_done_when_a_commit_begins(bench: Bench) -> Non
 
 
 @pytest.mark.long
+def test_a_new_watch_does_not_make_puts_wait_for_a_commit(bench: Bench) -> None:
+    bench.applier.apply([batch(1, put(b"a"))])
+    bench.next(Applied)
+
+    with bench.commit():
+        bench.applier.call(lambda machine: machine.revision, print, is_ordered=True)
+        bench.applier.observe(lambda machine: JobDone(print, -machine.revision))
+        bench.applier.apply([batch(2, put(b"b"))])
+
+        assert [bench.next(JobDone).result for _ in range(2)] == [2, -2]
+        assert (bench.next(Applied).index, bench.next(JobDone).result) == (2, -3)
+
+
+@pytest.mark.long
 def test_a_get_does_not_overtake_an_entry_that_waits_for_a_commit(bench: Bench) -> None:
     bench.applier.apply([batch(1, put(b"a"))])
     bench.next(Applied)
@@ -294,7 +308,7 @@ def test_an_idle_node_applies_a_watched_put_on_the_loop(bench: Bench) -> None:
     assert ran_on == [threading.get_ident()]
 
 
-def test_an_observer_sees_a_put_that_the_loop_applied_before_it_began(tmp_path: Path) -> None:
+def test_an_observer_sees_a_put_that_was_given_before_it_began(tmp_path: Path) -> None:
     """Otherwise, a new watch gets the event of this put only after another write."""
     machine = open_machine(tmp_path)
     applier = ApplyQueue(machine, lambda _: None, wanted=US)
@@ -304,11 +318,11 @@ def test_an_observer_sees_a_put_that_the_loop_applied_before_it_began(tmp_path: 
     applier.pause()
     applier.apply([batch(1, put(b"key"))])
     applier.resume()
-    applier.work()
-
-    assert seen == [b"v"]
     applier.finish()
-    applier.work()
+    while applier.work():
+        pass
+
+    assert seen == [None, b"v"]
 
 
 def test_a_put_on_the_loop_does_not_overtake_an_earlier_job(tmp_path: Path) -> None:

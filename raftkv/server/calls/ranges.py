@@ -121,7 +121,7 @@ class RangeReading:
     def close(self, node: Node) -> None:
         """Release the resources of an unfinished read, on the state machine's thread."""
         if self._rest is not None:
-            node.run(lambda _: self._close(), is_ordered=False)
+            node.run(lambda _: self._close())
 
     def read_on(self, _machine: StateMachine) -> None:
         """Read the next part of the range on the state machine's thread."""

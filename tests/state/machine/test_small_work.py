@@ -186,6 +186,18 @@ def test_an_entry_inside_a_commit_is_durable_only_after_the_next(machine, tmp_pa
     assert machine.durable_index == before + 1
 
 
+def test_a_snapshot_contains_a_repeated_batch_that_was_small_work(machine, tmp_path):
+    repeated = batch(machine.applied_index + 1, put(b"old", b"2"), sequence=machine.applied_index)
+    machine.commit()
+    machine.lend()
+    assert machine.apply_small([repeated], US)[0] == 1
+    machine.take_back()
+
+    meta = machine.prepare_snapshot()(tmp_path / "snapshot")
+
+    assert (meta.index, machine.durable_index, get(machine, b"old")) == (repeated.index, repeated.index, b"1")
+
+
 def test_a_full_disk_loses_no_entry_that_was_applied_inside_the_commit(machine, monkeypatch):
     fail_next_commit(monkeypatch, DiskFullError("the disk is full"))
 
