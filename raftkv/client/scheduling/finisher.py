@@ -42,6 +42,8 @@ class Finisher:
         return await result
 
     async def _send(self, group: _Group) -> None:
+        if not group:  # An eager task begins before the first job is added.
+            await asyncio.sleep(0)
         self._close(group)
         if len(group) == 1 and not group[0][1].cancelled():  # A cancelled caller would send nothing.
             _resolve(group, False)

@@ -441,3 +441,33 @@ def test_a_worker_that_dies_in_the_last_attempt_after_a_failure_is_named(kv, nam
 
     job = kv.queue(name).find(job_id)
     assert ("died" in job.error, job.worker is None) == (True, False)
+
+
+async def test_a_job_is_finished_if_the_task_that_sends_its_end_begins_eagerly(node, name, monkeypatch):
+    """Imitates `asyncio.eager_task_factory`, which Python 3.11 lacks."""
+
+    class Begun:
+        def __init__(self, work):
+            self.steps = work.__await__()
+            self.first = next(self.steps)
+
+        def __await__(self):
+            yield self.first
+            yield from self.steps
+
+    async def continued(begun):
+        await begun
+
+    def spawn_eagerly(engine, work):
+        return spawn(engine, continued(Begun(work)) if "Finisher" in work.__qualname__ else work)
+
+    spawn = Engine.spawn
+    monkeypatch.setattr(Engine, "spawn", spawn_eagerly)
+    monkeypatch.setattr("raftkv.client.scheduling.worker.AHEAD_S", WAIT_S)
+    monkeypatch.setattr("raftkv.client.scheduling.worker.HOLD_S", WAIT_S)
+    async with raftkv.aio.connect(node, timeout=WAIT_S) as kv, asyncio.timeout(WAIT_S):
+        queue = kv.queue(name, ttl=600)
+        for _ in range(await queue.put_many(range(10))):
+            await (await queue.get()).done()
+
+        assert await queue.count() == 0
