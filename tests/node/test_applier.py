@@ -237,6 +237,39 @@ def test_a_get_does_not_overtake_an_entry_that_waits_for_a_commit(bench: Bench) 
     assert bench.next(JobDone).result is None
 
 
+@pytest.mark.parametrize(("commit_s", "commit_bytes"), [(10.0, 1 << 20), (0.0, 1)], ids=["slow", "large"])
+def test_a_long_job_waits_for_one_commit_although_puts_make_the_next_one_due(tmp_path, commit_s, commit_bytes):
+    clock, seen = Clock(), []
+    machine = open_machine(tmp_path, clock=clock, memory_index_from=1, commit_bytes=commit_bytes)
+    while machine.upkeep.do_some():
+        pass
+    applier = ApplyQueue(machine, lambda _: None, wanted=US)
+    write_commit = machine.write_commit
+
+    def write_beside_jobs():
+        applier.apply([batch(2, put(b"b"))])
+        for _ in range(3):
+            applier.call(lambda machine: seen.append(list(everything(machine))), print)
+        clock.now_s += commit_s
+        write_commit()
+
+    applier.apply([batch(1, put(b"a"))])
+    applier.call(lambda _: setattr(clock, "now_s", clock.now_s + 10), print)
+    while applier.committing_index is None:
+        applier.work(wait_s=0)
+    machine.write_commit = write_beside_jobs
+    applier.work(wait_s=0)
+    machine.write_commit = write_commit
+    while applier.backlog and applier.committing_index is None:
+        applier.work(wait_s=0)
+
+    assert seen == [[b"a", b"b"]] * 3
+    assert applier.committing_index == (None if commit_s else 2)
+    applier.finish()
+    while applier.work(wait_s=0):
+        pass
+
+
 def rests(bench: Bench) -> bool:
     """Whether its thread waits for something to do."""
     is_free = bench.applier._state_lock.acquire(timeout=WAIT_S)
