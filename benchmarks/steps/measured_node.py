@@ -17,7 +17,7 @@ import sys
 import threading
 import time
 from collections import Counter
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from types import FrameType
 from typing import Any, Final
 
@@ -107,7 +107,7 @@ async def measured(program: Coroutine[Any, Any, Any]) -> Any:
 
 
 def install() -> None:
-    run_on_loop, work, commit = uvloop.run, ApplyQueue.work, StateMachine.commit
+    run_on_loop, work = uvloop.run, ApplyQueue.work
 
     def measured_work(self: ApplyQueue, **options: Any) -> bool:
         THREAD.begin()
@@ -115,15 +115,19 @@ def install() -> None:
         THREAD.end()
         return is_open
 
-    def measured_commit(self: StateMachine) -> None:
-        THREAD.end()
-        THREAD.begin()
-        commit(self)
-        THREAD.end()
-        THREAD.begin()
+    def as_own_step(method: Callable[..., None]) -> Callable[..., None]:
+        def step(self: StateMachine, **options: Any) -> None:
+            THREAD.end()
+            THREAD.begin()
+            method(self, **options)
+            THREAD.end()
+            THREAD.begin()
+
+        return step
 
     ApplyQueue.work = measured_work  # type: ignore[method-assign]
-    StateMachine.commit = measured_commit  # type: ignore[method-assign]
+    for name in ("commit", "begin_commit"):
+        setattr(StateMachine, name, as_own_step(getattr(StateMachine, name)))
     uvloop.run = lambda program: run_on_loop(measured(program))  # type: ignore[assignment]
     threading.Thread(target=sample_threads, daemon=True).start()
 

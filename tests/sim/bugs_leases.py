@@ -35,7 +35,7 @@ def new_leader_counts_the_time_before_it_led(plant: Planter) -> None:
     plant(LeaderClock, "passed", passed)
 
 
-@bug(0, tier=2, seed=3)
+@bug(0, tier=2, seed=20)
 def time_stands_still_after_a_change_of_leaders(plant: Planter) -> None:
     original = LeaderClock.passed
 
@@ -45,7 +45,7 @@ def time_stands_still_after_a_change_of_leaders(plant: Planter) -> None:
     plant(LeaderClock, "passed", passed)
 
 
-@bug(0, tier=2, seed=36)
+@bug(0, tier=2, seed=2)
 def renewal_is_answered_and_forgotten(plant: Planter) -> None:
     def put(self: Leases, lease: object) -> None:
         if self.get(lease.id) is None:  # type: ignore[attr-defined]

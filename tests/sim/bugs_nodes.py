@@ -72,7 +72,7 @@ def runs_are_not_counted(plant: Planter) -> None:
     plant(data_dir, "_next_run", lambda found, random_bytes: replace(original(found, random_bytes), incarnation=1))
 
 
-@bug(12, tier=2, seed=43, is_rare=True)
+@bug(12, tier=2, seed=40, is_rare=True)
 def state_ahead_of_its_log_is_not_noticed(plant: Planter) -> None:
     plant(recovery, "unapplied_entries", lambda machine, base, entries: entries)
 
@@ -132,7 +132,7 @@ def a_failed_commit_loses_the_entries_that_were_applied_inside_it(plant: Planter
     plant(StateMachine, "take_back", take_back)
 
 
-@bug(48, tier=2, seed=76, is_rare=True)
+@bug(48, tier=2, seed=45, is_rare=True)
 def entries_that_were_applied_inside_a_commit_count_as_durable(plant: Planter) -> None:
     original = StateMachine._committed
     plant(StateMachine, "_committed", lambda self, index, began: original(self, self.applied_index, began))

@@ -21,5 +21,6 @@ if __name__ == "__main__":
         return apply(*arguments, **options)
 
     StateMachine.apply_in_steps = apply_late
+    StateMachine.apply_small = lambda *_: (0, [], None)  # The event loop leaves all entries to the thread.
     sys.argv[1:1] = ["serve"]
     main()

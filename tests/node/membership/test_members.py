@@ -209,6 +209,8 @@ async def test_a_voter_is_never_removed_in_a_joint_phase_that_needs_it(tmp_path:
         removals = [entry for entry in raft.entries(raft.first_index) if entry.membership is not None and entry.data]
         assert [entry.membership for entry in removals] == [voters(1)]
         await members[1].put(b"after")
+        await eventually(members[2].node.stopped.done)
+        assert isinstance(members[2].node.stopped.exception(), MemberRemovedError)
 
 
 @pytest.mark.parametrize(
