@@ -68,11 +68,13 @@ class DueJobs:
         with suppress(RequestError):  # The next call of `move` reports it.
             for _ in range(LARGE_PAGES):
                 self.pauses_until = time.monotonic() + RIVAL_S
-                read = self._store.page(b"", b"\0", 1, time.time_ns(), LARGE_PAGE)
-                due = self._store.parse_page(await self._requests.transact(read)).due
+                (found,) = ranges_in(
+                    await self._requests.transact(self._store.read_due(time.time_ns(), LARGE_PAGE + 1))
+                )
+                due, count = [self._store.parse_due(one.key) for one in found.items], _safe_count(found.items)
                 if len(due) > DUE_PAGE and self._notice_rival(due):
                     return
-                if not _are_small(await self._move_page(due, LARGE_PAGE)) or len(due) <= LARGE_PAGE:
+                if not _are_small(await self._move_page(due, count)) or len(due) <= count:
                     return
 
     def _notice_rival(self, due: Sequence[tuple[int, bytes]]) -> bool:
@@ -113,6 +115,17 @@ class DueJobs:
         data = request.SerializeToString()
         is_moved = await self._requests.send(lambda: Operation(TXN, data, lambda response: response.succeeded))
         return _sizes(jobs) if is_moved else []
+
+
+def _safe_count(due: Sequence[KeyValue]) -> int:
+    """Return how many of these jobs to read at once: a page, or as many pages as are known to be small.
+
+    Many large jobs would fill a narrow link, so that no read ends in time.
+    """
+    for position, one in enumerate(due[:LARGE_PAGE]):
+        if not (one.value.isdigit() and _are_small([int(one.value)])):
+            return max(1, position // DUE_PAGE) * DUE_PAGE
+    return LARGE_PAGE
 
 
 def _are_small(sizes: list[int]) -> bool:

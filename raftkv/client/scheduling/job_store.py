@@ -4,7 +4,7 @@
     NAME/taken/KEY              the claim of a worker, on its lease; or, with an empty value, a short pause
     NAME/jobs.notes/KEY         the `Notes` of a job that was interrupted or has failed before
     NAME/jobs.delayed/KEY       a job that must not begin yet: its notes, a newline, and its value
-    NAME/jobs.due/TIME/KEY      the delayed jobs in the order in which they become due
+    NAME/jobs.due/TIME/KEY      the delayed jobs in the order of their due times; each with its size, since 0.7
     NAME/jobs.ids/ID            the KEY of the unfinished job that has an ID of the user's choice
     NAME/failed/ID              the value of a job that was given up; under its KEY if an earlier one has this ID
     NAME/failed.notes/ID        its notes
@@ -207,10 +207,8 @@ class JobStore:
 
     # Finding jobs.
 
-    def page(
-        self, start: bytes, end: bytes | None, limit: int, due_before_ns: int, due_page: int = DUE_PAGE
-    ) -> TxnRequest:
-        """Read up to `limit` jobs from the KEY `start` to `end` (None: no end), and one delayed job more than `due_page`."""
+    def page(self, start: bytes, end: bytes | None, limit: int, due_before_ns: int) -> TxnRequest:
+        """Read up to `limit` jobs from the KEY `start` to `end` (None: no end), and one delayed job more than `DUE_PAGE`."""
         reads = [
             RangeRequest(
                 key=area + start,
@@ -221,7 +219,7 @@ class JobStore:
             for area in (self.jobs, self.taken, self.notes)
         ]
         due_end = self._due_key(due_before_ns, b"")
-        reads.append(RangeRequest(key=self.due, range_end=due_end, limit=due_page + 1, keys_only=True))
+        reads.append(RangeRequest(key=self.due, range_end=due_end, limit=DUE_PAGE + 1, keys_only=True))
         return TxnRequest(success=[RequestOp(request_range=read) for read in reads])
 
     def parse_page(self, done: TxnResult) -> Page:
@@ -241,6 +239,11 @@ class JobStore:
         free_count = max(len(free), lists[0].count - lists[1].count)
         delayed = [self.parse_due(one.key) for one in due.items]
         return Page(done.revision, free, free_count, following, orphans, delayed, bool(taken))
+
+    def read_due(self, before_ns: int, limit: int) -> TxnRequest:
+        """Read the first keys below `NAME/jobs.due/`, with the sizes of their jobs."""
+        read = RangeRequest(key=self.due, range_end=self._due_key(before_ns, b""), limit=limit)
+        return TxnRequest(success=[RequestOp(request_range=read)])
 
     def parse_due(self, due_key: bytes) -> tuple[int, bytes]:
         """Return the due time and the KEY of a key below `NAME/jobs.due/`."""
@@ -419,10 +422,8 @@ class JobStore:
         return [] if (own_id := id_of(key)) == key else [_delete(self.ids + own_id)]
 
     def _delay(self, key: bytes, value: bytes, notes: Notes) -> list[RequestOp]:
-        return [
-            _put(self.delayed + key, b"%b\n%b" % (bytes(notes), value)),
-            _put(self._due_key(notes.due_ns, key), b""),
-        ]
+        delayed = b"%b\n%b" % (bytes(notes), value)
+        return [_put(self.delayed + key, delayed), _put(self._due_key(notes.due_ns, key), b"%d" % len(delayed))]
 
     def _due_key(self, due_ns: int, key: bytes) -> bytes:
         return b"%b%016x/%b" % (self.due, due_ns, key)

@@ -112,6 +112,24 @@ async def test_a_client_leaves_due_jobs_to_a_rival_until_that_one_stops(endpoint
     assert pages == [1, 2, 2, 3, 3, 4]
 
 
+@pytest.mark.parametrize("has_sizes", [True, False], ids=["today", "from 0.6"])
+async def test_large_jobs_behind_small_ones_are_read_one_page_at_a_time(endpoint, name, has_sizes):
+    """More of them would fill a narrow link, so that no read ends in time."""
+    async with raftkv.aio.connect(endpoint, timeout=WAIT_S) as kv:
+        await add_due(kv.queue(name), range(DUE_PAGE))
+        await add_due(kv.queue(name), ["x" * 10_000] * 3 * DUE_PAGE)
+        requests = QueueRequests(kv.sender, store := JobStore(name))
+        page = store.parse_page(await requests.transact(store.page(b"", b"\0", 1, time.time_ns())))
+        client = DueJobs(requests)
+        if not has_sizes:
+            await kv.put_many({one.key: b"" async for one in kv.range(prefix=store.due)})
+
+        await client.move(page.due, has_free_jobs=False)
+        await client._going_on
+
+        assert await kv.count(prefix=store.jobs) == 2 * DUE_PAGE
+
+
 def test_a_busy_worker_goes_on_moving_jobs_but_none_before_its_time(kv, name):
     queue = kv.queue(name, ttl=600)
     queue.put_many(range(LARGE_PAGE + 50), delay=0.001)
