@@ -10,7 +10,7 @@ from raftkv.errors import PeerError
 from raftkv.node.health.waits import UNANSWERED
 from raftkv.node.membership.transfer import hand_over
 from raftkv.node.requests.requests import HELD_READS_MAX
-from raftkv.pb import paths, rpc_pb2
+from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server.gateway.probes import Probes
 from raftkv.state.auth import NOBODY
 from tests.sim.tier_four.clients import Clients, dial_as_go_client
@@ -92,6 +92,8 @@ def test_the_first_watch_at_a_restarted_member_begins_after_the_writes_that_it_h
 
 
 def test_a_member_that_is_cut_off_holds_a_bounded_number_of_requests():
+    a_put = store_pb2.BatchRequest(commands=[{"put": {"key": b"k"}}]).SerializeToString()
+
     async def script(network, _clients, _leader, follower):
         node, refused, admitted = follower.node, [], 0
         network.cut.add(follower.address)
@@ -101,7 +103,7 @@ def test_a_member_that_is_cut_off_holds_a_bounded_number_of_requests():
                 node.read_then(lambda _: None, refused.append, timeout_s=60)
                 if node.admission.admit("flood"):
                     admitted += 1
-                    node.submit_then(b"", 1, lambda _: None, caller=NOBODY, timeout_s=60, connection="flood")
+                    node.submit_then(a_put, 1, lambda _: None, caller=NOBODY, timeout_s=60, connection="flood")
             await asyncio.sleep(0.1)
 
         assert not node.serving.refusal
