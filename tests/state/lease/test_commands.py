@@ -275,6 +275,7 @@ def test_expiring_a_lease_does_not_scan_all_leases(machine: StateMachine) -> Non
     """Expiring or renewing a lease takes as many steps in LMDB as with a single lease."""
     apply(machine, grant(1, 10), grant(2, 11))
     pass_time(machine, 1)
+    machine._store.leases.known.clear()  # As the many grants below do.
     few = [steps(lambda: one(machine, renew(2))), steps(lambda: pass_time(machine, END_MS))]
     now_ms = machine.clock.clock_ms
     for start in range(0, 100_000, 5_000):
