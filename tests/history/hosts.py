@@ -103,7 +103,15 @@ class Hosts:
         return done.stdout or done.stderr
 
     def json(self, *arguments: object, at: int = 1) -> Any:
-        return json.loads(self.cli(*arguments, "-w", "json", at=at, code=None))
+        """A node that starts, or is just being refused, does not answer for a moment."""
+        outputs: list[str] = []
+
+        def answers() -> bool:
+            outputs.append(self.cli(*arguments, "-w", "json", at=at, code=None))
+            return not outputs[-1].startswith("Error: no node answers")
+
+        wait_for(answers, f"an answer of n{at}")
+        return json.loads(outputs[-1])
 
     def wait_for_pair(self, at: int = 1) -> None:
         """Wait until either member of a pair may fail."""

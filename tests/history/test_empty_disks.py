@@ -24,7 +24,7 @@ def test_members_keep_their_data_beside_an_empty_cluster_with_the_same_flags(hos
 
     for number in (2, 3):
         hosts.nodes[number].wait_for("two clusters were created with the same flags")
-    wait_for(lambda: "was not mounted, mount it" in hosts.advice(at=1)[0])
+    wait_for(lambda: any("was not mounted, mount it" in one for one in hosts.advice(at=1)))
     for number in (2, 3):
         hosts.crash(number)
         hosts.replace_disk(number, volumes[number])
