@@ -14,6 +14,7 @@ class FileIndex:
     """An `Index` that shares the transactions and the map of the data file."""
 
     allows_long_rounds = False
+    has_own_transactions = False
     file_pages_per_entry = 1
 
     def __init__(self, short_keys: lmdb._Database) -> None:

@@ -24,6 +24,8 @@ class Index(Protocol):
     """The database for keys that fit into LMDB. It belongs to the transactions of `write_txn` and `begin_read`."""
     allows_long_rounds: bool
     """Whether a commit may contain values whose entries compaction has already removed from the index."""
+    has_own_transactions: bool
+    """Whether the index can be used while the data file commits."""
     file_pages_per_entry: int
     """Estimated number of pages of the data file that the removal of an entry changes."""
 

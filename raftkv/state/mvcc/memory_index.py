@@ -76,6 +76,7 @@ class MemoryIndex:
     """
 
     allows_long_rounds = True
+    has_own_transactions = True
     file_pages_per_entry = 0
 
     def __init__(self, directory: Path, *, data_bytes: int) -> None:
