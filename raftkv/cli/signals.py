@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -34,25 +34,26 @@ def interruptible() -> Iterator[None]:
             raised = time.monotonic()
             raise Interrupted
 
-    with _handled_by(interrupt):
+    with _handled_by(interrupt, SIGNALS):
         yield
 
 
 @contextmanager
 def undisturbed() -> Iterator[set[int]]:
-    """Only collect SIGINT and SIGTERM in the yielded set while a child command runs. The child still reacts to them: it
-    does not inherit this handler, as it would inherit SIG_IGN.
+    """Only collect the signals that would end this process, in the yielded set, while a child command runs. The child
+    still reacts to them: it does not inherit this handler. It does inherit the SIG_IGN of `nohup`, so that stays.
     """
     received: set[int] = set()
-    with _handled_by(lambda number, _frame: received.add(number)):
+    others = [number for number in (signal.SIGHUP, signal.SIGQUIT) if signal.getsignal(number) is signal.SIG_DFL]
+    with _handled_by(lambda number, _frame: received.add(number), [*SIGNALS, *others]):
         yield received
 
 
 @contextmanager
-def _handled_by(handler: Any) -> Iterator[None]:
-    before = [signal.signal(number, handler) for number in SIGNALS]
+def _handled_by(handler: Any, numbers: Sequence[int]) -> Iterator[None]:
+    before = [signal.signal(number, handler) for number in numbers]
     try:
         yield
     finally:
-        for number, earlier in zip(SIGNALS, before, strict=True):
+        for number, earlier in zip(numbers, before, strict=True):
             signal.signal(number, earlier)

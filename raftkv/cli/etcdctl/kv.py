@@ -181,7 +181,7 @@ def delete(settings: Settings, arguments: tuple[str, ...], **options: Any) -> No
 
 def _warn_of_range(request: rpc_pb2.DeleteRangeRequest) -> None:
     keys = f"every key from {quote(request.key).decode()} up to before {quote(request.range_end).decode()}"
-    if not (sys.stdin.isatty() and sys.stderr.isatty()):
+    if not (sys.stdin and sys.stdin.isatty() and sys.stderr and sys.stderr.isatty()):  # A closed stream is None.
         click.echo(f"warning: this deletes {keys}; --range confirms that, and `raftkv revert` puts keys back", err=True)
     elif not click.confirm(f"Two arguments are a range. Delete {keys}?", err=True):
         raise Failure("nothing was deleted; delete single keys one by one, or confirm a range with --range")

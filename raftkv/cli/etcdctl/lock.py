@@ -44,8 +44,9 @@ KILLED = 255
 KILL_AFTER_S = 10.0
 """Time between SIGTERM and SIGKILL for a command whose lock is lost."""
 LOOK_S = 0.05
+PASSED_ON = (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 BYSTANDER_S = 0.5
-"""Time in which a SIGTERM that is meant for all processes has ended an idle one."""
+"""Time in which a signal that is meant for all processes has ended an idle one."""
 LOST = "the lock was lost while the command ran"
 
 
@@ -77,7 +78,7 @@ def lock(settings: Settings, arguments: tuple[str, ...], ttl: int) -> None:
     holder, so a system that COMMAND writes to can reject requests with an older one.
 
     If the lock is lost, COMMAND and its child processes get SIGTERM, and SIGKILL ten seconds later. The exit code is
-    then 1. SIGTERM is passed on to them, and the lock is held until they have ended.
+    then 1. They also get any SIGTERM, SIGHUP or SIGQUIT, and keep the lock until they end.
     """
     from raftkv.cli.printers import printer
 
@@ -128,7 +129,7 @@ def run_holding(held: Lock, revision: int, command: Sequence[str]) -> None:
     sys.stdout.flush()
     with undisturbed() as signals, _bystander() as bystander:
         variables = {b"ETCD_LOCK_KEY": held.key, b"ETCD_LOCK_REV": b"%d" % revision}
-        failed = _failure_of(command, variables, held, partial(_takes_sigterm, signals, bystander))
+        failed = _failure_of(command, variables, held, partial(_next_signal, signals, bystander))
         if held.lost.is_set():
             failed = Failure(LOST)
         try:
@@ -149,23 +150,25 @@ def _bystander() -> Iterator[subprocess.Popen[bytes]]:
         yield process
 
 
-def _takes_sigterm(signals: set[int], bystander: subprocess.Popen[bytes]) -> bool:
-    """Remove SIGTERM from `signals`, and return whether the command still has to get it.
+def _next_signal(signals: set[int], bystander: subprocess.Popen[bytes]) -> signal.Signals | None:
+    """Remove one of `PASSED_ON` from `signals`, and return it if the command still has to get it.
 
     systemd and `timeout` signal all processes themselves. A second signal would interrupt the command's cleanup.
     """
-    if signal.SIGTERM not in signals:
-        return False
-    is_for_all = False
+    number = next((one for one in PASSED_ON if one in signals), None)
+    if number is None:
+        return None
     if bystander.returncode is None:
         with suppress(subprocess.TimeoutExpired):
-            is_for_all = bystander.wait(BYSTANDER_S) == -signal.SIGTERM
-    signals.remove(signal.SIGTERM)
-    return not is_for_all
+            if -bystander.wait(BYSTANDER_S) in PASSED_ON:
+                signals.clear()  # systemd can send SIGHUP together with SIGTERM.
+                return None
+    signals.remove(number)
+    return number
 
 
 def _failure_of(
-    command: Sequence[str], variables: dict[bytes, bytes], held: Lock, takes_sigterm: Callable[[], bool]
+    command: Sequence[str], variables: dict[bytes, bytes], held: Lock, next_signal: Callable[[], signal.Signals | None]
 ) -> Failure | None:
     try:
         process = subprocess.Popen(  # noqa: S603 - asked for
@@ -176,13 +179,13 @@ def _failure_of(
         return Failure(f"exec: {quoted}: executable file not found in $PATH")
     except OSError as error:
         return Failure(f"fork/exec {command[0]}: {(error.strerror or str(error)).lower()}")
-    status = _supervise(process, held, takes_sigterm)
+    status = _supervise(process, held, next_signal)
     if status < 0:
         return CommandFailed(f"signal: {(signal.strsignal(-status) or str(-status)).lower()}", KILLED)
     return CommandFailed(f"exit status {status}", status) if status else None
 
 
-def _supervise(process: subprocess.Popen[bytes], held: Lock, takes_sigterm: Callable[[], bool]) -> int:
+def _supervise(process: subprocess.Popen[bytes], held: Lock, next_signal: Callable[[], signal.Signals | None]) -> int:
     """Wait until the command, and each of its processes that was told to end, has ended. Returns its status.
 
     The command stays in this process group, so that Ctrl-C reaches it, and it can ask for passwords on the terminal.
@@ -191,11 +194,12 @@ def _supervise(process: subprocess.Popen[bytes], held: Lock, takes_sigterm: Call
     kill_at: float | None = None
     while process.poll() is None or any(one.alive for one in ending):
         if kill_at is None and held.lost.is_set():
-            click.echo("the lock is lost, so the command is ended", err=True)
             kill_at = time.monotonic() + KILL_AFTER_S
             ending = _signal_families(ending, signal.SIGTERM)
-        elif takes_sigterm():
-            ending = _signal_families(ending, signal.SIGTERM)
+            with suppress(OSError):  # The network failure that cost the lock can also have ended an SSH session.
+                click.echo("the lock is lost, so the command is ended", err=True)
+        elif number := next_signal():
+            ending = _signal_families(ending, number)
         if kill_at is not None and time.monotonic() >= kill_at:
             kill_at = math.inf
             ending = _signal_families(ending, signal.SIGKILL)

@@ -15,7 +15,7 @@ import pytest
 
 from raftkv.cli.etcdctl import lock
 from raftkv.cli.exits import Failure
-from raftkv.system.process import ProcessRef
+from raftkv.system.process import ProcessRef, family_of
 from raftkv.testing import cluster
 from tests.cli.conftest import Command
 from tests.server.process import servers_in
@@ -35,10 +35,12 @@ def endpoint() -> Iterator[str]:
 
 
 @contextmanager
-def holding(endpoint: str, name: str) -> Iterator[tuple[subprocess.Popen[bytes], ProcessRef]]:
+def holding(endpoint, name, *, on_hangup=signal.SIG_DFL) -> Iterator[tuple[subprocess.Popen[bytes], ProcessRef]]:
     """Yield `raftkv lock`, and the child of its command."""
     command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "lock", "--ttl=60", name, "--"]
+    before = signal.signal(signal.SIGHUP, on_hangup)
     with subprocess.Popen([*command, "sh", "-c", WORKER], stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        signal.signal(signal.SIGHUP, before)
         child = ProcessRef.of(int(process.stdout.readline()))
         try:
             yield process, child
@@ -65,6 +67,32 @@ def test_sigterm_reaches_the_command_and_then_frees_the_lock(endpoint: str, raft
         assert process.communicate(timeout=PROGRAM_S) == (b"", b"Error: signal: terminated\n")
         assert not child.alive
     assert raftkv("--endpoints", endpoint, "get", "ended/", "--prefix").out == b""
+
+
+def test_a_lost_lock_ends_the_command_even_if_stderr_is_broken(endpoint: str, raftkv: Command) -> None:
+    with holding(endpoint, "unread") as (process, child):
+        process.stderr.close()
+
+        raftkv("--endpoints", endpoint, "del", "unread/", "--prefix")
+
+        assert process.wait(PROGRAM_S) != 0
+        assert not child.alive
+
+
+def test_sighup_leaves_no_command_running_without_its_lock(endpoint: str) -> None:
+    with holding(endpoint, "hangup") as (process, child):
+        process.send_signal(signal.SIGHUP)
+
+        assert (process.wait(PROGRAM_S), child.alive) == (lock.KILLED, False)
+
+
+def test_the_command_of_a_lock_ignores_sighup_under_nohup(endpoint: str) -> None:
+    with holding(endpoint, "nohup", on_hangup=signal.SIG_IGN) as (process, child):
+        for one in family_of(process.pid):
+            one.send(signal.SIGHUP)
+        child.send(signal.SIGTERM)
+
+        assert (process.communicate(timeout=PROGRAM_S)[0], process.returncode) == (b"still works\n", 0)
 
 
 def test_sigterm_for_all_processes_does_not_interrupt_the_cleanup_of_the_command(endpoint: str) -> None:
@@ -105,6 +133,12 @@ def test_a_script_deletes_a_range_and_is_warned_unless_it_confirms(endpoint, raf
 
     assert (deleted.code, deleted.out) == (0, b"1\n")
     assert (b"raftkv revert" in deleted.err) == (not flags)
+
+
+def test_a_script_with_closed_stdin_deletes_a_range(endpoint: str) -> None:
+    command = ["sh", "-c", '"$@" <&-', "sh", sys.executable, "-m", "raftkv", "--endpoints", endpoint, "del", "x", "y"]
+
+    assert subprocess.check_output(command, timeout=PROGRAM_S) == b"0\n"
 
 
 @pytest.mark.parametrize(("answer", "code", "left"), [(b"\n", 1, b"b\n1\n"), (b"y\n", 0, b"")])
