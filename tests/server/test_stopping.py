@@ -5,6 +5,8 @@ from __future__ import annotations
 import resource
 import signal
 import socket
+import subprocess
+import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -16,10 +18,12 @@ from raftkv.errors import STOPPED
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.drill_pb2 import BreakRequest, Fault
+from raftkv.system.process import family_of
+from tests.needs import needs
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import LOG_LINE, WAIT_S, Servers, Serving
 from tests.server.streaming import Stream
-from tests.support import wait_for, wait_for_memory_index
+from tests.support import free_port, wait_for, wait_for_memory_index
 
 pytestmark = pytest.mark.long
 
@@ -38,6 +42,24 @@ def assert_ends_cleanly(serving: Serving, number: signal.Signals) -> None:
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_stops_a_node_cleanly(servers: Servers, number: signal.Signals) -> None:
     assert_ends_cleanly(servers.start().ready(), number)
+
+
+@needs("unshare")
+def test_sigterm_ends_a_containers_first_process_while_it_waits_for_other_members(tmp_path: Path) -> None:
+    container = ["unshare", "--map-root-user", "--pid", "--fork", "--kill-child"]
+    if subprocess.run([*container, "true"], check=False).returncode:
+        pytest.skip("this user cannot create namespaces")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(WAIT_S)
+        own, other = (f"http://127.0.0.1:{port}" for port in (free_port(), silent.getsockname()[1]))
+        flags = [f"--listen-peer-urls={own}", f"--listen-client-urls=http://127.0.0.1:{free_port()}", "--name=a"]
+        flags += [f"--data-dir={tmp_path}", f"--initial-cluster=a={own},b={other}", "--initial-cluster-state=existing"]
+        with subprocess.Popen([*container, sys.executable, "-m", "raftkv", "serve", *flags]) as process:
+            silent.accept()[0].close()
+
+            family_of(process.pid)[1].send(signal.SIGTERM)
+
+            assert process.wait(WAIT_S) == 128 + signal.SIGTERM
 
 
 def test_a_hung_disk_does_not_block_the_stop_of_a_node(servers: Servers) -> None:
