@@ -7,7 +7,7 @@ import signal
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import Final
 
 from raftkv.cli.keys.changes import Change
@@ -83,20 +83,28 @@ class Writer:
         might_fit = len(first) == len(changes) > 0
         handlers = [signal.signal(number, self._interrupt) for number in SIGNALS]
         try:
-            for group, request in self._prepared([first] if might_fit else _groups(changes, CHUNK_ROWS, CHUNK_BYTES)):
-                if self.is_interrupted:
-                    break
-                if len(self._flying) >= CHUNKS_IN_FLIGHT:
-                    self._settle(*self._flying.popleft())
-                self._flying.append((group, self._send(request)))
-            while self._flying:
-                self._settle(*self._flying.popleft())
+            if might_fit:
+                self._write_groups([sorted(first, key=_is_note)])
+            else:
+                self._write_groups(_groups(filterfalse(_is_note, changes), CHUNK_ROWS, CHUNK_BYTES))
+                if self.written < len(changes) and not self.is_interrupted:
+                    self._write_groups(_groups(filter(_is_note, changes), CHUNK_ROWS, CHUNK_BYTES))
         finally:
             while self._flying:  # The caller reports what was written, so no write may follow.
                 with suppress(RequestError):
                     self._wait(*self._flying.popleft())
             for number, handler in zip(SIGNALS, handlers, strict=True):
                 signal.signal(number, handler)
+
+    def _write_groups(self, groups: Iterable[list[Change]]) -> None:
+        for group, request in self._prepared(groups):
+            if self.is_interrupted:
+                break
+            if len(self._flying) >= CHUNKS_IN_FLIGHT:
+                self._settle(*self._flying.popleft())
+            self._flying.append((group, self._send(request)))
+        while self._flying:
+            self._settle(*self._flying.popleft())
 
     def _prepared(self, groups: Iterable[list[Change]]) -> Iterator[tuple[list[Change], TxnRequest]]:
         """Build requests in advance. A server often answers all transactions in flight together, and then has no work."""
@@ -167,6 +175,11 @@ class Writer:
 
         taken = iter(sender.runner.run(take_all, sender.timeout) if missing else ())
         return [lease or next(taken) for lease in found]
+
+
+def _is_note(change: Change) -> bool:
+    """The notes of failed jobs are written last, because a queue ignores those that are older than their job."""
+    return b"/failed.notes/" in change[0]
 
 
 def _is_too_large(error: RequestError) -> bool:

@@ -193,8 +193,8 @@ def _delayed(key: bytes, item: KeyValue) -> tuple[JobInfo, Notes]:
 
 
 def _failed(job_id: bytes, item: KeyValue, stored: KeyValue | None) -> tuple[JobInfo, Notes]:
-    """Notes of another revision were left behind by a client of release 0.3, and describe an earlier failure."""
-    notes = Notes.parse(stored.value) if stored is not None and stored.mod_revision == item.mod_revision else NO_NOTES
+    """Notes that are older than the job were left behind by a client of release 0.3, and describe an earlier failure."""
+    notes = Notes.parse(stored.value) if stored is not None and stored.mod_revision >= item.mod_revision else NO_NOTES
     return _info(item, item.value, job_id.decode(), "failed", notes.earlier, notes), notes
 
 

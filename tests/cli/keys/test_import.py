@@ -65,6 +65,21 @@ def test_each_imported_key_gets_its_own_ttl(call: Command, kv: Client) -> None:
     assert {one["key"]: round(one.get("ttl", 0), -3) for one in found} == ttls
 
 
+def test_failed_jobs_keep_their_errors_in_an_import_of_several_transactions(call: Command, kv: Client) -> None:
+    queue = kv.queue("mails", attempts=1)
+    for number in range(3):
+        queue.put("x" * 600_000, id=f"job{number}")
+        with queue.get(timeout=PATIENCE_S):
+            raise ConnectionError
+    before, exported = call("queue", "list", "mails").out, call("export").out
+    kv.delete(prefix="")
+
+    assert b"transactions" in call("import", "-", stdin=exported).out
+
+    assert before.count(b"ConnectionError") == 3
+    assert call("queue", "list", "mails").out == before
+
+
 def test_reading_continues_at_its_revision_after_a_page_was_too_long(kv: Client) -> None:
     def begin(operation: Operation[RangeResult], timeout: float) -> Callable[[], RangeResult]:
         def too_slow() -> RangeResult:
