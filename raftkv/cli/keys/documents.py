@@ -36,6 +36,7 @@ _JSON_LAST_COMMA: Final = re.compile(rf"({_JSON_STRING})|,(?=\s*[\]}}])")
 _BLANKS: Final = re.compile(r"\s*")
 _TOML_STRINGS: Final = (r'"""(?s:\\.|[^\\])*?"{3,5}', r"'''(?s:.*?)'{3,5}", _JSON_STRING, r"'[^'\n]*'")
 _TOML_TOKEN: Final = re.compile("|".join((*_TOML_STRINGS, "#.*", r"[\[\]{}=\n]")))
+_QUOTED_WINDOWS_PATH: Final = re.compile(r"""[^=]*=\s*["']([A-Za-z]:|\.\.?|\\\\[\w.-]+)\\(?!\\)""")
 _YAML_TAG: Final = "tag:yaml.org,2002:"
 _YAML_TYPES: Final = {"str", "int", "float", "bool", "null", "timestamp", "binary", "merge", "value", "map", "seq"}
 
@@ -334,5 +335,7 @@ def env_document(text: str) -> Node:
         if binding.error or (binding.key is not None and binding.value is None):
             raise BadInput(line, "invalid .env line; allowed: NAME=value, with or without quotes, or a # comment")
         if binding.key is not None and binding.value is not None:
+            if (path := _QUOTED_WINDOWS_PATH.match(typed)) and not typed.startswith(binding.value, path.start(1)):
+                raise BadInput(line, "escapes would change this Windows path; remove its quotes, or double each \\")
             fields[binding.key] = binding.key, line, binding.value
     return Table(list(fields.values()))
