@@ -22,6 +22,7 @@ from raftkv.state.mvcc import commands, selection
 from raftkv.system.process import wait_until
 from tests.node.support import held_commit, noop
 from tests.state.machine.support import CLUSTER, US, Clock, batch, compact, delete, everything, get, open_machine, put
+from tests.state.machine.test_small_work import lock
 from tests.support import WAIT_S
 
 T = TypeVar("T")
@@ -190,7 +191,20 @@ def test_puts_are_applied_during_a_commit_and_a_long_job_waits(bench: Bench) -> 
         assert bench.events.empty()
         assert bench.applier.committing_index == 1
 
+    assert bench.next(Applied).index == 4
     assert list(bench.next(JobDone).result) == [b"a", b"b", b"c", b"d"]
+
+
+@pytest.mark.long
+def test_the_deadline_of_a_lock_from_inside_a_commit_is_reported_at_its_end(bench):
+    bench.applier.apply([batch(1, put(b"a"))])
+    bench.next(Applied)
+
+    with bench.commit():
+        bench.applier.apply([batch(2, lock(7))])
+        assert bench.next(Applied).batches
+
+    assert bench.next(Applied).clock.next_deadline_ms > 10_000
 
 
 @pytest.mark.long

@@ -7,6 +7,7 @@ Source: etcd 3.4 server/lease/lessor.go for the responses.
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import repeat
 
 from raftkv.errors import LEASE_EXISTS, LEASE_NOT_FOUND, FailedPrecondition, NotFound
@@ -104,12 +105,26 @@ def advance(store: Store, command: store_pb2.ClockAdvance, *, entry_term: int, l
     if is_meant and command.now_ms >= leases.clock_ms:
         leases.clock_ms = command.now_ms
         store.mark_dirty()
-        if command.wall_ms and leases.expiries.first is not None:
-            _set_wall_clock(leases.expiries, command, entry_term)
-        _end_due(store, last_revision)
+        if command.wall_ms:
+            leases.write(partial(_set_wall_clock, leases.expiries, command, entry_term))
+        if not store.is_committing:  # Only an advance that `ends_no_lease` is applied during a commit.
+            _end_due(store, last_revision)
+
+
+def ends_no_lease(store: Store, command: store_pb2.ClockAdvance) -> bool:
+    """Return whether an advance certainly changes nothing but the clocks. This works during a commit, too."""
+    deadline_ms, expiries = store.leases.next_deadline_ms, store.leases.expiries
+    if deadline_ms is not None and (command.coarse or deadline_ms <= command.now_ms):
+        return False
+    if expiries.first is None:
+        return True
+    is_running = expiries.clock.term == command.term and not expiries.has_pending
+    return is_running and expiries.first[0] > max(command.wall_ms, expiries.clock.now_ms)
 
 
 def _set_wall_clock(expiries: Expiries, command: store_pb2.ClockAdvance, term: int) -> None:
+    if expiries.first is None:
+        return
     last, wall_ms = expiries.clock, command.wall_ms
     if last.term == term and not last.is_of_leader and wall_ms > last.now_ms:
         # The store has not stopped since the first grant, so the difference is one between the clocks of two members.
@@ -149,8 +164,9 @@ def _end_due(store: Store, last_revision: int) -> None:
 def end(store: Store, lease: Lease) -> int:
     """Delete a lease, and all keys that are attached to it. Returns the number of deleted keys."""
     keys = store.leases.keys(lease.id)
-    if len(keys) == 1:
-        store.delete(keys[0], lease.id)
+    if len(keys) == 1 or store.is_committing:
+        for key in keys:
+            store.delete(key, lease.id)
     else:
         store.delete_all(keys, zip(keys, repeat(lease.id)))
     store.end_write()

@@ -3,8 +3,9 @@
 The size of a command says little: 30 bytes can delete a million keys. Small work names each key that it uses, or has
 a fixed limit, as a claim does.
 
-During a commit, the databases of leases cannot be read. Small work then uses only the leases that the store has
-cached, and none if there are users, whose permissions depend on the keys of a lease.
+During a commit, leases can usually be read (`Leases.is_readable`). Otherwise, small work uses only those that the store
+has cached, and none if there are users, whose permissions depend on the keys of a lease. It never creates a long key
+or an expiry time then, because both need the transaction.
 """
 
 from __future__ import annotations
@@ -14,6 +15,10 @@ from collections.abc import Container, Sequence
 from typing import Final
 
 from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb.job_keys import JOBS, NOTES
+from raftkv.pb.key_queue_requests import key_of
+from raftkv.state.lease.commands import ends_no_lease
+from raftkv.state.machine.job_claims import COUNTED_MAX
 from raftkv.state.machine.plain_puts import MANY_COMMANDS, PlainPuts
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, VERSION
 from raftkv.state.mvcc.store import Store
@@ -38,7 +43,9 @@ def work_of(store: Store, commands: Sequence[store_pb2.Command], puts: PlainPuts
 
     `puts` is their result of `plain_puts`, if there are many.
     """
-    leases = None if not store.is_committing else () if has_users else store.known_leases
+    leases: Leases = None
+    if store.is_committing and (not store.leases.is_readable or (has_users and puts is not None)):
+        leases = () if has_users else store.leases.known
     if puts is not None:
         is_known = leases is None or all(map(leases.__contains__, filter(None, puts.leases)))
         return len(commands) if is_known else math.inf
@@ -51,6 +58,8 @@ def work_of(store: Store, commands: Sequence[store_pb2.Command], puts: PlainPuts
             work += _of_put(command.put, leases)
         elif kind == "txn":
             work += _of_txn(command.txn, leases)
+        elif store.is_committing and not _fits_into_commit(store, command, kind, is_first=not work):
+            return math.inf
         else:
             work += _of_other(store, command, kind, leases)
     return work
@@ -84,6 +93,23 @@ def _of_txn(txn: rpc_pb2.TxnRequest, leases: Leases) -> float:
     return work
 
 
+def _fits_into_commit(store: Store, command: store_pb2.Command, kind: str | None, *, is_first: bool) -> bool:
+    """The current state tells the effect of a claim or an advance only if no command precedes it in its entry."""
+    match kind:
+        case "lease_grant":
+            return not (command.lease_grant.countsStops or command.lease_grant.grantedAtMs)
+        case "lock":
+            return len(key_of(command.lock.prefix, command.lock.lease)) <= KEY_BYTES_MAX
+        case "claim" if is_first and store.leases.is_readable:
+            claim = command.claim
+            names = store.free_jobs.first(claim.prefix + JOBS, min(COUNTED_MAX, claim.count + claim.ahead))
+            return all(len(claim.prefix + NOTES + name) <= KEY_BYTES_MAX for name in names)
+        case "clock_advance":
+            return is_first and ends_no_lease(store, command.clock_advance)
+        case _:
+            return kind != "claim"
+
+
 def _of_other(store: Store, command: store_pb2.Command, kind: str | None, leases: Leases) -> float:
     match kind:
         case "delete_range":
@@ -92,6 +118,8 @@ def _of_other(store: Store, command: store_pb2.Command, kind: str | None, leases
             return _of_increment(store, command.increment, leases)
         case "lease_renew" if leases is None or command.lease_renew.ID in leases:
             return 1
+        case "clock_advance" if store.is_committing:  # Or all later entries would wait for the commit.
+            return READ
         case _ if leases is not None:
             return math.inf
         case "lease_grant":

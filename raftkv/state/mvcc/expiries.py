@@ -65,6 +65,8 @@ class Expiries:
         self._path = environment.path
 
     def end(self) -> None:
+        """Give up the transaction. The properties keep their values."""
+        self._load()
         self._records.close()
 
     @property

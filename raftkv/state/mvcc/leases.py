@@ -23,6 +23,7 @@ import lmdb
 from raftkv.state.mvcc.deferred_deletions import DeferredDeletions
 from raftkv.state.mvcc.environment import Environment
 from raftkv.state.mvcc.expiries import Expiries
+from raftkv.state.mvcc.lease_changes import LeaseChanges
 from raftkv.state.mvcc.long_keys import LongKeys, digest_of
 from raftkv.state.mvcc.schema import (
     DEADLINE,
@@ -50,7 +51,7 @@ class Lease:
 
 
 class Leases:
-    """The leases of a store. Every read and change of a lease uses the store's open write transaction.
+    """The leases of a store. Reads and changes use the store's open write transaction, except during its commit.
 
     Invariants: each lease has one entry in `lease_deadlines`. The database `lease_keys` contains a key if and only if
     the key's latest version in the index names this lease. If a key is attached to a lease, this lease exists, unless
@@ -75,6 +76,7 @@ class Leases:
         self.known: dict[int, int] = {}
         """The TTLs of some existing, recently used leases, by ID. Unlike the database, they can be read during a commit."""
         self._postponed: list[Callable[[], None]] | None = None
+        self._changes = LeaseChanges()
 
     def begin(self, txn: lmdb.Transaction[bytes], environment: Environment, long_keys: LongKeys | None) -> None:
         """Use a new write transaction for all later operations."""
@@ -86,18 +88,36 @@ class Leases:
         if environment.long_keys is not None:
             self._digests = txn.cursor(environment.long_keys.lease_keys)
 
-    def postpone(self) -> None:
-        """Give up the transaction for its commit. `attach`, `detach` and `renew` then wait for `write_postponed`, and
-        every other use of the databases fails.
+    def postpone(self, view: lmdb.Transaction[bytes], environment: Environment) -> None:
+        """Give up the transaction for its commit. Changes then wait for `write_postponed`.
+
+        Meanwhile, single leases and their keys can be read if `is_readable`: from `view`, which shows the previous
+        commit, and from the changes since. `next_deadline_ms` can be too early, and `expiries` has only its cache.
         """
-        self._postponed = []
+        self._next_deadline_ms = self.next_deadline_ms
+        self._postponed, self._changes.is_in_use = [], True
         for cursor in (self._records, self._deadlines, self._keys, *([self._digests] if self._long_keys else [])):
             cursor.close()
         self.expiries.end()
+        if self.is_readable:
+            self._records, self._keys = view.cursor(environment.leases), view.cursor(environment.lease_keys)
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether the next entry may read leases that are not in `known`."""
+        return self._postponed is None or (self._changes.room >= 0 and self._long_keys is None)
+
+    def write(self, change: Callable[[], None]) -> None:
+        """Call a function that needs the write transaction: now, or in its turn after the commit."""
+        if self._postponed is None:
+            change()
+        else:
+            self._postponed.append(change)
 
     def write_postponed(self) -> None:
-        """Make the postponed changes in order, after `begin`."""
-        postponed, self._postponed = self._postponed or [], None
+        """Make the postponed changes in order. Call it at the start of each transaction, after `begin`."""
+        postponed, self._postponed, self._changes = self._postponed or [], None, LeaseChanges()
+        self._is_next_known = False
         for change in postponed:
             change()
 
@@ -109,6 +129,8 @@ class Leases:
     # --- leases -------------------------------------------------------------------------------------------------------
 
     def get(self, lease_id: int) -> Lease | None:
+        if self._postponed is not None and lease_id in self._changes.leases:
+            return self._changes.leases[lease_id]
         packed = self._records.get(LEASE_ID.pack(lease_id))
         return None if packed is None else Lease(lease_id, *LEASE.unpack(packed))
 
@@ -117,8 +139,8 @@ class Leases:
 
     def ttl_of(self, lease_id: int) -> int | None:
         """Return the granted TTL in seconds; None if the lease does not exist."""
-        if lease_id not in self.known and (packed := self._records.get(LEASE_ID.pack(lease_id))) is not None:
-            self._remember(lease_id, LEASE.unpack(packed)[0])
+        if lease_id not in self.known and (lease := self.get(lease_id)) is not None:
+            self._remember(lease_id, lease.ttl_s)
         return self.known.get(lease_id)
 
     def _remember(self, lease_id: int, ttl_s: int) -> None:
@@ -161,6 +183,11 @@ class Leases:
 
     def put(self, lease: Lease) -> None:
         """Store a lease, or update the deadline of an existing one."""
+        self._changes.set_lease(lease.id, lease)
+        if self._postponed is not None:
+            self._postponed.append(partial(self.put, lease))
+            self._next_deadline_ms = min(self._next_deadline_ms or lease.deadline_ms, lease.deadline_ms)
+            return
         former = self.get(lease.id)
         if former == lease:
             return  # The replicated clock has not advanced since the last renewal.
@@ -177,20 +204,21 @@ class Leases:
 
     def renew(self, lease: Lease) -> None:
         """Store the new deadline of a lease. It loses its expiry time, because its owner relies on the whole TTL."""
-        if self._postponed is not None:
-            self._postponed.append(partial(self.renew, lease))
-            return
         self.put(lease)
-        self.expiries.discard(lease.id)
+        self.write(partial(self.expiries.discard, lease.id))
 
     def remove(self, lease: Lease) -> None:
         """Delete a lease, which must not have any keys."""
         assert self._deletions or not self.keys(lease.id), f"keys are still attached to lease {lease.id:x}"
+        self._changes.set_lease(lease.id, None)
+        self.known.pop(lease.id, None)
+        if self._postponed is not None:
+            self._postponed.append(partial(self.remove, lease))
+            return
         self._remove_records(lease)
         self.expiries.discard(lease.id)
         self._is_next_known = False
         self.changes_count += 1
-        self.known.pop(lease.id, None)
 
     def _remove_records(self, lease: Lease) -> None:
         key, packed = LEASE_ID.pack(lease.id), LEASE.pack(lease.ttl_s, lease.deadline_ms)
@@ -206,14 +234,19 @@ class Leases:
     def keys(self, lease_id: int) -> list[bytes]:
         """Return the keys that are attached to a lease, in ascending order."""
         keys = list(self._keys.iternext_dup()) if self._keys.set_key(LEASE_ID.pack(lease_id)) else []
+        if self._postponed is not None:
+            return sorted(self._changes.keys.get(lease_id, {}).keys() ^ keys)
         if long_keys := self.long_keys(lease_id):
             keys = sorted([*keys, *long_keys])
         return self._deletions.without_deleted(keys) if self._deletions else keys
 
     def key_count(self, lease_id: int) -> int:
-        """Return the number of keys that are attached to a lease, in constant time. Deferred deletions still count."""
+        """Return the number of keys that are attached to a lease, in constant time. It is too high while deletions are
+        deferred, or detached keys are being committed.
+        """
+        changed = 0 if self._postponed is None else len(self._changes.keys.get(lease_id, ()))
         cursors = [self._keys] if self._long_keys is None else [self._keys, self._digests]
-        return sum(cursor.count() for cursor in cursors if cursor.set_key(LEASE_ID.pack(lease_id)))
+        return changed + sum(cursor.count() for cursor in cursors if cursor.set_key(LEASE_ID.pack(lease_id)))
 
     def has_keys_in(self, ids: range) -> bool:
         """Return whether a key is attached to any lease of a range that does not cross 0."""
@@ -233,9 +266,12 @@ class Leases:
             return next((key for key in self.keys(lease_id) if key >= start and len(key) <= KEY_BYTES_MAX), None)
         packed = LEASE_ID.pack(lease_id)
         is_found = self._keys.set_range_dup(packed, start) if start else self._keys.set_key(packed)
+        if self._postponed is not None:
+            return self._changes.next_key(lease_id, start, self._keys.iternext_dup() if is_found else ())
         return self._keys.value() if is_found else None
 
     def attach(self, lease_id: int, key: bytes) -> None:
+        self._changes.set_key(lease_id, key, is_attached=True)
         if self._postponed is not None:
             self._postponed.append(partial(self.attach, lease_id, key))
             return
@@ -246,6 +282,7 @@ class Leases:
         self._set_hash += crc32(packed + place, salt)
 
     def detach(self, lease_id: int, key: bytes) -> None:
+        self._changes.set_key(lease_id, key, is_attached=False)
         if self._postponed is not None:
             self._postponed.append(partial(self.detach, lease_id, key))
             return
@@ -263,12 +300,14 @@ class Leases:
         short = [key for key in keys if len(key) <= KEY_BYTES_MAX]
         if short and self._keys.set_key(packed) and self._keys.count() == len(short):
             self._keys.delete(dupdata=True)
+            self._changes.detach_all(lease_id, short)
             self._set_hash -= sum(crc32(packed + key, LEASE_KEYS_SALT) for key in short)
             keys = [key for key in keys if len(key) > KEY_BYTES_MAX]
         for key in keys:
             # After a deletion, LMDB's cursor is at the next key, so this key often needs no lookup.
             if len(key) <= KEY_BYTES_MAX and self._keys.item() == (packed, key):
                 self._keys.delete()
+                self._changes.set_key(lease_id, key, is_attached=False)
                 self._set_hash -= crc32(packed + key, LEASE_KEYS_SALT)
             else:
                 self.detach(lease_id, key)

@@ -20,7 +20,8 @@ class ValuesInCommit:
 
     def __init__(self, environment: Environment, committing: Mapping[bytes, bytes]) -> None:
         self._reader = environment.reader()
-        self._get_older = self._reader.txn.cursor(environment.revisions).get
+        self.view = self._reader.txn
+        self._get_older = self.view.cursor(environment.revisions).get
         self._committing = committing
         self.unwritten: dict[bytes, bytes] = {}
 

@@ -15,7 +15,7 @@ from raftkv.state.auth import THE_NODE
 from raftkv.state.machine.plain_puts import MANY_COMMANDS
 from raftkv.state.machine.small_work import LEASE_KEYS_MAX, WORK_MAX
 from raftkv.state.machine.state_machine import SMALL_BYTES_MAX
-from raftkv.state.mvcc import store
+from raftkv.state.mvcc import lease_changes, store
 from raftkv.state.mvcc.environment import Environment
 from raftkv.state.mvcc.history import ChangeReader
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX
@@ -60,6 +60,10 @@ def claim(lease):
     return Command(claim={"prefix": b"q/", "lease": lease, "count": 1, "token": b"me"})
 
 
+def advance(now_ms, **options):
+    return Command(clock_advance={"term": 1, "now_ms": now_ms, **options})
+
+
 def move_index(machine):
     """Bring a new store into the form that it has in a running cluster."""
     apply(machine, Command(raise_version=CLUSTER_VERSION), caller=THE_NODE)
@@ -90,7 +94,7 @@ def committing(machine):
 
 def is_small(machine, *commands):
     machine.lend()
-    return machine.apply_small([batch(machine.applied_index + 1, *commands)], US)[0] == 1
+    return machine.apply_small([batch(machine.applied_index + 1, *commands)], None)[0] == 1
 
 
 def fail_next_commit(patch, error):
@@ -142,11 +146,39 @@ def test_commands_on_single_keys_are_small_work_during_a_commit(machine, kind):
 
 
 @pytest.mark.parametrize("kind", WITH_LEASE_DATA)
-def test_commands_that_read_leases_are_small_work_only_between_commits(machine, kind):
+def test_commands_that_read_leases_are_small_work_during_a_commit(machine, kind):
+    with committing(machine):
+        assert is_small(machine, WITH_LEASE_DATA[kind])
+
+
+@pytest.mark.parametrize("kind", WITH_LEASE_DATA)
+@pytest.mark.parametrize("keys", [[LONG_KEY], [b"a", b"b", b"c"]], ids=["long key", "many changes"])
+def test_commands_that_read_leases_wait_for_a_commit_whose_changes_are_unknown(machine, monkeypatch, kind, keys):
+    monkeypatch.setattr(lease_changes, "CHANGES_MAX", 2)
+    machine.commit()
+    apply(machine, *(put(key, lease=1) for key in keys))
+
     with committing(machine):
         assert not is_small(machine, WITH_LEASE_DATA[kind])
 
     assert is_small(machine, WITH_LEASE_DATA[kind])
+
+
+def test_a_claim_or_lock_that_creates_a_long_key_waits_for_the_commit(machine):
+    apply(machine, put((b"q/" + JOBS).ljust(KEY_BYTES_MAX, b"x")))
+
+    with committing(machine):
+        assert not is_small(machine, claim(1))
+        assert not is_small(machine, lock(2, prefix=LONG_KEY))
+
+
+def test_the_clock_advances_during_a_commit_until_a_lease_is_due(machine):
+    with committing(machine):
+        assert is_small(machine, lock(2))
+        assert is_small(machine, advance(5000))
+        assert not is_small(machine, advance(20_000))
+
+    assert machine.clock.clock_ms == 5000
 
 
 @pytest.mark.parametrize("kind", UNBOUNDED)
@@ -222,7 +254,7 @@ def test_small_work_that_fills_the_map_is_left_to_the_owner(tmp_path):
         assert len(everything(machine)) == count + 1 > 10
 
 
-def random_command(rng, sessions, sequence, *, is_calm):
+def random_command(rng, sessions, sequence, *, is_calm, long_key):
     key, lease = random_key(rng), rng.choice([0, 1, 1, 2] if is_calm else [0, 1, 2, 3, 4])
     calm = [
         put(key, b"%d" % rng.randrange(100), lease=lease),
@@ -238,7 +270,8 @@ def random_command(rng, sessions, sequence, *, is_calm):
         Command(lease_revoke={"ID": rng.choice([3, 4, lease])}),
         lock(lease or 3, leaves=rng.random() < 0.3),
         claim(lease),
-        put(LONG_KEY, lease=lease),
+        advance(400 * sequence, wall_ms=rng.choice([0, 700 * sequence]), coarse=rng.random() < 0.1),
+        put(long_key, lease=lease),
         delete(key, key + b"5"),
     ]
     command = rng.choice(calm if is_calm else others)
@@ -247,13 +280,21 @@ def random_command(rng, sessions, sequence, *, is_calm):
     return command
 
 
+def leases_of(machine, start):
+    leases = machine.inspect(lambda one: one.leases)
+    return [(leases.get(n), leases.keys(n), leases.next_short_key(n, start)) for n in range(1, 5)]
+
+
 def changes_of(machine, reader):
     return machine.changes(reader, records=1000, size=1 << 20, previous=True).changes
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(12))
 def test_small_work_changes_no_response_no_event_and_no_stored_data(tmp_path, monkeypatch, seed):
     rng, log, inside = random.Random(seed), [], 0
+    calm_share, long_key = (0.85, LONG_KEY) if seed % 3 == 0 else (0.5, b"short")
+    if seed % 3 == 1:
+        monkeypatch.setattr(lease_changes, "CHANGES_MAX", 4)
     small, general = open_machine(tmp_path / "small"), open_machine(tmp_path / "general")
     for one in (small, general):
         move_index(one)
@@ -272,21 +313,29 @@ def test_small_work_changes_no_response_no_event_and_no_stored_data(tmp_path, mo
         if small.committing_index is None and rng.random() < 0.3:
             small.begin_commit()
         count = rng.choice([1, 1, 2, 3])
-        commands = [random_command(rng, sessions, 4 * index + n, is_calm=rng.random() < 0.85) for n in range(count)]
+        commands = [
+            random_command(rng, sessions, 4 * index + n, is_calm=rng.random() < calm_share, long_key=long_key)
+            for n in range(count)
+        ]
         if rng.random() < 0.1:
             commands = [put(random_key(rng), lease=rng.choice([0, 1])) for _ in range(MANY_COMMANDS)]
-        log.append(entry := batch(index, *commands))
+        clocks = [command for command in commands if command.HasField("clock_advance")]
+        log.append(entry := batch(index, *(clocks[:1] or commands)))
+        wanted = None if clocks else US
         small.lend()
-        done, batches, _ = small.apply_small([entry], US)
+        done, batches, _ = small.apply_small([entry], wanted)
         inside += done and small.committing_index is not None
         events += changes_of(small, readers[0])
         small.take_back()
         if small.committing_index is not None and (not done or rng.random() < 0.2):
             end_commit()
-        (applied,) = batches if done else small.apply([entry], wanted=US)
-        (expected,) = general.apply([entry], wanted=US)
+        applied = batches if done else small.apply([entry], wanted=wanted)
+        expected = general.apply([entry], wanted=wanted)
 
-        assert comparable(applied.answers) == comparable(expected.answers)
+        assert [comparable(one.answers) for one in applied] == [comparable(one.answers) for one in expected]
+        if small.inspect(lambda one: one.leases.is_readable):
+            start = random_key(rng)
+            assert leases_of(small, start) == leases_of(general, start)
         for key in (random_key(rng), LONG_KEY):
             assert get(small, key) == get(general, key)
         expected_events += changes_of(general, readers[1])

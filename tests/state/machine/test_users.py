@@ -21,7 +21,7 @@ from raftkv.state.mvcc import meta
 from raftkv.version import LONG_KEYS
 from tests.state.auth.support import BOTH, READ, change, grant, switching_on, user_with
 from tests.state.machine.support import US, apply, batch, crash_and_reopen, open_machine, put
-from tests.state.machine.test_small_work import move_index
+from tests.state.machine.test_small_work import committing, move_index
 
 Command = store_pb2.Command
 
@@ -176,6 +176,20 @@ def test_puts_during_a_commit_respect_permissions(machine: StateMachine) -> None
     assert kinds([one.answers[0] for one in batches]) == [rpc.PutResponse, PermissionDenied, rpc.PutResponse]
     machine.write_commit()
     machine.end_commit()
+
+
+def test_a_lease_with_keys_of_others_is_protected_during_a_commit(machine: StateMachine) -> None:
+    move_index(machine)
+    bob, root = caller(machine), caller(machine, "root")
+    apply(machine, *(Command(lease_grant={"ID": n, "TTL": 60}) for n in (1, 2)), put(b"eve/1", lease=1), caller=root)
+    machine.commit()
+    apply(machine, put(b"eve/1", lease=2), caller=root)
+    entries = [batch(machine.applied_index + n, put(b"bob/1", lease=n), caller=bob) for n in (1, 2)]
+
+    with committing(machine):
+        _, batches, _ = machine.apply_small(entries, US)
+
+    assert kinds([one.answers[0] for one in batches]) == [rpc.PutResponse, PermissionDenied]
 
 
 @pytest.mark.long
