@@ -67,6 +67,12 @@ def previous_head(size: int) -> bytes:
     return tags.DELETE_PREVIOUS + varint(size)
 
 
+def revision_header(revision: int) -> bytes:
+    """Return the field `header` of any response, with only the revision."""
+    encoded = varint(revision)
+    return _REVISION_HEADS[len(encoded)] + encoded
+
+
 def txn_start(revision: int, *, succeeded: bool) -> bytes:
     """Return a TxnResponse without results, whose header has only the revision."""
     encoded = rare_varint(revision)

@@ -38,6 +38,14 @@ class Read:
     is_short: bool = False
     """Whether the read gets only a few keys, so that the event loop may run it."""
     is_local: bool = False
+    awaits_round: bool = False
+    """True until its first round begins. The job may take on further requests until then."""
+
+    def done(self) -> bool:
+        return self.future.done()
+
+    def cancel(self) -> None:
+        self.future.cancel()
 
 
 class Reads:
@@ -67,6 +75,7 @@ class Reads:
         return sum(map(len, groups))
 
     def add(self, read: Read) -> None:
+        read.awaits_round = True
         self.waiting.append(read)
 
     def next_round(self) -> int | None:
@@ -75,14 +84,18 @@ class Reads:
         """
         if (self._asked and len(self._asked) >= self._window.size) or (self._gets and not self._window.is_widened):
             return None
-        self.waiting = [read for read in self.waiting if not read.future.done()]
-        if not self.waiting:
+        reads = []
+        for read in self.waiting:
+            read.awaits_round = False
+            if not read.future.done():
+                reads.append(read)
+        self.waiting = []
+        if not reads:
             return None
         context = self._next_context
         self._next_context += 1
-        self._asked[context] = self.waiting
-        self._asked_at[context] = self._window.sent(len(self.waiting))
-        self.waiting = []
+        self._asked[context] = reads
+        self._asked_at[context] = self._window.sent(len(reads))
         return context
 
     def answered(self, context: int, index: int | None) -> None:
@@ -120,7 +133,8 @@ class Reads:
 
     def begin(self, reads: list[Read]) -> None:
         """Record that the apply thread is executing these reads. `finish` follows, unless the node stops."""
-        self._running.update(dict.fromkeys(reads))
+        for read in reads:
+            self._running[read] = None
 
     def finish(self, reads: list[Read], results: Any) -> list[Read]:
         """Pass each result to its caller. Returns the remaining reads, which `run_jobs` has not executed yet."""

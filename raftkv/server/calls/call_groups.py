@@ -1,7 +1,7 @@
-"""Processes short calls of one method together if they arrive together.
+"""Processes short calls of one method together if they arrive together. Reads use `read_calls` instead.
 
     call ──┐
-    call ──┼──► one read, or one submission to the log ──► a response to each call
+    call ──┼──► one submission to the log ──► a response to each call
     call ──┘
 
 No call waits for later calls: a group consists of the calls that arrive, on any connection, in one iteration of the
@@ -28,6 +28,7 @@ from raftkv.net.listeners.call import Response
 from raftkv.net.listeners.rpc import MethodCounts, PendingCall, failed_to_answer
 from raftkv.server.calls.context import Context
 from raftkv.state.auth import Caller
+from raftkv.state.machine import StateMachine
 
 log = logging.getLogger("raftkv.server")
 
@@ -39,17 +40,15 @@ GRAIN_S: Final = 0.01
 """Calls of one user can be in the same group if their deadlines differ by less than this time."""
 
 T = TypeVar("T")
-_Key = tuple[Caller, int | None, type, str]
-"""Calls in a group have the same caller, nearly the same deadline, and the same type of request. The type separates
-reads from writes, so that reads do not wait for writes. The last part is their connection, or `SEVERAL`.
-"""
+_Key = tuple[Caller, int | None, str]
+"""Calls in a group have the same caller and nearly the same deadline. The last part is their connection, or `SEVERAL`."""
 SEVERAL: Final = "*"
 """Stands for the connection of a group whose calls can come from any connection."""
 
 Respond = Callable[[Sequence[Response | RequestError] | RequestError], None]
-"""Answers the calls of a group that have no response yet. A sequence of n responses answers the first n of them, in
-the order of their requests. A single error answers them all.
-"""
+"""Answers the calls of a group, in the order of their requests. A single error answers them all."""
+ReadAll = Callable[[StateMachine, Sequence[Any], Caller], Sequence[bytes | RequestError]]
+"""Returns the serialized responses to requests that only read; only the first ones if they are large."""
 
 
 @immutable
@@ -67,17 +66,21 @@ class GroupHandler(Generic[T]):
     """The functions that process several requests of one gRPC method together.
 
     Attributes:
-        prepare: converts a request for `carry_out`. Returns None if the request must be processed alone, and raises
-            RequestError if it is invalid.
+        prepare: converts a request for `carry_out` or `read`. Returns None if the request must be processed alone, and
+            raises RequestError if it is invalid.
         carry_out: processes the converted requests, and responds to them at once or later.
+        read: answers requests from the state. If there is also `carry_out`, that gets those converted to bytes.
+        short_reads_max: see `ReadCalls`.
         prepare_plain: like `prepare`, but takes a serialized request. Returns None if the request must be parsed.
         request_bytes_max: maximum size of a request in a group. A larger request is processed alone.
         writes: whether the requests can be writes of clients, which wait in the node's queue.
     """
 
     prepare: Callable[[Any], T | None]
-    carry_out: Callable[[Together[T], Respond], None]
-    prepare_plain: Callable[[bytes], T | None] = lambda _: None
+    carry_out: Callable[[Together[T], Respond], None] | None = None
+    read: ReadAll | None = None
+    short_reads_max: int = 0
+    prepare_plain: Callable[[bytes], T | None] | None = None
     request_bytes_max: int = sys.maxsize
     writes: bool = False
 
@@ -141,6 +144,7 @@ class CallGroups(Generic[T]):
         hold_s: Callable[[float | None], float],
         is_crowded: Callable[[], bool] = lambda: False,
     ) -> None:
+        assert handler.carry_out is not None, "a method that only reads"
         self._carry_out = handler.carry_out
         self._counts = counts
         self._hold_s = hold_s
@@ -160,7 +164,7 @@ class CallGroups(Generic[T]):
             self._serve(_Group([request], [call], size), caller, connection)
             return
         deadline = call.deadline
-        key = (caller, None if deadline is None else int(deadline / GRAIN_S), type(request), connection)
+        key = (caller, None if deadline is None else int(deadline / GRAIN_S), connection)
         group = self._groups.get(key)
         if group is None or len(group.calls) >= CALLS_MAX or group.bytes + size > BYTES_MAX:
             group = self._groups[key] = _Group([request], [call], size)
@@ -170,17 +174,10 @@ class CallGroups(Generic[T]):
         group.calls.append(call)
         group.bytes += size
 
-    def refuse(self, call: PendingCall, error: RequestError) -> None:
-        """Send an error to a call that joins no group."""
-        self._counts.started += 1
-        self._counts.received += 1
-        self._counts.handled[error.code] += 1
-        call.fail(error)
-
     def _serve_waiting(self, group: _Group[T], key: _Key) -> None:
         if self._groups.get(key) is group:
             del self._groups[key]
-        self._serve(group, key[0], key[3])
+        self._serve(group, key[0], key[2])
 
     def _serve(self, group: _Group[T], caller: Caller, connection: str) -> None:
         count, was_idle = len(group.calls), not self._under_way
@@ -195,22 +192,32 @@ class CallGroups(Generic[T]):
     def _answer(
         self, group: _Group[T], began: float, answers: Sequence[Response | RequestError] | RequestError
     ) -> None:
-        calls, handled = group.calls, self._counts.handled
+        self._under_way -= 1
         if isinstance(answers, RequestError):
-            answers = [answers] * len(calls)
-        if len(answers) < len(calls):
-            group.calls, calls = calls[len(answers) :], calls[: len(answers)]
+            answers = [answers] * len(group.calls)
+        answer_all(group.calls, answers, self._counts, self._loop.time() - began)
+
+
+def answer_all(
+    calls: Sequence[PendingCall], answers: Sequence[Response | RequestError], counts: MethodCounts, took_s: float
+) -> None:
+    answered_count, is_alone = 0, len(calls) == 1
+    for call, answer in zip(calls, answers, strict=True):
+        if isinstance(answer, RequestError):
+            call.fail(answer)
+            counts.handled[answer.code] += 1
         else:
-            self._under_way -= 1
-        answered_count = 0
-        for call, answer in zip(calls, answers, strict=True):
-            if isinstance(answer, RequestError):
-                call.fail(answer)
-                handled[answer.code] += 1
-            else:
-                call.answer(answer, is_alone=len(calls) == 1)
-                answered_count += 1
-        self._counts.durations.add(self._loop.time() - began, len(calls))
-        if answered_count:
-            handled[Code.OK] += answered_count
-            self._counts.sent += answered_count
+            call.answer(answer, is_alone=is_alone)
+            answered_count += 1
+    counts.durations.add(took_s, len(calls))
+    if answered_count:
+        counts.handled[Code.OK] += answered_count
+        counts.sent += answered_count
+
+
+def refuse(call: PendingCall, error: RequestError, counts: MethodCounts) -> None:
+    """Send an error to a call that joins no group."""
+    counts.started += 1
+    counts.received += 1
+    counts.handled[error.code] += 1
+    call.fail(error)

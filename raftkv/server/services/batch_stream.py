@@ -29,6 +29,7 @@ from raftkv.errors import (
 from raftkv.net.listeners.call import Call, Response
 from raftkv.net.listeners.rpc import parsed
 from raftkv.node.requests.deadlines import Reply
+from raftkv.node.requests.reads import Read
 from raftkv.pb import store_pb2
 from raftkv.pb.encode_responses import batch_response_head
 from raftkv.server.calls import dispatch
@@ -49,7 +50,7 @@ _TAKEN: Final = store_pb2.NumberedResponse().SerializeToString()
 
 CarryOut = Callable[[bytes, Context], Awaitable[list[bytes]]]
 """Takes an encoded BatchRequest. Returns the pieces of an encoded BatchResponse, or raises RequestError."""
-BeginLone = Callable[[bytes, Context, Callable[[list[bytes]], None]], Reply | None]
+BeginLone = Callable[[bytes, Context, Callable[[list[bytes]], None]], Reply | Read | None]
 """See `StoreService.begin_lone`."""
 
 
@@ -92,7 +93,7 @@ class _Stream:
         self._context = context
         self.untaken_bytes = 0
         self._under_way: set[asyncio.Task[None]] = set()
-        self._lone: Reply | None = None
+        self._lone: Reply | Read | None = None
         """The batch without a task. It begins only while no other one is in progress."""
         self._has_room = asyncio.Event()
         self._writing = asyncio.Lock()

@@ -30,6 +30,7 @@ from raftkv.net.listeners.rpc import parsed
 from raftkv.node import Node
 from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.proposals import BATCH_COMMANDS_MAX
+from raftkv.node.requests.reads import Read
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.encode_responses import answer_head, put_answers
 from raftkv.pb.fast_parse import plain_key
@@ -96,7 +97,7 @@ class StoreService:
         while (left_s := min(self._asked_at + QUIET_S, began + SEND_AWAY_MAX_S) - loop.time()) > 0:  # noqa: ASYNC110 - the loop waits for time to pass
             await asyncio.sleep(left_s)
 
-    def begin_lone(self, raw: bytes, context: Context, respond: Callable[[list[bytes]], None]) -> Reply | None:
+    def begin_lone(self, raw: bytes, context: Context, respond: Callable[[list[bytes]], None]) -> Reply | Read | None:
         """Like `batch` without a task, for one plain put or linearizable get. Returns None for all other batches.
 
         `respond` gets the response, possibly before this call returns.

@@ -14,15 +14,15 @@ from raftkv.errors import InvalidArgument, Outcome, RequestError, request_error
 from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.encode_requests import as_batch, command_bytes, command_head
-from raftkv.pb.fast_parse import LocalKey, has_only_key_and_value, plain_key
-from raftkv.server.calls.call_groups import GroupHandler, Respond, Together
+from raftkv.pb.fast_parse import has_only_key_and_value, plain_key
+from raftkv.server.calls.call_groups import GroupHandler
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit, let_writes_pass
 from raftkv.server.calls.pace import Pace
 from raftkv.server.calls.ranges import READ_WEIGHT, SHORT_GETS_MAX, RangeReading
-from raftkv.server.calls.responses import answered, header_bytes, read_all, read_bytes, submit_all
+from raftkv.server.calls.responses import answered, header_bytes, submit_all
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc import validate
 from raftkv.state.mvcc.commands import as_compare_and_put, is_readonly, is_serializable
@@ -70,14 +70,18 @@ class KvService:
         """Return the handlers for requests that are grouped: puts, transactions, and gets and deletions of one key."""
         submit = partial(submit_all, self._node)
         return {
-            paths.RANGE: GroupHandler(prepare_plain=plain_key, prepare=_get_of_one, carry_out=self._get_all),
+            paths.RANGE: GroupHandler(
+                prepare_plain=plain_key, prepare=_get_of_one, read=StateMachine.gets, short_reads_max=SHORT_GETS_MAX
+            ),
             paths.PUT: GroupHandler(
                 prepare_plain=self._unparsed_put, prepare=self._put_command, carry_out=submit, writes=True
             ),
             paths.DELETE_RANGE: GroupHandler(prepare=self._delete_of_one, carry_out=submit, writes=True),
             paths.TXN: GroupHandler(
                 prepare=self._txn_command,
-                carry_out=self._carry_out_txns,
+                carry_out=submit,
+                read=StateMachine.read_txns,
+                short_reads_max=SHORT_GETS_MAX // GROUPED_READS_MAX,
                 writes=True,
                 request_bytes_max=COMPARE_AND_PUT_BYTES_MAX,
             ),
@@ -111,18 +115,6 @@ class KvService:
         await self._limits.catch_up(self._node, timeout_s=context.hold_s)
         return await self._submit(self._checked(put=request), context)
 
-    def _get_all(self, gets: Together[bytes | rpc_pb2.RangeRequest], respond: Respond) -> None:
-        requests = gets.requests
-        reads_count = len(set(requests) if isinstance(requests[0], bytes) else requests)
-        read_bytes(
-            self._node,
-            lambda machine, requests: machine.gets(requests, gets.caller),
-            gets,
-            respond,
-            is_short=reads_count <= SHORT_GETS_MAX,
-            is_local=isinstance(requests[0], LocalKey),
-        )
-
     def _put_command(self, request: rpc_pb2.PutRequest) -> bytes | None:
         """A faster version of `_checked(put=request)`, which saves 3 µs, a tenth of the time of a put with a lease.
         Returns None if the put might be refused, so that it is processed alone.
@@ -148,30 +140,23 @@ class KvService:
 
     def _txn_command(self, request: rpc_pb2.TxnRequest) -> bytes | rpc_pb2.TxnRequest | None:
         """Return a command for a txn that writes, or the txn itself if it only reads; None if it might take long."""
-        if as_compare_and_put(request) and _only_gets(request.failure, 1) and not request.usesReserve:
+        # While these variables exist, protobuf reuses their objects instead of creating new ones.
+        success, failure, compares = request.success, request.failure, request.compare
+        if as_compare_and_put(request) and _only_gets(failure, 1) and not request.usesReserve:
             # This txn is valid. Its general checks would take ten times as long as recognizing it.
             txn = request.SerializeToString()
             commands = command_head("txn", len(txn)) + txn
             if self._limits.admits(len(commands)):
                 return commands
-        if request.ByteSize() > GROUPED_TXN_BYTES_MAX:
+        if (size := request.ByteSize()) > GROUPED_TXN_BYTES_MAX:
             return None
-        if _is_short_read(request, min(GROUPED_READS_MAX, self._limits.txn_ops_max)):
-            self._limits.check_size(request.ByteSize())
+        if _is_short_read(compares, success[:] + failure[:], min(GROUPED_READS_MAX, self._limits.txn_ops_max)):
+            self._limits.check_size(size)
             return request
         if txn_weight(request) > GROUPED_WEIGHT_MAX or self._limits.alarms():
             return None
         command = self._checked(txn=request)
         return None if is_readonly(request) else command
-
-    def _carry_out_txns(self, txns: Together[Any], respond: Respond) -> None:
-        """Execute a group of txns, which either all write or all only read."""
-        if isinstance(txns.requests[0], bytes):
-            submit_all(self._node, txns, respond)
-        else:
-            is_short = len(txns.requests) * GROUPED_READS_MAX <= SHORT_GETS_MAX
-            read = partial(StateMachine.read_txn, caller=txns.caller)
-            read_all(self._node, read, txns, respond, is_short=is_short)
 
     async def delete_range(self, request: rpc_pb2.DeleteRangeRequest, context: Context) -> Any:
         await self._limits.catch_up(self._node, timeout_s=context.hold_s)
@@ -239,16 +224,15 @@ def _get_of_one(request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeRequest | None:
     return None if request.range_end or request.serializable else request
 
 
-def _is_short_read(request: rpc_pb2.TxnRequest, operations_max: int) -> bool:
+def _is_short_read(
+    compares: Sequence[rpc_pb2.Compare], operations: Sequence[rpc_pb2.RequestOp], operations_max: int
+) -> bool:
     """Return whether a txn only gets a few single keys. Such a txn can skip the general checks, which take ten times as
     long as this test.
     """
-    success, failure, compares = request.success, request.failure, request.compare
-    if len(success) + len(failure) + len(compares) > operations_max:
+    if not _only_gets(operations, operations_max - len(compares)):
         return False
-    if not (_only_gets(success, operations_max) and _only_gets(failure, operations_max)):
-        return False
-    return all(compare.key and not compare.range_end for compare in compares)
+    return all(compare.key and not compare.range_end for compare in compares[:])
 
 
 def _only_gets(branch: Sequence[rpc_pb2.RequestOp], count_max: int) -> bool:

@@ -22,16 +22,18 @@ from raftkv.net.listeners.rpc import parsed
 from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server.background.versions import ClusterVersion
-from raftkv.server.calls.call_groups import GroupHandler, Respond, Together, in_tasks
+from raftkv.server.calls.call_groups import GroupHandler, in_tasks
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.open_streams import OpenStreams
-from raftkv.server.calls.responses import answered, read_all, submit_all, submit_command
+from raftkv.server.calls.responses import answered, submit_all, submit_command
 from raftkv.server.services.renewals import Renewals
 from raftkv.state.auth import Caller
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.lease.validate import granted_ttl_s
+from raftkv.state.machine import StateMachine
+from raftkv.state.machine.short_reads import read_each
 from raftkv.version import EXPIRY_TIMES, PROFILES
 
 TOO_MANY_STREAMS = "etcdserver: too many lease keep-alive streams: this connection has {count}, the limit"
@@ -138,7 +140,7 @@ class LeaseService:
             paths.LEASE_KEEP_ALIVE: GroupHandler(
                 prepare=lambda request: request.ID, carry_out=in_tasks(self._renew_all)
             ),
-            paths.LEASE_TIME_TO_LIVE: GroupHandler(prepare=lambda request: request, carry_out=self._all_times_to_live),
+            paths.LEASE_TIME_TO_LIVE: GroupHandler(prepare=lambda request: request, read=_times_to_live),
         }
 
     async def grant(self, request: rpc_pb2.LeaseGrantRequest, context: Context) -> Any:
@@ -172,14 +174,6 @@ class LeaseService:
             lambda machine: machine.leases.time_to_live(request, context.caller), timeout_s=context.hold_s
         )
         return answered(self._node, found)
-
-    def _all_times_to_live(self, requests: Together[rpc_pb2.LeaseTimeToLiveRequest], respond: Respond) -> None:
-        read_all(
-            self._node,
-            lambda machine, request: machine.leases.time_to_live(request, requests.caller).SerializeToString(),
-            requests,
-            respond,
-        )
 
     async def leases(self, _request: rpc_pb2.LeaseLeasesRequest, context: Context) -> Any:
         found = await self._node.read(lambda machine: machine.leases.list(context.caller), timeout_s=context.hold_s)
@@ -247,6 +241,12 @@ class LeaseService:
             if isinstance(answer, RequestError):
                 raise answer
             await call.write(answer)
+
+
+def _times_to_live(
+    machine: StateMachine, requests: Sequence[rpc_pb2.LeaseTimeToLiveRequest], caller: Caller
+) -> list[bytes | RequestError]:
+    return read_each(requests, lambda request: machine.leases.time_to_live(request, caller).SerializeToString())
 
 
 def _lease_of(raw: bytes) -> int:

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 
 from raftkv.pb import rpc_pb2
-from raftkv.pb.encode_responses import result_head
-from raftkv.state.mvcc.commands import check_range, succeeds
+from raftkv.pb.encode_responses import result_head, txn_start
+from raftkv.state.mvcc.commands import check_range, holds_now, succeeds
 from raftkv.state.mvcc.reading import pinned, read_range, read_range_slices
 from raftkv.state.mvcc.responses import PART_BYTES
 from raftkv.state.mvcc.selection import SLICE_KEYS
-from raftkv.state.mvcc.steps import result_of
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import COMPARED_BYTES_MAX, Allowance
 
@@ -32,7 +31,7 @@ def read_txn_slices(store: Store, request: rpc_pb2.TxnRequest, *, slice_keys: in
 
 def read_short_txn(store: Store, request: rpc_pb2.TxnRequest) -> bytes:
     """Like `read_txn_slices`, in one step, for a txn with a few single keys. It needs no pin and no limit of its size."""
-    head, ranges = result_of(_branch(store, request, store.revision))
+    head, ranges = _branch(store, request, store.revision, succeeded=holds_now(store, request))
     parts = [head]
     for one in ranges:
         found = read_range(store, one)
@@ -41,13 +40,10 @@ def read_short_txn(store: Store, request: rpc_pb2.TxnRequest) -> bytes:
 
 
 def _branch(
-    store: Store, request: rpc_pb2.TxnRequest, revision: int
-) -> Generator[bytes, None, tuple[bytes, list[rpc_pb2.RangeRequest]]]:
-    """Compare, in steps. Returns the serialized response without results, and the ranges to read."""
-    work = Allowance(COMPARED_BYTES_MAX)
-    work.begin()
-    succeeded = yield from succeeds(store, request, work, revision)
-    ranges = [operation.request_range for operation in (request.success if succeeded else request.failure)]
+    store: Store, request: rpc_pb2.TxnRequest, revision: int, *, succeeded: bool
+) -> tuple[bytes, list[rpc_pb2.RangeRequest]]:
+    """Return the serialized response without results, and the ranges to read."""
+    ranges = [operation.request_range for operation in (request.success if succeeded else request.failure)[:]]
     for one in ranges:
         check_range(store, one, revision)
     store.operation_counts.txns += len(ranges) > 1
@@ -56,11 +52,12 @@ def _branch(
 
 @lru_cache(maxsize=2)
 def _without_results(revision: int, succeeded: bool) -> bytes:
-    return rpc_pb2.TxnResponse(header={"revision": revision}, succeeded=succeeded).SerializeToString()
+    return txn_start(revision, succeeded=succeeded)
 
 
 def _pieces(store: Store, request: rpc_pb2.TxnRequest, revision: int, slice_keys: int) -> Iterator[bytes]:
-    head, ranges = yield from _branch(store, request, revision)
+    succeeded = yield from succeeds(store, request, Allowance(COMPARED_BYTES_MAX), revision)
+    head, ranges = _branch(store, request, revision, succeeded=succeeded)
     with store.compactor.pinned(min([revision, *(one.revision for one in ranges if one.revision > 0)])):
         yield from _answers(store, ranges, revision, head, slice_keys)
 

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from raftkv.errors import COMPACTED, Compacted
 from raftkv.pb import mvcc_pb2, rpc_pb2
-from raftkv.pb.encode_responses import kvs_fields, range_of_one
+from raftkv.pb.encode_responses import kvs_fields, range_of_one, revision_header
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX
 from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.selection import SLICE_KEYS, Found, Looked, Slice, select_slice, select_slices
@@ -120,8 +120,8 @@ def _get(store: Store, request: RangeRequest) -> bytes:
 
 def _found(store: Store, packed: bytes | None, present: int) -> bytes:
     if packed is None:
-        return _summary(present)
-    return range_of_one(_summary(present), store.value(packed))
+        return revision_header(present)
+    return range_of_one(revision_header(present), store.value(packed))
 
 
 @lru_cache(maxsize=16)

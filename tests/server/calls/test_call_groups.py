@@ -6,7 +6,7 @@ import asyncio
 
 from raftkv.errors import Code, InvalidArgument
 from raftkv.net.listeners.rpc import MethodCounts
-from raftkv.server.calls.call_groups import CallGroups, GroupHandler
+from raftkv.server.calls.call_groups import CallGroups, GroupHandler, refuse
 from raftkv.state.auth import NOBODY
 
 
@@ -76,7 +76,7 @@ async def test_grouped_and_refused_calls_are_counted():
     echo = Echo(at_once=False)
 
     echo.call(3)
-    echo.groups.refuse(FakeCall(), InvalidArgument("no key"))
+    refuse(FakeCall(), InvalidArgument("no key"), echo.counts)
     await settled()
 
     assert (echo.counts.started, echo.counts.received, echo.counts.sent) == (4, 4, 3)

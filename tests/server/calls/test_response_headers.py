@@ -9,14 +9,17 @@ from typing import Any
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from raftkv.net.listeners.call import whole
+from raftkv.net.listeners.rpc import MethodCounts
 from raftkv.pb import rpc_pb2
 from raftkv.server.calls.call_groups import Together
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
-from raftkv.server.calls.responses import read_bytes, submit_all
+from raftkv.server.calls.read_calls import ReadCalls
+from raftkv.server.calls.responses import submit_all
 from raftkv.server.services.kv import KvService
 from raftkv.state.auth import NOBODY
+from tests.server.calls.test_call_groups import FakeCall
 
 COMPLETE = rpc_pb2.ResponseHeader(cluster_id=5, member_id=2, revision=7, raft_term=3)
 REVISION_ONLY = rpc_pb2.ResponseHeader(revision=7)
@@ -30,7 +33,9 @@ def last_header(response: bytes) -> rpc_pb2.ResponseHeader:
 
 
 def node_with(**methods: Any) -> Any:
-    raft = SimpleNamespace(node_id=COMPLETE.member_id, term=COMPLETE.raft_term)
+    raft = SimpleNamespace(
+        node_id=COMPLETE.member_id, term=COMPLETE.raft_term, membership=SimpleNamespace(voters={1, 2, 3})
+    )
     return SimpleNamespace(cluster_id=COMPLETE.cluster_id, raft=raft, **methods)
 
 
@@ -45,17 +50,19 @@ def test_the_last_header_of_a_write_response_is_complete() -> None:
     assert [last_header(one) for one in responses] == [COMPLETE]
 
 
-def test_the_last_header_of_a_get_response_is_complete() -> None:
+async def test_the_last_header_of_a_get_response_is_complete() -> None:
     found = rpc_pb2.RangeResponse(header=REVISION_ONLY, count=1).SerializeToString()
 
     def read_then(job: Callable[[Any], Any], complete: Callable[[Any], None], **_: Any) -> None:
         complete(job(SimpleNamespace(revision=REVISION_ONLY.revision)))
 
-    responses: list[Any] = []
+    reads = ReadCalls(
+        node_with(read_then=read_then), lambda *_: [found], MethodCounts(), short_max=1, hold_s=lambda _: 1.0
+    )
 
-    read_bytes(node_with(read_then=read_then), lambda *_: [found], Together([b"key"], NOBODY, 1.0), responses.extend)
+    reads.add(b"key", call := FakeCall(), NOBODY)
 
-    assert [last_header(one) for one in responses] == [COMPLETE]
+    assert last_header(call.result) == COMPLETE
 
 
 async def test_the_last_header_of_a_range_response_is_complete() -> None:
