@@ -85,16 +85,15 @@ class GroupHandler(Generic[T]):
     writes: bool = False
 
 
-def in_tasks(
-    carry_out: Callable[[Sequence[T], Context], Awaitable[Sequence[bytes | RequestError]]],
-) -> Callable[[Together[T], Respond], None]:
-    """Convert a coroutine function that answers several requests into a function for `GroupHandler.carry_out`."""
+def same_answer(serve: Callable[[Any, Context], Awaitable[Message]], request: Message) -> GroupHandler[bytes]:
+    """Return the handler of a method whose request has no fields, so that simultaneous calls share one response."""
     tasks: set[asyncio.Task[None]] = set()
 
-    async def run(together: Together[T], respond: Respond) -> None:
+    async def run(together: Together[bytes], respond: Respond) -> None:
         answers: Sequence[Response | RequestError] | RequestError
         try:
-            answers = await carry_out(together.requests, Context(together.caller, together.hold_s))
+            response = await serve(request, Context(together.caller, together.hold_s))
+            answers = [response.SerializeToString()] * len(together.requests)
         except RequestError as error:
             answers = as_result(error)
         except Exception:
@@ -102,23 +101,12 @@ def in_tasks(
             answers = failed_to_answer()
         respond(answers)
 
-    def begin(together: Together[T], respond: Respond) -> None:
+    def begin(together: Together[bytes], respond: Respond) -> None:
         task = asyncio.get_running_loop().create_task(run(together, respond))
         tasks.add(task)
         task.add_done_callback(tasks.discard)
 
-    return begin
-
-
-def same_answer(serve: Callable[[Any, Context], Awaitable[Message]], request: Message) -> GroupHandler[bytes]:
-    """Return the handler of a method whose request has no fields, so that simultaneous calls share one response."""
-
-    async def carry_out(requests: Sequence[bytes], context: Context) -> list[bytes | RequestError]:
-        return [(await serve(request, context)).SerializeToString()] * len(requests)
-
-    return GroupHandler(
-        prepare=lambda _: None, prepare_plain=lambda raw: None if raw else raw, carry_out=in_tasks(carry_out)
-    )
+    return GroupHandler(prepare=lambda _: None, prepare_plain=lambda raw: None if raw else raw, carry_out=begin)
 
 
 @dataclass(slots=True)

@@ -22,7 +22,7 @@ from raftkv.net.listeners.rpc import parsed
 from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server.background.versions import ClusterVersion
-from raftkv.server.calls.call_groups import GroupHandler, in_tasks
+from raftkv.server.calls.call_groups import GroupHandler
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.limits import Limits
@@ -138,7 +138,8 @@ class LeaseService:
                 writes=True,
             ),
             paths.LEASE_KEEP_ALIVE: GroupHandler(
-                prepare=lambda request: request.ID, carry_out=in_tasks(self._renew_all)
+                prepare=lambda request: request.ID,
+                carry_out=lambda calls, respond: self._renewals.renew_all(calls.requests, calls.caller, respond),
             ),
             paths.LEASE_TIME_TO_LIVE: GroupHandler(prepare=lambda request: request, read=_times_to_live),
         }
@@ -212,12 +213,6 @@ class LeaseService:
             await asyncio.wait([reading])
             if not reading.cancelled():
                 reading.result()
-
-    async def _renew_all(self, leases: Sequence[int], context: Context) -> list[bytes | RequestError]:
-        """Renew the leases of several calls, each of which has only one request."""
-        answers = {lease_id: self._renewals.renew(lease_id, context.caller) for lease_id in set(leases)}
-        await asyncio.wait(answers.values())
-        return [answers[lease_id].result() for lease_id in leases]
 
     def stop(self) -> None:
         """End all streams, and accept no new ones."""

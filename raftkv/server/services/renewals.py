@@ -12,14 +12,14 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from typing import Final
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any, Final
 
 from raftkv.errors import RequestError, as_result
 from raftkv.node import Node
 from raftkv.node.health.waits import PATIENCE_S
-from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb import store_pb2
 from raftkv.server.calls.responses import serialized
 from raftkv.state.auth import Caller
 
@@ -27,8 +27,8 @@ RENEWALS_MAX: Final = 1024
 """Maximum number of renewals per log entry, because every member applies an entry in one step."""
 LOOK_S: Final = 0.25
 
-_Waiting = dict[int, list[asyncio.Future[bytes | RequestError]]]
-"""Renewals that wait for a response, by lease ID."""
+Respond = Callable[[list[bytes | RequestError]], None]
+"""Gets a serialized LeaseKeepAliveResponse, or an error, for each requested lease."""
 
 
 class Renewals:
@@ -44,71 +44,56 @@ class Renewals:
         self._node = node
         self._hold_s = hold_s
         self._loop = asyncio.get_running_loop()
-        self._waiting: dict[Caller, _Waiting] = {}
-        """Renewals for the next log entry, by caller and lease ID. The limit of each stream bounds their number."""
-        self._tasks: dict[Caller, asyncio.Task[None]] = {}
+        self._waiting: dict[Caller, deque[tuple[Sequence[int], Respond]]] = {}
+        """The renewals for the next entry of each caller that has one in progress. Their streams bound their number."""
+        self._timers: dict[Caller, asyncio.TimerHandle] = {}
 
     def renew(self, lease_id: int, caller: Caller) -> asyncio.Future[bytes | RequestError]:
-        """Renew a lease. The returned future has a serialized LeaseKeepAliveResponse, or a RequestError."""
+        """Like `renew_all`, for one lease."""
         answer: asyncio.Future[bytes | RequestError] = self._loop.create_future()
-        self._waiting.setdefault(caller, {}).setdefault(lease_id, []).append(answer)
-        if caller not in self._tasks:
-            self._tasks[caller] = self._loop.create_task(self._run(caller), name="raftkv-renewals")
+        self.renew_all((lease_id,), caller, lambda found: None if answer.done() else answer.set_result(found[0]))
         return answer
 
-    async def _run(self, caller: Caller) -> None:
-        """Renew the leases of one caller, one log entry at a time, until no more renewals are waiting."""
-        taken: _Waiting = {}
-        try:
-            while caller in self._waiting:
-                waiting = self._waiting.pop(caller)
-                taken = {lease_id: waiting.pop(lease_id) for lease_id in list(waiting)[:RENEWALS_MAX]}
-                if waiting:
-                    self._waiting[caller] = waiting
-                answers = await self._submit(list(taken), caller)
-                for futures, answer in zip(taken.values(), answers, strict=True):
-                    for future in futures:
-                        if not future.done():
-                            future.set_result(answer)
-        except BaseException:
-            for future in (future for futures in taken.values() for future in futures):
-                future.cancel()
-            raise
-        finally:
-            del self._tasks[caller]
+    def renew_all(self, leases: Sequence[int], caller: Caller, respond: Respond) -> None:
+        assert len(leases) <= RENEWALS_MAX, f"{len(leases)} renewals at once"
+        if caller not in self._waiting:
+            self._waiting[caller] = deque()
+            self._loop.call_soon(self._submit, caller)
+        self._waiting[caller].append((leases, respond))
 
-    async def _submit(self, leases: list[int], caller: Caller) -> list[bytes | RequestError]:
-        """Renew leases with one log entry, and return the responses in the order of the leases."""
-        renewals = (rpc_pb2.LeaseKeepAliveRequest(ID=lease_id) for lease_id in leases)
-        commands = [store_pb2.Command(lease_renew=renewal) for renewal in renewals]
-        raw = store_pb2.BatchRequest(commands=commands).SerializeToString()
-        try:
-            with self._patience():
-                answers = await self._node.submit(
-                    raw, len(commands), caller=caller, timeout_s=self._hold_s, is_urgent=True
-                )
-        except RequestError as error:
-            return [as_result(error)] * len(leases)
-        return serialized(self._node, answers)
+    def _submit(self, caller: Caller) -> None:
+        """Renew the waiting leases of one caller with one log entry."""
+        waiting, taken, leases = self._waiting[caller], [], dict[int, None]()
+        while waiting and len(leases) + len(waiting[0][0]) <= RENEWALS_MAX:
+            leases |= dict.fromkeys(waiting[0][0])
+            taken.append(waiting.popleft())
 
-    @contextmanager
-    def _patience(self) -> Iterator[None]:
-        """Call `on_late` if the block takes too long. A renewal can wait behind large writes, which do not impair this
+        def complete(answers: Sequence[Any] | RequestError) -> None:
+            self._timers.pop(caller).cancel()
+            if waiting:
+                self._loop.call_soon(self._submit, caller)
+            else:
+                del self._waiting[caller]
+            if isinstance(answers, RequestError):
+                answers = [as_result(answers)] * len(leases)
+            found = dict(zip(leases, serialized(self._node, answers), strict=True))
+            for wanted, respond in taken:
+                respond([found[lease_id] for lease_id in wanted])
+
+        batch = store_pb2.BatchRequest()
+        for lease_id in leases:
+            batch.commands.add().lease_renew.ID = lease_id
+        self._timers[caller] = self._loop.call_later(LOOK_S, self._look, caller, self._loop.time(), LOOK_S)
+        raw = batch.SerializeToString()
+        self._node.submit_then(raw, len(leases), complete, caller=caller, timeout_s=self._hold_s, is_urgent=True)
+
+    def _look(self, caller: Caller, began: float, waited_s: float) -> None:
+        """Call `on_late` if an entry takes too long. A renewal can wait behind large writes, which do not impair this
         member, and etcd's client leaves a stream only after an error.
         """
-        timer: asyncio.TimerHandle
-        began = self._loop.time()
-
-        def look(waited_s: float) -> None:
-            nonlocal timer
-            patience_s = self._node.load.waits.patience_s
-            # A member that has had no leader since its start cannot know whether the others have one.
-            if waited_s > patience_s or (not self._node.leader_changes and self._loop.time() - began > PATIENCE_S):
-                self._on_late()
-            timer = self._loop.call_later(LOOK_S, look, waited_s + LOOK_S if patience_s < math.inf else 0.0)
-
-        timer = self._loop.call_later(LOOK_S, look, LOOK_S)
-        try:
-            yield
-        finally:
-            timer.cancel()
+        patience_s = self._node.load.waits.patience_s
+        later_s = waited_s + LOOK_S if patience_s < math.inf else 0.0
+        self._timers[caller] = self._loop.call_later(LOOK_S, self._look, caller, began, later_s)
+        # A member that has had no leader since its start cannot know whether the others have one.
+        if waited_s > patience_s or (not self._node.leader_changes and self._loop.time() - began > PATIENCE_S):
+            self._on_late()
