@@ -13,6 +13,7 @@ from typing import Any, cast
 from raftkv.net.addresses import peer_name
 from raftkv.net.grpc_messages import is_grpc
 from raftkv.net.http2 import Connection, Http2Error, Limits, Stream
+from raftkv.net.http2.connection import HEADS_KEPT
 from raftkv.net.http2.fields import RequestHead
 from raftkv.net.listeners.closing import close
 from raftkv.net.listeners.exchange import Answer, Exchange, Identity
@@ -77,8 +78,8 @@ class Http2Protocol(asyncio.Protocol):
         """Size of unread responses to unary calls. Streaming methods wait for the client themselves."""
         self.unsent_pieces_bytes = 0
         """Size of the pieces of long responses that the connection has not accepted yet."""
-        self._last_head: RequestHead | None = None
-        self._last_headers: CallHeaders
+        self._headers: dict[int, tuple[RequestHead, CallHeaders]] = {}
+        """The headers of recent calls, by the `id` of their head."""
         self._outgoing: list[bytes] = []
         self._outgoing_bytes = 0
         self.is_collecting = False
@@ -190,8 +191,8 @@ class Http2Protocol(asyncio.Protocol):
     # Requests. --------------------------------------------------------------------------------------------------------
 
     def _accept(self, _connection: Connection, number: int, head: RequestHead) -> Stream:
-        if head is self._last_head:
-            return self._call(number, self._last_headers)
+        if (known := self._headers.get(id(head))) is not None:
+            return self._call(number, known[1])
         path, fields = head.path.decode("latin-1"), dict(head.fields)
         content_type = fields.get(b"content-type", b"")
         if head.method == b"POST" and is_grpc(content_type):
@@ -202,7 +203,9 @@ class Http2Protocol(asyncio.Protocol):
             if b"expect" in fields and awaits_continue(head.fields):
                 self.carrier.begin(call, CONTINUE)
             else:
-                self._last_head, self._last_headers = head, headers
+                if len(self._headers) >= HEADS_KEPT:
+                    self._headers.clear()
+                self._headers[id(head)] = head, headers
             return call
         answer = self._answer
         if head.method == b"CONNECT":
