@@ -39,6 +39,7 @@ WARMUP_S: Final = 0.5
 _FILL_KEYS: Final = 20
 _WATCH_DEADLINE_S: Final = 86_400
 _COMPARED: Final = {"get_p50_ms": "get, p50", "write_p50_ms": "write, p50", "cpu_percent": "members, % of a core"}
+_TAILS: Final = {"get_p99_ms": "get, p99", "write_p99_ms": "write, p99"}
 
 
 class _Call(NamedTuple):
@@ -181,8 +182,8 @@ def main(systems: list[str], round_trip_ms: float, rates: list[int], seconds: fl
         rows |= {f"{rate}: {system}": costs.medians(runs[rate, system]) for system in systems}
         if "etcd" in systems:
             ours, theirs = rows[f"{rate}: raftkv"], rows[f"{rate}: etcd"]
-            rows[f"{rate}: ratio"] = {name: ours[name] / theirs[name] for name in _COMPARED if theirs[name]}
-    columns = _COMPARED | {"get_p99_ms": "get, p99", "write_p99_ms": "write, p99"} | costs.COLUMNS
+            rows[f"{rate}: ratio"] = {name: ours[name] / theirs[name] for name in _COMPARED | _TAILS if theirs[name]}
+    columns = _COMPARED | _TAILS | costs.COLUMNS
     load = f"3 members, {round_trip_ms:g} ms apart; "
     load += f"medians of {repeats} runs of {seconds:g} s; latencies in ms; the last four columns are per call"
     return Result(

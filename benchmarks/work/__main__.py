@@ -60,13 +60,13 @@ class Meter:
         return work
 
     def of_request(self, request: Callable[[], object], count: int) -> Counter[str]:
-        """Return the work of the request in the middle. Some others also have a heartbeat or a commit."""
+        """Return the work of the request at the first quartile. Up to half of them also have a heartbeat or a commit."""
         found = []
         for _ in range(WARMUP + count):
             request()
             time.sleep(PAUSE_S)
             found.append(self.take())
-        return sorted(found[WARMUP:], key=lambda work: work["calls"])[(count - 1) // 2]
+        return sorted(found[WARMUP:], key=lambda work: work["calls"])[(count - 1) // 4]
 
     def of_idle_second(self) -> Figures:
         self.take()
