@@ -80,13 +80,27 @@ async def test_other_messages_are_sent_at_once() -> None:
     assert sent.messages == [beat]
 
 
-async def test_a_follower_with_clients_gets_commit_indexes_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_follower_with_clients_gets_commit_indexes_without_a_timer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(commit_news, "WAIT_S", 3600.0)
     monkeypatch.setattr(commit_news, "ASKS_S", 3600.0)
     sent = Sent()
     way = CommitNotifier(sent)
     way.forwarded_by(3)
 
     way.send([news(2, 5), news(3, 5)])
+    await asyncio.sleep(0)
 
     assert sent.messages == [news(3, 5)]
+    way.stop()
+
+
+async def test_a_follower_gets_commit_indexes_at_once_until_its_proposal_is_committed():
+    sent = Sent()
+    way = CommitNotifier(sent)
+    way.forwarded_by(3, proposed_index=6)
+
+    for index in (5, 6, 7):
+        way.send([news(2, index), news(3, index)])
+
+    assert sent.messages == [news(3, 5), news(3, 6)]
     way.stop()

@@ -77,12 +77,13 @@ def _of_deletion(deletion: rpc_pb2.DeleteRangeRequest) -> float:
 
 def _of_txn(txn: rpc_pb2.TxnRequest, leases: Leases) -> float:
     """Both branches count."""
-    if len(txn.compare) + len(txn.success) + len(txn.failure) > READ:
+    compares, success, failure = txn.compare, txn.success, txn.failure
+    if len(compares) + len(success) + len(failure) > READ:
         return math.inf
     work = 1.0
-    for compare in txn.compare[:]:
+    for compare in compares[:]:
         work += math.inf if compare.range_end else READ if compare.target == _VALUE else 1
-    for operation in (*txn.success[:], *txn.failure[:]):
+    for operation in success[:] + failure[:]:
         kind = _kind_in_txn(operation, "request")
         if kind == "request_put":
             work += _of_put(operation.request_put, leases)
