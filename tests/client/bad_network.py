@@ -33,6 +33,10 @@ class Network:
         self._links = {"up": asyncio.Lock(), "down": asyncio.Lock()}
         self._tasks = []
 
+    def break_connections(self):
+        for task in list(self._tasks):
+            task.get_loop().call_soon_threadsafe(task.cancel)
+
     async def run(self, started):
         def accept(number):
             return lambda *ends: self._tasks.append(asyncio.create_task(self._serve(number, *ends)))

@@ -124,3 +124,23 @@ def test_a_mirror_sends_no_reads_while_no_server_accepts_its_watch(monkeypatch):
 
         killed_at = time.monotonic()
         wait_for(lambda: time.monotonic() > max(killed_at, read_at[-1]) + 0.5, "a pause of five checks")
+
+
+def test_a_mirror_stays_young_after_a_compaction_has_ended_the_watch_of_another(empty_store):
+    with (
+        empty_store() as address,
+        network_to([address]) as network,
+        raftkv.connect(network.endpoints, timeout=WAIT_S) as kv,
+        raftkv.connect(address, timeout=WAIT_S) as near,
+    ):
+        old, new = kv.mirror("old/"), kv.mirror("new/")
+        old.wait(revision=near.put("old/key", "").revision, timeout=WAIT_S)
+        near.compact(new.wait(revision=near.put("new/key", "").revision, timeout=WAIT_S))
+
+        network.break_connections()
+        wait_for(lambda: len(network.accepted_at) >= 4)
+        old.wait(revision=near.put("old/key", "").revision, timeout=WAIT_S)
+        near.put("other", "")
+
+        wait_until_current(old)
+        wait_until_current(new)

@@ -217,6 +217,8 @@ class WatchStream:
     def _heard(self, place: Place | None, response: rpc_pb2.WatchResponse) -> None:
         if response.canceled:
             self._by_id.pop(response.watch_id, None)
+            if response.compact_revision:  # Otherwise, etcd keeps the watch, and reports no progress on this stream.
+                self.cancel(response.watch_id)
         if place is None or place.is_left:
             return
         if response.canceled and place.is_pausing:
