@@ -144,3 +144,24 @@ def test_a_mirror_stays_young_after_a_compaction_has_ended_the_watch_of_another(
 
         wait_until_current(old)
         wait_until_current(new)
+
+
+@pytest.mark.parametrize("older_bytes", [0, 100_000])
+def test_a_mirror_notices_a_new_store_with_the_same_revisions_and_the_same_last_key(empty_store, older_bytes):
+    with network_to([""]) as network, raftkv.connect(network.endpoints, timeout=WAIT_S) as kv:
+        mirror = None
+        for database in ("old", "new"):
+            with empty_store() as address, raftkv.connect(address, timeout=WAIT_S) as near:
+                near.put("config/older", "x" * older_bytes)
+                near.put("config/database", database)
+                network.servers[0] = address
+                if mirror is None:
+                    mirror = kv.mirror("config/")
+                revision = near.put("config/last", "").revision
+                network.new_connections = "served"
+                mirror.wait(revision=revision, timeout=WAIT_S)
+
+                wait_until_current(mirror)
+
+                assert mirror["database"] == database
+                network.new_connections = "refused"

@@ -6,14 +6,16 @@ This holds however slow the link is, and however far behind the watch's member i
 
 A restored store has another history, and might already have passed the mirror's revision. So whenever its watch has
 resumed, a mirror also compares its newest keys and its number of keys with those of the store at the same revision.
+A small mirror thus compares everything. A large one misses a history that differs only in older values.
 """
 
 from __future__ import annotations
 
 import asyncio
+import heapq
 import weakref
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -30,6 +32,10 @@ CHECK_S: Final = 1.0
 """Interval between the reads of the store's revision."""
 PENDING_MAX: Final = 120
 """Maximum number of reads whose revision the watch has not reached. Dropping the oldest only overstates the age."""
+SAMPLE_BYTES: Final = 64 << 10
+"""Size of the newest keys that are compared. After a failover, all mirrors read this much at once."""
+ITEM_BYTES: Final = 64
+"""Size of a key in addition to its name and value."""
 
 _reads: weakref.WeakKeyDictionary[Engine, tuple[float, asyncio.Task[int]]] = weakref.WeakKeyDictionary()
 """The last read of the store's revision, and when it was sent. The mirrors of a client share it."""
@@ -67,9 +73,9 @@ class Freshness:
         self._resume_count = 0
         self._unverified: _Sample | None = None
         """What the mirror had when its watch resumed."""
-        self._revision = self._count = self._since = 0
+        self._revision = 0
         self._reached_at = 0.0
-        self._newest: dict[bytes, KeyValue] = {}
+        self._items: Mapping[bytes, KeyValue] = {}
 
     def watches_with(self, watch: AsyncWatch, cursor: WatchCursor) -> None:
         """Record the watch that follows a read of all keys."""
@@ -77,22 +83,12 @@ class Freshness:
 
     def took(self, batch: WatchBatch, items: Mapping[bytes, KeyValue]) -> None:
         """Record that the mirror has applied a batch, which can be a report of progress, and now has `items`."""
-        self._note_resume()
+        self._items, former_revision = items, self._revision
         if batch.is_snapshot:
             self._unverified = None
-            self._since = max((item.mod_revision for item in items.values()), default=0)
-            self._newest = {key: item for key, item in items.items() if item.mod_revision == self._since}
-        else:
-            if any(event.kind == "put" for event in batch):
-                self._since, self._newest = batch.revision, {}
-            for event in batch:
-                if event.kind == "put":
-                    self._newest[event.key] = event.item
-                else:
-                    self._newest.pop(event.key, None)
         if batch.is_snapshot or batch.revision > self._revision:
             self._revision, self._reached_at = batch.revision, now()
-        self._count = len(items)
+        self._note_resume(former_revision)
         self._confirm()
 
     async def until_diverged(self) -> str:
@@ -107,7 +103,7 @@ class Freshness:
                 continue
             if revision < self._revision and self._reached_at < self._checked_at:
                 return f"the store has gone back from revision {self._revision} to {revision}"
-            self._note_resume()
+            self._note_resume(self._revision)
             if self._unverified is not None and (why := await self._verify(self._unverified)):
                 return why
             self._pending.append((self._checked_at, revision))
@@ -119,10 +115,13 @@ class Freshness:
         while self._pending and self._unverified is None and self._pending[0][1] <= self._revision:
             self._on_current(self._pending.popleft()[0])
 
-    def _note_resume(self) -> None:
+    def _note_resume(self, former_revision: int) -> None:
+        """Take a sample if the watch has resumed. Keys after `former_revision` come from the new server."""
         if self._cursor is not None and self._cursor.resume_count != self._resume_count and self._unverified is None:
             self._resume_count = self._cursor.resume_count
-            self._unverified = _Sample(self._revision, self._count, self._since, dict(self._newest))
+            since = _sample_start(item for item in self._items.values() if item.mod_revision <= former_revision)
+            newest = {key: item for key, item in self._items.items() if item.mod_revision >= since}
+            self._unverified = _Sample(self._revision, len(self._items), since, newest)
 
     async def _verify(self, sample: _Sample) -> str:
         """Return why the store's history might differ from the mirror's; empty if it does not, or if no server answers."""
@@ -155,3 +154,13 @@ class Freshness:
         with suppress(RequestError):
             return (await self._engine.perform(calls.range_page(request), self._timeout)).revision
         return 0
+
+
+def _sample_start(items: Iterable[KeyValue]) -> int:
+    """Return the first of the newest revisions whose keys fit into `SAMPLE_BYTES`, or else the newest one."""
+    newest, size = heapq.nlargest(SAMPLE_BYTES // ITEM_BYTES, items, key=lambda item: item.mod_revision), 0
+    for item in newest:
+        size += ITEM_BYTES + len(item.key) + len(item.value)
+        if size > SAMPLE_BYTES:
+            return min(item.mod_revision + 1, newest[0].mod_revision)
+    return 0
