@@ -1,6 +1,7 @@
 """A client keeps its connection until it is broken or another one has answered, and paces its attempts."""
 
 import itertools
+import socket
 import time
 from contextlib import nullcontext, suppress
 
@@ -130,3 +131,14 @@ async def test_a_frame_that_takes_long_to_arrive_is_no_silence(node):
             await kv.get("one large frame")
 
     assert network.byte_count < 260_000
+
+
+@pytest.mark.long
+async def test_a_client_tries_the_other_addresses_of_a_name_if_the_first_one_hangs(store, monkeypatch):
+    with socket.create_server(("127.0.0.1", 0)) as hanging:
+        found = [hanging.getsockname(), ("127.0.0.1", int(store.address.rpartition(":")[2]))]
+        monkeypatch.setattr("raftkv.net.lookup.addresses_of", lambda *_: [(socket.AF_INET, one) for one in found])
+        limits = Limits(connect_timeout_s=0.3)
+
+        async with raftkv.aio.connect(f"localhost:{found[0][1]}", timeout=WAIT_S, limits=limits) as kv:
+            assert await kv.get("k") is None

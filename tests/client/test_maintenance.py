@@ -257,7 +257,7 @@ class SnapshotCall:
 async def test_a_snapshot_replaces_an_expired_login(monkeypatch: pytest.MonkeyPatch) -> None:
     """Tokens expire after five minutes without a request. A daily backup failed on its second day."""
 
-    async def connect(_address: str, _tls: object) -> SnapshotChannel:
+    async def connect(*_: object) -> SnapshotChannel:
         return SnapshotChannel()
 
     monkeypatch.setattr(Channel, "connect", connect)

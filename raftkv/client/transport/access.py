@@ -30,15 +30,15 @@ class Access:
     channels: GrpcioChannels | None = None
     prefer_leader: bool = False
 
-    async def dial(self, address: str) -> GrpcChannel:
-        """Connect to an endpoint. The caller sets the time limit.
+    async def dial(self, address: str, rotation: int = 0) -> GrpcChannel:
+        """Connect to an endpoint; see `Channel.connect`. The caller sets the time limit.
 
         Raises:
             NotConnected: the attempt failed.
         """
         if self.channels is not None:
             return await self.channels.connect(address)
-        return await Channel.connect(address, self.tls)
+        return await Channel.connect(address, self.tls, rotation)
 
     def address_of(self, endpoint: str) -> str:
         """Check the endpoint that a caller has chosen for one call.

@@ -203,8 +203,11 @@ class Channel(asyncio.Protocol):
         """Called at least once when the server accepts no further calls."""
 
     @classmethod
-    async def connect(cls, address: str, tls: ClientTls | None) -> Channel:
-        """Connect to an endpoint from `parse_endpoints`, or raise NotConnected. The caller sets the time limit."""
+    async def connect(cls, address: str, tls: ClientTls | None, rotation: int = 0) -> Channel:
+        """Connect to an endpoint from `parse_endpoints`, or raise NotConnected. The caller sets the time limit.
+
+        The first `rotation` addresses of a host name are tried last.
+        """
         target = target_of(address)
         loop = asyncio.get_running_loop()
         channel = cls(target.authority, is_secure=target.is_secure)
@@ -217,7 +220,9 @@ class Channel(asyncio.Protocol):
             elif is_ip_address(target.host):
                 await loop.create_connection(lambda: channel, target.host, target.port, **security)
             else:
-                connected = await first_to_accept(await resolved(target.host, target.port))
+                found = await resolved(target.host, target.port)
+                first = rotation % len(found)
+                connected = await first_to_accept(found[first:] + found[:first])
                 await loop.create_connection(lambda: channel, sock=connected, **security)
             await channel._greeted
         except (OSError, ValueError, NotConnected) as error:

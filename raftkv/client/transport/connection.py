@@ -48,6 +48,7 @@ class Connection:
         silence: decides when to leave the server; shared by the connections of a pool.
         loop: the event loop to which the connection belongs.
         refusal: why the attempt to connect failed; empty if unknown.
+        rotation: see `Endpoint`.
         connect_s: how long it took to connect.
         batches: whether the server supports batches; None: unknown.
         sessions: whether the server has sessions; None: unknown.
@@ -64,6 +65,7 @@ class Connection:
         self.loop = asyncio.get_running_loop()
         self.refusal = ""
         self.connect_s = 0.0
+        self.rotation = 0
         self.batches: bool | None = None
         self.sessions: bool | None = None
         self.cluster_version = 0
@@ -115,7 +117,7 @@ class Connection:
 
     async def _dial(self) -> GrpcChannel:
         """Open a channel, or raise NotConnected. Another task might close this connection meanwhile."""
-        channel = await self._access.dial(self.address)
+        channel = await self._access.dial(self.address, self.rotation)
         if self._is_closed:
             await channel.close()
             raise NotConnected(CLOSED.message)

@@ -36,12 +36,15 @@ class Endpoint:
     Attributes:
         turn: held during an attempt.
         refusal: why the last attempt failed; empty if it succeeded.
+        rotation: which address of a host name is tried first. Each timeout advances it, because the host of a hanging
+            member still accepts connections.
     """
 
     def __init__(self, address: str) -> None:
         self.address = address
         self.turn = asyncio.Lock()
         self.refusal = ""
+        self.rotation = 0
         self._pause_s = 0.0
         self._paused_until = -math.inf
         self._connect_s = 0.0
@@ -64,6 +67,7 @@ class Endpoint:
 
     def timed_out(self, limit_s: float) -> None:
         self.refusal, self._missed_limit_s, self._missed_at = "no answer", limit_s, time.monotonic()
+        self.rotation += 1
 
     def failed(self) -> None:
         """Record that an attempt was refused, a connection broke, or the server could not serve a call."""

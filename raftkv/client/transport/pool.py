@@ -206,6 +206,7 @@ class Pool:
             if not self._wants_another:
                 return
             connection = self.open(endpoint.address)
+            connection.rotation = endpoint.rotation
             try:
                 if not await self._answers(connection, endpoint):
                     self.is_reachable = self.current is not None
