@@ -142,3 +142,14 @@ async def test_a_client_tries_the_other_addresses_of_a_name_if_the_first_one_han
 
         async with raftkv.aio.connect(f"localhost:{found[0][1]}", timeout=WAIT_S, limits=limits) as kv:
             assert await kv.get("k") is None
+
+
+@pytest.mark.long
+async def test_a_renewal_counts_although_its_response_arrives_after_the_next_attempt_has_begun(node, monkeypatch):
+    monkeypatch.setattr("raftkv.client.coordination.lease_validity.RENEWALS_PER_TTL", 6000)
+    monkeypatch.setattr("raftkv.client.coordination.leasing.attempt_s", lambda _: 0.1)
+    with network_to([node]) as network:
+        async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S) as kv, kv.lease(600) as lease:
+            network.round_trip_s, slow_since = 0.3, time.monotonic()
+
+            await eventually(lambda: time.monotonic() + lease.validity.remaining() > slow_since + 600.1)

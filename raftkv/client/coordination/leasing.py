@@ -20,6 +20,7 @@ from raftkv.client.coordination import lease_calls
 from raftkv.client.coordination.lease_validity import LeaseValidity, LossEvent, now
 from raftkv.client.coordination.local_turn import LocalTurn
 from raftkv.client.coordination.loop_tasks import (
+    ATTEMPT_MAX_S,
     PAUSE_S,
     EngineProvider,
     attempt_s,
@@ -348,22 +349,34 @@ class AsyncLease:
             log.warning("lease %016x is lost, and its keys with it: %s", self.id, validity.why_over)
 
     async def _renew(self, engine: Engine, validity: LeaseValidity) -> None:
-        """Try to renew the lease once."""
+        """Send renewals until one has a result. Earlier ones stay in flight, because a busy server answers them first."""
+        attempts: list[asyncio.Task[bool]] = []
+        try:
+            while self._renews and not (validity.is_over or any(attempt.done() for attempt in attempts)):
+                attempts.append(asyncio.create_task(self._renew_once(engine, validity)))
+                wait_s = attempt_s(validity.remaining())
+                await asyncio.wait(attempts, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            ended = [attempt for attempt in attempts if not attempt.cancel()]
+        if not all(attempt.result() for attempt in ended):
+            validity.end("the server reports that it expired or was revoked", is_lost=True)
+
+    async def _renew_once(self, engine: Engine, validity: LeaseValidity) -> bool:
+        """Returns False if the server reports that the lease is gone."""
         remaining_s = validity.remaining()
         if not remaining_s:
-            return
+            return True
         sent_at = now()
         try:
-            ttl = await engine.perform(lease_calls.keep_alive(validity.lease_id), attempt_s(remaining_s))
+            ttl = await engine.perform(lease_calls.keep_alive(validity.lease_id), min(remaining_s, 2 * ATTEMPT_MAX_S))
         except NotFound:
             ttl = 0
         except RequestError:  # The caller tries again until the lease has expired.
             await asyncio.sleep(min(PAUSE_S, validity.remaining()))
-            return
+            return True
         if ttl > 0:
             validity.renewed(ttl, sent_at=sent_at)
-        else:
-            validity.end("the server reports that it expired or was revoked", is_lost=True)
+        return ttl > 0
 
     async def _revoke(self, timeout: float) -> None:
         """Revoke the lease. If no server answers, keep trying in the background until it has expired."""
