@@ -237,7 +237,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.flag }} {{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
-          mend: "replace the file; it is read again by itself"
+          mend: "replace the file; if systemd's LoadCredential= passes it, also restart the member"
       - alert: raftkvVersionsMixed
         expr: count without (version) (count by (cluster, namespace, job, version) (raftkv_build_info)) > 1
         for: 1d

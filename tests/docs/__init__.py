@@ -13,7 +13,8 @@ exist.
 `127.0.0.1:2379`, `localhost:2379` and `10.0.0.1:2379` and the default endpoint lead to this node. A page that contains
 `10.0.0.2:2379` has three nodes, 10.0.0.1 to 10.0.0.3, with their peer URLs on port 2380. Any other address is replaced
 by a free port on loopback, which stays the same for the whole page. The directory also contains `cluster/`. At the end
-of the page, the test stops a cluster that `raftkv cluster up` has started.
+of the page, the test stops a cluster that `raftkv cluster up` has started. Only production.md runs on the hosts of
+`hosts/`, with its addresses unchanged. There, a command with the comment `# repeat until` may need several attempts.
 
 **Output.** The standard output and standard error of a command together must equal the lines under the command. All
 numbers, IDs and times count as equal, and so do runs of spaces or dashes. A line `...` matches any lines. Without lines

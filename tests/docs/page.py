@@ -106,6 +106,10 @@ class Page:
                 yield number, [cell.strip().replace("\\|", "|") for cell in cells]
 
 
+PRODUCTION = Page(ROOT / "docs/production.md")
+"""Its examples change whole hosts, so only `test_production.py` may run them."""
+
+
 def pages() -> list[Page]:
     """The pages of the manual."""
     return [Page(path) for path in (ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md")))]

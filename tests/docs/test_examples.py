@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.ground import ground_of
-from tests.docs.page import Block, Page, pages
+from tests.docs.page import PRODUCTION, Block, Page, pages
 from tests.docs.program import deadline, program, surroundings
 from tests.docs.shell import examples, matches, shell
 from tests.needs import require
@@ -50,7 +50,7 @@ def try_out(page: Page) -> None:
                 assert not wrong, f"{page.name}:{example.line}: {wrong}"
 
 
-@pytest.mark.parametrize("page", pages(), ids=lambda page: page.name)
+@pytest.mark.parametrize("page", [page for page in pages() if page != PRODUCTION], ids=lambda page: page.name)
 def test_the_examples_of_a_page_run_and_print_what_it_shows(page: Page) -> None:
     try_out(page)
 

@@ -258,7 +258,7 @@ def _show(result: Restored, config: ServerConfig, is_json: bool, serve_flags: Se
     else:
         click.echo(f"to run it: raftkv {shlex.join([*_serve(config), *serve_flags])}")
         click.echo(
-            "restore on one host only: the other members need empty data directories and --join, in place of --initial-cluster"
+            "restore on one host only: the other members need empty data directories, and --join or raftkv member add"
         )
     for note in result.notes:
         click.echo(note)

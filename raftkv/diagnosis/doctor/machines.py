@@ -170,7 +170,9 @@ def _certificates(report: NodeReport) -> Iterator[Finding]:
                 level=Level.CRITICAL if is_over else Level.WARNING,
                 what=f"{report.name}: {one.flag} {one.file} {'expired' if is_over else 'expires'} on {day}",
                 why="new TLS connections fail with an expired certificate",
-                mend="replace the file; the member reloads it without a restart",
+                mend="replace the file that LoadCredential= names in the systemd unit, and restart the member"
+                if one.file.startswith("/run/credentials/")
+                else "replace the file; the member reloads it without a restart",
             )
 
 
