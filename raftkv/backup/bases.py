@@ -58,7 +58,7 @@ def open_base(archive: Archive, timeline: Timeline, base: Base, state: Path, pro
     path = state.with_name(f"{state.name}.db")
     try:
         with path.open("wb") as file:
-            for part in in_parallel(archive.content, names, progress, f"reading base {base.number}"):
+            for part in in_parallel(archive.content, names, progress, f"reading snapshot {base.number}"):
                 if isinstance(part, Damage):
                     raise part
                 file.write(part)
@@ -204,7 +204,7 @@ class BaseKeeper:
         finally:
             self._path.unlink(missing_ok=True)
         if self._archive.write(base_name(span.number, base.number), base):
-            log.info("stored base %d at revision %d (%d bytes): %s", base.number, revision, base.size_bytes, why)
+            log.info("stored snapshot %d at revision %d (%d bytes): %s", base.number, revision, base.size_bytes, why)
         elif self._archive.base(span.timeline, base.number).id != base.id:
             self._delete_parts(span, base)  # Another process was faster.
         if self._board.needs_base:

@@ -185,7 +185,7 @@ def expire(
         return
     if first > archive.first_kept():
         archive.write(expired_name(*first), b"")
-        log.info("deleting everything before base %d of timeline %d", base.number, span.number)
+        log.info("deleting everything before snapshot %d of timeline %d", base.number, span.number)
     names = list(_expired_names(archive, span, base))
     list(in_parallel(archive.place.delete, names, progress, "deleting"))
 

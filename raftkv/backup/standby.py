@@ -219,7 +219,7 @@ class StandbyKeeper:
             standby.replace(note)
         finally:
             remove_tree(state)
-        log.info("restored base %d of timeline %d to the standby", base.number, span.number)
+        log.info("restored snapshot %d of timeline %d to the standby", base.number, span.number)
 
     def _compare(self, old: Replay, new: Replay, span: Span, base: Base) -> None:
         new.follow(self._archive, span.segment_count, Target(index=old.machine.applied_index), self._check_wanted)
