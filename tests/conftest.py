@@ -62,13 +62,15 @@ def pytest_sessionfinish() -> None:
 
 
 @pytest.fixture(autouse=True)
-def garbage_collected(request: pytest.FixtureRequest) -> Iterator[None]:
+def garbage_collected(request: pytest.FixtureRequest, caplog: pytest.LogCaptureFixture) -> Iterator[None]:
     """An unclosed socket or a coroutine that never ran fails the test that has left it, and not a later one.
 
     The collection is fast because it skips the frozen objects, which existed before the test.
     """
     yield
     request.node.funcargs.clear()  # The values of the other fixtures, which have ended.
+    for phase in ("setup", "call"):
+        caplog.get_records(phase).clear()  # A logged traceback keeps its frames.
     gc.collect()
     gc.freeze()
 

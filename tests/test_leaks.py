@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 LEAKING = """
-import socket, pytest
+import logging, socket, pytest
 
 @pytest.fixture
 def cycle():
@@ -20,6 +20,10 @@ def cycle():
 
 def test_leaking(cycle):
     cycle.append(socket.socket())
+
+def test_logging(cycle):
+    cycle.append(socket.socket())
+    logging.error("%s", cycle)
 
 def test_innocent(): ...
 """
@@ -34,4 +38,5 @@ def test_a_socket_that_only_the_garbage_collector_closes_fails_its_own_test(tmp_
     done = subprocess.run(command, cwd=tmp_path, env=os.environ | environment, capture_output=True, text=True)
 
     assert "ERROR test_a.py::test_leaking" in done.stdout
-    assert "2 passed, 1 error" in done.stdout
+    assert "ERROR test_a.py::test_logging" in done.stdout
+    assert "3 passed, 2 errors" in done.stdout
