@@ -12,6 +12,7 @@ from typing import Any, Final
 from benchmarks.failover.faults import FAULTS
 from benchmarks.failover.minority_cluster import LASTING_FAULTS
 from benchmarks.harness import plots
+from benchmarks.harness.release import name_of
 from benchmarks.hiccups.rows import ROWS
 from benchmarks.soak import report
 
@@ -89,6 +90,8 @@ def summary(results: Json) -> Rows:
             columns = (_where(results["hiccups"]["cells"], system=one) for one in SYSTEMS)
             title = f"{link('hiccups and maintenance', 'hiccups')}: {what} of etcd's clients"
             yield title, *(_errors_of_etcd_clients(cells, kind) for cells in columns)
+        columns = (_where(results["hiccups"]["cells"], system=one) for one in SYSTEMS)
+        yield f"failed calls {link('in flight at a restarting member', 'hiccups')}", *map(_in_flight, columns)
     if "zones" in results:
         where = link(f"members {results['zones']['round_trip_ms']:g} ms apart", "across-zones")
         yield from _at_highest_rate(results["zones"], where, "get_p50_ms", "write_p50_ms")
@@ -106,6 +109,10 @@ def _errors_of_etcd_clients(cells: Sequence[Json], kind: str) -> Cell:
     if any("failure" in cell for cell in cells):
         return _FAILED
     return sum(count for one in cells for text, count in one["errors"][kind].items() if text.startswith(("go", "json")))
+
+
+def _in_flight(cells: Sequence[Json]) -> Cell:
+    return sum(one.get("in_flight", 0) for one in cells)
 
 
 def _at_highest_rate(result: Json, where: str, *names: str) -> Rows:
@@ -136,15 +143,12 @@ def hiccups(results: Json) -> Rows:
         return _FAILED if "failure" in cell else (cell["failed"], cell["ended"])
 
     cells = results["hiccups"]["cells"]
-    titles = {"raftkv": "raftkv", "release": f"release {results['hiccups']['release']}", "etcd": "etcd"}
+    titles = {"raftkv": "raftkv", "release": name_of(results["hiccups"]["release"]), "etcd": "etcd"}
     columns = [_where(cells, system=one) for one in titles]
     yield "failed calls / ended waiters", *titles.values()
     for (name,) in _distinct(cells, "row"):
         yield ROWS[name].title, *(next(map(counts, _where(column, row=name)), None) for column in columns)
-    yield (
-        "**calls in flight at a stopping member**",
-        *(sum(one.get("in_flight", 0) for one in some) for some in columns),
-    )
+    yield "**calls in flight at a stopping member**", *map(_in_flight, columns)
 
 
 def lasting(results: Json) -> Rows:
@@ -245,7 +249,8 @@ def many_workers(results: Json) -> Rows:
     yield "32 workers", "raftkv"
     for title, value in results["many-workers"]["raftkv"].items():
         if not title.startswith(("ms ", "turns/s")) or ", to " in title:
-            yield title.replace("ms of processor", "processor time").replace("ms until", "time until"), value
+            plain = title.replace("ms of processor", "processor time").replace("ms until", "time until")
+            yield plain.replace(", to one worker", ", divided by that with one worker"), value
 
 
 def fires(results: Json) -> Rows:

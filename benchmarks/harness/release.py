@@ -18,6 +18,12 @@ from tests.versions.releases import RELEASES, ROOT, unpack
 LAST_RELEASE: Final = [release for release in RELEASES if not release.is_interim][-1]
 
 
+def name_of(commit: str) -> str:
+    """Return a name such as "raftkv 0.6" for the short hash of a release."""
+    commits = [str(release) for release in RELEASES if not release.is_interim]
+    return f"raftkv 0.{commits.index(commit) + 1}" if commit in commits else f"raftkv at {commit}"
+
+
 @contextmanager
 def release_environment() -> Iterator[dict[str, str]]:
     """Yield the environment of a process that imports `raftkv` from the release, and all else from this checkout."""
