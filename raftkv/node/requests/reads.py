@@ -27,6 +27,8 @@ ROUND_COST_S = 0.0005
 LARGER_THAN_A_MESSAGE = "raftkv: the answer is larger than 2 GiB; ask for less at a time"
 JOB_WEIGHT_MAX = 256
 """Maximum weight (estimated duration) of a group of reads. Between two groups, the apply thread applies entries."""
+LARGE_WEIGHT = 64
+"""Added to the weight of a read that has found a large value."""
 
 
 @dataclass(slots=True, eq=False)
@@ -193,7 +195,6 @@ def run_jobs(machine: StateMachine, reads: list[Read]) -> list[Any]:
         if read.future.done():
             results.append(None)
             continue
-        weight += read.weight
         try:
             results.append(read.job(machine))
         except RequestError as error:
@@ -203,6 +204,7 @@ def run_jobs(machine: StateMachine, reads: list[Read]) -> list[Any]:
         except (DecodeError, EncodeError):
             # Protobuf raises DecodeError or EncodeError for a message of more than 2 GiB.
             results.append(ResourceExhausted(LARGER_THAN_A_MESSAGE, outcome=Outcome.NOT_APPLIED))
+        weight += read.weight + LARGE_WEIGHT * machine.has_read_large
     return results
 
 

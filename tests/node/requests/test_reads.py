@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -10,6 +11,8 @@ from google.protobuf.message import DecodeError, EncodeError
 
 from raftkv.errors import Compacted, Outcome, ResourceExhausted, Unavailable
 from raftkv.node.requests.reads import JOB_WEIGHT_MAX, ROUNDS_AT_ONCE, Read, Reads, deliver, run_jobs
+
+MACHINE = SimpleNamespace(has_read_large=False)
 
 
 def read(result: Any = None) -> Read:
@@ -142,7 +145,7 @@ async def test_a_refused_read_fails_alone() -> None:
 
     made = [read("first"), Read(refuse, asyncio.get_running_loop().create_future()), read("third")]
 
-    deliver(made, run_jobs(None, made))
+    deliver(made, run_jobs(MACHINE, made))
 
     assert made[0].future.result() == "first"
     assert made[2].future.result() == "third"
@@ -161,7 +164,7 @@ async def test_a_read_with_a_too_large_response_fails_alone(error: Exception) ->
 
     made = [read("first"), Read(refuse, asyncio.get_running_loop().create_future()), read("third")]
 
-    deliver(made, run_jobs(None, made))
+    deliver(made, run_jobs(MACHINE, made))
 
     assert [made[0].future.result(), made[2].future.result()] == ["first", "third"]
     with pytest.raises(ResourceExhausted, match="larger than 2 GiB") as caught:
@@ -174,7 +177,7 @@ async def test_an_unexpected_exception_of_a_read_is_not_a_result() -> None:
         raise ValueError("damaged")
 
     with pytest.raises(ValueError, match="damaged"):
-        run_jobs(None, [Read(fail, asyncio.get_running_loop().create_future())])
+        run_jobs(MACHINE, [Read(fail, asyncio.get_running_loop().create_future())])
 
 
 async def test_writes_go_between_heavy_reads() -> None:
@@ -183,17 +186,24 @@ async def test_writes_go_between_heavy_reads() -> None:
     for one in made:
         one.weight = JOB_WEIGHT_MAX // 2
 
-    others = reads.finish(made, run_jobs(None, made))
+    others = reads.finish(made, run_jobs(MACHINE, made))
 
     assert [one.future.done() for one in made] == [True, True, False, False, False]
     assert others == made[2:]
+
+
+async def test_a_group_of_reads_ends_after_a_few_large_values() -> None:
+    made = [read() for _ in range(100)]
+
+    assert len(run_jobs(MACHINE, made)) == 100
+    assert len(run_jobs(SimpleNamespace(has_read_large=True), made)) == 4
 
 
 async def test_the_result_of_a_cancelled_read_is_dropped() -> None:
     made = [read("first"), read("second")]
     made[0].future.cancel()
 
-    deliver(made, run_jobs(None, made))
+    deliver(made, run_jobs(MACHINE, made))
 
     assert made[1].future.result() == "second"
 
@@ -203,6 +213,6 @@ async def test_cancelled_reads_are_not_run() -> None:
     made = [Read(lambda _, name=name: done.append(name), asyncio.get_running_loop().create_future()) for name in "ab"]
     made[0].future.cancel()
 
-    run_jobs(None, made)
+    run_jobs(MACHINE, made)
 
     assert done == ["b"]

@@ -24,6 +24,7 @@ class Echo:
     def __init__(self, voters=(1, 2, 3)):
         self.raft = SimpleNamespace(node_id=1, term=1, membership=SimpleNamespace(voters=voters))
         self.reads, self.made, self.counts = Reads(first_context=0), [], MethodCounts()
+        self.has_read_large = False
         self.calls = ReadCalls(
             self, lambda _, requests, __: list(map(bytes, requests[:2])), self.counts, short_max=2, hold_s=lambda _: 1.0
         )
