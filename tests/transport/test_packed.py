@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from dataclasses import replace
 
 import pytest
@@ -163,3 +164,16 @@ def test_a_damaged_packed_message_is_accepted_only_if_protobuf_accepts_its_messa
     found = unpacked_or_none(bytes(frame))
 
     assert found is None or wire.decode_message(wire.encode_message(found)) == found
+
+
+def test_a_damaged_frame_has_the_same_packed_message_as_for_protobuf_or_is_left_to_it():
+    rng, accepted = random.Random(0), 0
+    for _ in range(3000):
+        frame = bytearray(frame_around(rng.randbytes(rng.choice([1, 2, 126, 127, 128, 129, 2**14 - 1, 2**14]))))
+        at = rng.randrange(1, 5)
+        frame[at : at + rng.randrange(2)] = rng.randbytes(rng.randrange(2))
+
+        if (packed := packed_in(bytes(frame))) is not None:
+            accepted += 1
+            assert peer_pb2.Frame.FromString(bytes(frame)) == peer_pb2.Frame(packed=packed)
+    assert 500 < accepted < 2500
