@@ -45,7 +45,7 @@ def time_stands_still_after_a_change_of_leaders(plant: Planter) -> None:
     plant(LeaderClock, "passed", passed)
 
 
-@bug(0, tier=2, seed=2)
+@bug(0, tier=2, seed=36)
 def renewal_is_answered_and_forgotten(plant: Planter) -> None:
     def put(self: Leases, lease: object) -> None:
         if self.get(lease.id) is None:  # type: ignore[attr-defined]

@@ -213,6 +213,8 @@ class VirtualApplier:
 
     def _lose_commit(self) -> None:
         environment = self._machine._store.environment
+        if environment._readers > 1:
+            return  # The map grows only after a snapshot has ended, and the simulator has no second thread for that.
 
         def commit(_txn: object) -> None:
             del environment.commit

@@ -35,6 +35,10 @@ def test_a_membership_change_between_other_entries_of_one_save_is_no_takeover() 
     assert result.changes > 0
 
 
+def test_a_run_ends_although_a_snapshot_is_open_during_a_commit_with_new_entries():
+    assert isinstance(run_seed(2, 43), Result)
+
+
 def test_equal_seeds_produce_equal_traces() -> None:
     first, second = [], []
 
