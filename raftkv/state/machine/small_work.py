@@ -25,8 +25,11 @@ from raftkv.state.mvcc.store import Store
 
 WORK_MAX: Final = 512
 """The most work at a time, which takes about 5 ms. The unit is a put without options."""
-READ: Final = 32
-"""The work of an operation that reads a value, which might have a megabyte."""
+READ: Final = 128
+"""The work of an operation that reads a value, which might be a megabyte that is not in memory."""
+COMPOUND: Final = 32
+"""The work of a counter, a lock, a revocation or an advance of the clock."""
+TXN_OPERATIONS_MAX: Final = 32
 CLAIM: Final = WORK_MAX // 2
 LEASE_KEYS_MAX: Final = 16
 
@@ -78,7 +81,7 @@ def _of_deletion(deletion: rpc_pb2.DeleteRangeRequest) -> float:
 def _of_txn(txn: rpc_pb2.TxnRequest, leases: Leases) -> float:
     """Both branches count."""
     compares, success, failure = txn.compare, txn.success, txn.failure
-    if len(compares) + len(success) + len(failure) > READ:
+    if len(compares) + len(success) + len(failure) > TXN_OPERATIONS_MAX:
         return math.inf
     work = 1.0
     for compare in compares[:]:
@@ -120,7 +123,7 @@ def _of_other(store: Store, command: store_pb2.Command, kind: str | None, leases
         case "lease_renew" if leases is None or command.lease_renew.ID in leases:
             return 1
         case "clock_advance" if store.is_committing:  # Or all later entries would wait for the commit.
-            return READ
+            return COMPOUND
         case _ if leases is not None:
             return math.inf
         case "lease_grant":
@@ -128,7 +131,7 @@ def _of_other(store: Store, command: store_pb2.Command, kind: str | None, leases
         case "lease_revoke":
             return _of_revocation(store, command.lease_revoke.ID)
         case "lock":
-            return _of_revocation(store, command.lock.lease) if command.lock.leaves else READ
+            return _of_revocation(store, command.lock.lease) if command.lock.leaves else COMPOUND
         case "claim":
             return CLAIM
         case _:
@@ -139,11 +142,11 @@ def _of_increment(store: Store, request: store_pb2.IncrementRequest, leases: Lea
     if len(request.key) > KEY_BYTES_MAX:
         return math.inf
     if leases is None:
-        return READ
+        return COMPOUND
     packed = store.latest(request.key)
     used = (request.lease, request.lease_if_new, 0 if packed is None else VERSION.unpack(packed)[4])
-    return READ if all(map(leases.__contains__, filter(None, used))) else math.inf
+    return COMPOUND if all(map(leases.__contains__, filter(None, used))) else math.inf
 
 
 def _of_revocation(store: Store, lease_id: int) -> float:
-    return READ if store.leases.key_count(lease_id) <= LEASE_KEYS_MAX else math.inf
+    return COMPOUND if store.leases.key_count(lease_id) <= LEASE_KEYS_MAX else math.inf

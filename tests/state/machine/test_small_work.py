@@ -129,6 +129,7 @@ UNBOUNDED = {
     "range deletion": [delete(b"a", b"b")],
     "range in a txn": [Command(txn={"failure": [{"request_range": {"key": b"a", "range_end": b"b"}}]})],
     "range comparison": [Command(txn={"compare": [{"key": b"a", "range_end": b"b"}]})],
+    "many values": [Command(txn={"success": [{"request_range": {"key": b"a"}}] * 4})],
     "nested txn": [Command(txn={"success": [{"request_txn": {}}]})],
     "compaction": [compact(2)],
     "clock": [Command(clock_advance={"term": 1, "now_ms": 10**9})],
