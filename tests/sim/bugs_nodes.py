@@ -72,7 +72,7 @@ def runs_are_not_counted(plant: Planter) -> None:
     plant(data_dir, "_next_run", lambda found, random_bytes: replace(original(found, random_bytes), incarnation=1))
 
 
-@bug(12, tier=2, seed=40, is_rare=True)
+@bug(12, tier=2, seed=48, is_rare=True)
 def state_ahead_of_its_log_is_not_noticed(plant: Planter) -> None:
     plant(recovery, "unapplied_entries", lambda machine, base, entries: entries)
 
@@ -132,7 +132,7 @@ def a_failed_commit_loses_the_entries_that_were_applied_inside_it(plant: Planter
     plant(StateMachine, "take_back", take_back)
 
 
-@bug(48, tier=2, seed=45, is_rare=True)
+@bug(48, tier=2, seed=33, is_rare=True)
 def entries_that_were_applied_inside_a_commit_count_as_durable(plant: Planter) -> None:
     original = StateMachine._committed
     plant(StateMachine, "_committed", lambda self, index, began: original(self, self.applied_index, began))
@@ -178,7 +178,7 @@ def snapshot_is_announced_beyond_its_data(plant: Planter) -> None:
     plant(StateMachine, "prepare_snapshot", prepare)
 
 
-@bug(46, tier=2, seed=158, is_rare=True)
+@bug(46, tier=2, seed=1, is_rare=True)
 def log_starts_anew_before_the_snapshot_is_the_state(plant: Planter) -> None:
     plant(SaveQueue, "hold", nothing)
     plant(SaveQueue, "is_holding", property(lambda self: False))
@@ -202,7 +202,7 @@ def reads_are_answered_from_what_is_there(plant: Planter) -> None:
     plant(Node, "read", Node.read_local)
 
 
-@bug(30, seed=1, tier=2)
+@bug(30, seed=11, tier=2)
 def confirmed_read_does_not_wait_for_its_entries(plant: Planter) -> None:
     def take_ready(self: Reads, applied_index: int) -> list[Any]:
         ready = [read for _, reads in self.confirmed for read in reads]

@@ -15,8 +15,9 @@ import lmdb
 from raftkv.node import ApplyQueue
 from raftkv.raft import Entry, Save, SavedMark, SnapshotMeta
 from raftkv.raft.tie_breaker import TieBreak, TieBreakerRecord
-from raftkv.state.machine import StateMachine
+from raftkv.state.machine import StateMachine, records
 from raftkv.storage import WalQueue
+from tests.sim.checkers import Violation
 from tests.sim.record import Record
 
 CLOCK_STEP_S = 1e-6
@@ -200,11 +201,16 @@ class VirtualApplier:
         if self._has_ended:
             return
         self._take_state()
-        if self.committing_index not in (None, self._machine.applied_index) and self.lost_commits < LOST_COMMITS_MAX:
+        has_entries_inside = self.committing_index not in (None, self._machine.applied_index)
+        if has_entries_inside and self.lost_commits < LOST_COMMITS_MAX:
             self._lose_commit()
         self._is_busy = True
         if not self._queue.work(wait_s=0.0):
             return
+        if has_entries_inside:
+            stored, claimed = records.load(self._machine._store).applied.index, self._machine.durable_index
+            if stored < claimed:
+                raise Violation("commits are durable", f"the state claims entry {claimed}, and its file has {stored}")
         if not self._queue.is_applying and self.committing_index is None:
             self._looked_at()
         self._is_busy = self._has_state = False

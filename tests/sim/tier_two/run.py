@@ -146,6 +146,8 @@ class Run(Scenario):
             )
             if self.leases.alive:
                 raise Violation("no lease outlives its owner", f"{len(self.leases.alive)} live on")
+        # A client with a session repeats its last write until it reaches a member that was not removed.
+        self.world.run_until(self.world.now + TTL + OUTLIVES, lambda: all(task.done() for task in self.clients.tasks))
         super()._stay_quiet()
 
     # The final check
