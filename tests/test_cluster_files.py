@@ -21,6 +21,7 @@ from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
 from tests.needs import needs, require
 from tests.server.process import servers_in
+from tests.support import wait_for
 
 CLUSTER = Path(__file__).parent.parent / "cluster"
 MANIFEST = list(yaml.safe_load_all((CLUSTER / "kubernetes/raftkv.yaml").read_text()))
@@ -86,6 +87,7 @@ def test_the_doctor_warns_of_a_retention_alone_before_writes_stop(tmp_path: Path
         with raftkv.connect(node.endpoint, timeout=30) as kv:
             for _ in range(50):
                 kv.put("one", "x" * 50_000)
+            wait_for(lambda: kv.status().db_size_in_use > 50 * 50_000, "the commit, from which the sizes come")
 
         command = [sys.executable, "-m", "raftkv", "--endpoints", node.endpoint, "doctor"]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60)
