@@ -14,6 +14,7 @@ twice.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Collection
 
 from raftkv.errors import (
@@ -86,6 +87,7 @@ class Members:
         self._forward = forward
         self._connected = connected
         self._one_at_a_time = asyncio.Lock()
+        self._handed_over_at = -math.inf
         self.rebuilding: set[NodeId] = set()
         """Members that have lost their data and asked to be replaced. The request proves that they are running a
         release that supports rebuilding.
@@ -229,12 +231,15 @@ class Members:
 
     async def _hand_over(self) -> None:
         """Transfer leadership before this leader is removed, and raise Unavailable so that the request is retried on
-        the new leader. Returns normally if no other voter takes over.
+        the new leader. Returns normally if no other voter takes over, or if the leadership has come back at once,
+        because the successor is being removed, too.
         """
         status = self._node.raft.status()
         voters = {node: one for node, one in status.followers.items() if not one.is_learner and one.recent_active}
-        if not voters:
+        now = asyncio.get_running_loop().time()
+        if not voters or now < self._handed_over_at + HAND_OVER_S:
             return
+        self._handed_over_at = now
         successor = max(voters, key=lambda node: (voters[node].match_index, node))
         try:
             await move_leader(self._node, successor, timeout_s=HAND_OVER_S)

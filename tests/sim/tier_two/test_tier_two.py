@@ -39,6 +39,12 @@ def test_a_run_ends_although_a_snapshot_is_open_during_a_commit_with_new_entries
     assert isinstance(run_seed(2, 43), Result)
 
 
+def test_two_voters_that_are_removed_at_once_do_not_pass_the_leadership_back_and_forth():
+    result = run_seed(2, 1012)
+
+    assert isinstance(result, Result), result
+
+
 def test_equal_seeds_produce_equal_traces() -> None:
     first, second = [], []
 
