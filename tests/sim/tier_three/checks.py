@@ -32,6 +32,7 @@ class Checks:
 
     def __init__(self, programs: Callable[[], Iterable[Program]], disks: Disks, now: Callable[[], float]) -> None:
         self._programs = programs
+        self.staging_programs: Callable[[], list[Program]] = list
         self._disks = disks
         self._now = now
         self._last_acknowledged: dict[Program, tuple[float, bytes]] = {}
@@ -66,7 +67,7 @@ class Checks:
         raft, own = program.node.raft, program.states[revision]
         leaders = [
             other.states.get(revision, own)
-            for other in self._programs()
+            for other in (*self._programs(), *self.staging_programs())
             if other.node is not None and other.node.raft.role is RoleName.LEADER
             if (other.node.raft.node_id, other.node.raft.term) == (raft.leader, raft.term)
             if any(one.other in other.sockets for one in program.sockets)

@@ -95,6 +95,7 @@ class Cluster:
         staging = self.staging = Cluster(self.layout, self.network, Path(), self.say)
         staging.disks, staging._keys = self.disks, self._keys
         staging.checks = Checks(staging.programs, self.disks, self.network.time)
+        self.checks.staging_programs = staging.programs
         staging.hosts = [
             Host(one.config, one.join, self.network, self.disks, staging.checks, self.say) for one in self.hosts
         ]
