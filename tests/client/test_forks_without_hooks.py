@@ -41,6 +41,8 @@ for _ in range(30):
 print(os.waitpid(child, 0)[1], kv.get(name).text, kv.exists(lock.key))
 kv.close()
 """
+CHILD_HOOK = "import _imp; _imp.acquire_lock(); ctypes.pythonapi.PyOS_AfterFork_Child()"
+"""The hook releases the import lock, and Python 3.14 aborts unless it was held."""
 
 
 @pytest.mark.long
@@ -63,7 +65,7 @@ def test_background_work_before_uwsgi_forks_names_lazy_apps(
 @pytest.mark.long
 @pytest.mark.parametrize(
     "first_use",
-    ["pass", "ctypes.pythonapi.PyOS_AfterFork_Child()", "while 'mode' not in mirror: time.sleep(0.01)"],
+    ["pass", CHILD_HOOK, "while 'mode' not in mirror: time.sleep(0.01)"],
     ids=["call", "hook of the child", "mirror"],
 )
 def test_both_processes_work_after_a_fork_without_hooks(node: str, first_use: str) -> None:
