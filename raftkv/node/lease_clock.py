@@ -12,8 +12,11 @@ from raftkv.node.store_time import StoreTime, uptime_ms
 from raftkv.pb import store_pb2
 from raftkv.raft import ProposalDropped, Raft, RoleName
 from raftkv.raft.types import NO_NODE, NodeId, Proposal
-from raftkv.state.lease.clock import Advance, ClockView, LeaderClock, wall_clock_ms
+from raftkv.state.lease.clock import ADVANCE_EVERY_MS, Advance, ClockView, LeaderClock, wall_clock_ms
 from raftkv.version import PROFILES
+
+REPORTS_LATE_MS = 2000
+"""For this time after a stall, a peer's last report of its clock might have waited in the socket."""
 
 
 class LeaseClock:
@@ -26,6 +29,7 @@ class LeaseClock:
         self._view = ClockView(0, 0, 0, None)
         self._advance_index = 0
         self._advance_term = 0
+        self._reports_late_until_ms = 0
         self._time = StoreTime(raft.node_id)
         self.peer_clocks_ms: Callable[[], Mapping[NodeId, int]] = dict
         """Returns the time of each peer's wall clock."""
@@ -42,6 +46,11 @@ class LeaseClock:
         if is_current and raft.role is RoleName.LEADER and (view.has_pending or view.is_behind(view.wall_ms)):
             # Many grants leave no room for the advances of `tick`, so this one takes their place.
             self._propose(self._clock.passed(0, view, term=raft.term) or Advance(view.clock_ms))
+
+    def ticks_missed(self, count: int) -> None:
+        """A late report makes a clock seem behind. With that offset, the next leader would end keys early."""
+        if count * self._tick_ms >= ADVANCE_EVERY_MS:  # The margin of each expiry time covers a shorter stall.
+            self._reports_late_until_ms = uptime_ms() + REPORTS_LATE_MS
 
     def tick(self, ticks: int) -> None:
         """Add this number of ticks to the leader's own clock, including ticks that were missed during a stall."""
@@ -74,5 +83,9 @@ class LeaseClock:
         membership = self._raft.membership
         clocks_ms = {**self.peer_clocks_ms(), self._raft.node_id: wall_clock_ms()}
         advance.wall_ms = self._time.propose(self._view, uptime_ms(), clocks_ms, membership)
+        least_ms = self._view.offsets_ms if uptime_ms() < self._reports_late_until_ms else {}
         for node in sorted(membership.voters.intersection(clocks_ms)):
-            advance.offsets.add(member=node, ahead_ms=clocks_ms[node] - advance.wall_ms)
+            ahead_ms = clocks_ms[node] - advance.wall_ms
+            if node != self._raft.node_id:
+                ahead_ms = max(ahead_ms, least_ms.get(node, ahead_ms))
+            advance.offsets.add(member=node, ahead_ms=ahead_ms)

@@ -21,3 +21,7 @@ def test_keys_and_leases_end_on_time_across_outages(seed: int) -> None:
 
 def test_equal_seeds_of_tier_five_produce_equal_runs() -> None:
     assert Run(0, trace=[]).run() == Run(0).run()
+
+
+def test_no_key_ends_early_if_a_leader_restarts_just_after_a_hang():
+    assert Run(1130).run().acknowledged > 2
