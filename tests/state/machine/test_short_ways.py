@@ -92,3 +92,24 @@ def test_short_ways_change_no_response_and_no_hash(tmp_path, monkeypatch, seed):
 
         assert short.hash_kv() == general.hash_kv()
     assert 10 < applied_together < 60
+
+
+def test_a_lone_compare_and_put_has_the_effect_of_a_planned_txn(tmp_path, monkeypatch):
+    rng, succeeded = random.Random(0), 0
+    setup = [store_pb2.Command(open_session={}), store_pb2.Command(lease_grant={"ID": 1, "TTL": 60})]
+    with closing(open_machine(tmp_path / "a")) as short, closing(open_machine(tmp_path / "b")) as general:
+        session = apply(short, *setup)[0].session
+        apply(general, *setup)
+
+        for _ in range(300):
+            command = other_commands(rng)[1]
+            if rng.random() < 0.2:
+                numbered(command, session, rng.randrange(1, 30), 0)
+            answers = apply(short, command)
+            with monkeypatch.context() as patch:
+                without_short_ways(patch)
+                assert comparable(answers) == comparable(apply(general, command))
+            succeeded += getattr(answers[0], "succeeded", False)
+
+        assert short.hash_kv() == general.hash_kv()
+    assert 50 < succeeded < 250
