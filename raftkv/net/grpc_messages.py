@@ -71,12 +71,12 @@ class Messages:
         may_be_compressed: return compressed messages as `Compressed` instead of rejecting them.
     """
 
-    __slots__ = ("_held", "_held_bytes", "_may_be_compressed", "_needed_bytes", "size_max")
+    __slots__ = ("_held_bytes", "_may_be_compressed", "_needed_bytes", "held", "size_max")
 
     def __init__(self, size_max: int, *, may_be_compressed: bool = False) -> None:
         self.size_max = size_max
         self._may_be_compressed = may_be_compressed
-        self._held: list[bytes] = []
+        self.held: list[bytes] = []
         """The parts of a message that have arrived, while the rest of the message is missing."""
         self._held_bytes = 0
         self._needed_bytes = PREFIX_BYTES
@@ -87,13 +87,13 @@ class Messages:
         Raises:
             RequestError: a message is too large, or is compressed although `may_be_compressed` is False.
         """
-        if self._held:
-            self._held.append(piece)
+        if self.held:
+            self.held.append(piece)
             self._held_bytes += len(piece)
             if self._held_bytes < self._needed_bytes:
                 return []
-            piece = b"".join(self._held)
-            self._held.clear()
+            piece = b"".join(self.held)
+            self.held.clear()
             self._needed_bytes = PREFIX_BYTES
         found: list[bytes] = []
         position, end = 0, len(piece)
@@ -113,7 +113,7 @@ class Messages:
                 message = Compressed(message)
             found.append(message)
         if position < end:
-            self._held.append(piece[position:])
+            self.held.append(piece[position:])
             self._held_bytes = end - position
         return found
 
