@@ -16,7 +16,7 @@ from raftkv.state.lease.clock import ADVANCE_EVERY_MS, Advance, ClockView, Leade
 from raftkv.version import PROFILES
 
 REPORTS_LATE_MS = 2000
-"""For this time after a stall, a peer's last report of its clock might have waited in the socket."""
+"""Time after a stall in which a peer's last report of its clock might have waited in the socket."""
 
 
 class LeaseClock:

@@ -20,12 +20,15 @@ from raftkv.errors import RequestError, as_result
 from raftkv.node import Node
 from raftkv.node.health.waits import PATIENCE_S
 from raftkv.pb import store_pb2
+from raftkv.raft.types import NO_NODE
 from raftkv.server.calls.responses import serialized
 from raftkv.state.auth import Caller
 
 RENEWALS_MAX: Final = 1024
 """Maximum number of renewals per log entry, because every member applies an entry in one step."""
 LOOK_S: Final = 0.25
+LEFT_OUT_S: Final = 2.0
+"""A member that reaches a quorum, but knows no leader for this long, has probably missed the end of an election."""
 
 Respond = Callable[[list[bytes | RequestError]], None]
 """Gets a serialized LeaseKeepAliveResponse, or an error, for each requested lease."""
@@ -87,13 +90,16 @@ class Renewals:
         raw = batch.SerializeToString()
         self._node.submit_then(raw, len(leases), complete, caller=caller, timeout_s=self._hold_s, is_urgent=True)
 
-    def _look(self, caller: Caller, began: float, waited_s: float) -> None:
+    def _look(self, caller: Caller, began: float, waited_s: float, leaderless_s: float = 0.0) -> None:
         """Call `on_late` if an entry takes too long. A renewal can wait behind large writes, which do not impair this
         member, and etcd's client leaves a stream only after an error.
         """
-        patience_s = self._node.load.waits.patience_s
+        node = self._node
+        patience_s = node.load.waits.patience_s
         later_s = waited_s + LOOK_S if patience_s < math.inf else 0.0
-        self._timers[caller] = self._loop.call_later(LOOK_S, self._look, caller, began, later_s)
+        leaderless_s = leaderless_s + LOOK_S if node.raft.leader == NO_NODE and not node.raft.is_cut_off else 0.0
+        self._timers[caller] = self._loop.call_later(LOOK_S, self._look, caller, began, later_s, leaderless_s)
         # A member that has had no leader since its start cannot know whether the others have one.
-        if waited_s > patience_s or (not self._node.leader_changes and self._loop.time() - began > PATIENCE_S):
+        is_left_out = leaderless_s > LEFT_OUT_S if node.leader_changes else self._loop.time() - began > PATIENCE_S
+        if waited_s > patience_s or is_left_out:
             self._on_late()

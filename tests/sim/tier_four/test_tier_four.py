@@ -18,6 +18,7 @@ REGRESSIONS = {
     326: "the leader is 100 ms away",
     353: "a distant member starts with a long election timeout",
     382: "only the leader has a long election timeout",
+    758: "a replaced leader does not learn of its successor, while a renewal waits",
     1118: "the power fails while a member stores a snapshot",
 }
 # A seed shows a planted bug only if it passes without the bug.
