@@ -13,6 +13,7 @@ JOBS: Final = b"jobs/"
 TAKEN: Final = b"taken/"
 NOTES: Final = b"jobs.notes/"
 DUE: Final = b"jobs.due/"
+FAILED_NOTES: Final = b"failed.notes/"
 QUEUE_PREFIX_BYTES_MAX: Final = 1024
 """Nodes look for queues only in this many bytes of a key. The workers of a queue with a longer name search for their jobs."""
 CLAIMS_MAX: Final = 64

@@ -19,6 +19,7 @@ from raftkv.client import Client
 from raftkv.client.bulk import CHUNK_BYTES, CHUNK_ROWS, CHUNKS_IN_FLIGHT
 from raftkv.client.operation import TXN, Operation
 from raftkv.errors import REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS, Outcome, RequestError
+from raftkv.pb.job_keys import FAILED_NOTES
 from raftkv.pb.rpc_pb2 import Compare, TxnRequest, TxnResponse
 
 ATOMIC_CHANGES_MAX: Final = 10_000
@@ -179,7 +180,7 @@ class Writer:
 
 def _is_note(change: Change) -> bool:
     """The notes of failed jobs are written last, because a queue ignores those that are older than their job."""
-    return b"/failed.notes/" in change[0]
+    return b"/" + FAILED_NOTES in change[0]
 
 
 def _is_too_large(error: RequestError) -> bool:

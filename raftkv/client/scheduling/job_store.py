@@ -34,7 +34,7 @@ from raftkv.client.transaction import TxnBuilder, TxnOperation
 from raftkv.client.values import KeyValue, RangeResult, TxnResult
 from raftkv.errors import ConfigError
 from raftkv.pb import key_queue_requests as requests
-from raftkv.pb.job_keys import DUE, JOBS, NOTES, TAKEN
+from raftkv.pb.job_keys import DUE, FAILED_NOTES, JOBS, NOTES, TAKEN
 from raftkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
 
 DIED: Final = "the worker died or lost its lease, or ended without finishing the job"
@@ -168,7 +168,7 @@ class JobStore:
         self.due = self.prefix + DUE
         self.ids = self.prefix + b"jobs.ids/"
         self.failed = self.prefix + b"failed/"
-        self.failed_notes = self.prefix + b"failed.notes/"
+        self.failed_notes = self.prefix + FAILED_NOTES
 
     # Adding and deleting jobs.
 
