@@ -20,6 +20,7 @@ from raftkv.errors import RequestError, as_result
 from raftkv.node import Node
 from raftkv.node.health.waits import PATIENCE_S
 from raftkv.pb import store_pb2
+from raftkv.raft import RoleName
 from raftkv.raft.types import NO_NODE
 from raftkv.server.calls.responses import serialized
 from raftkv.state.auth import Caller
@@ -28,7 +29,9 @@ RENEWALS_MAX: Final = 1024
 """Maximum number of renewals per log entry, because every member applies an entry in one step."""
 LOOK_S: Final = 0.25
 LEFT_OUT_S: Final = 2.0
-"""A member that reaches a quorum, but knows no leader for this long, has probably missed the end of an election."""
+"""A follower that reaches a quorum, but knows no leader for this long, has probably missed the end of an election. During
+a slow election, it would campaign. Its clients must then stay, because etcd's client loses half a second by leaving.
+"""
 
 Respond = Callable[[list[bytes | RequestError]], None]
 """Gets a serialized LeaseKeepAliveResponse, or an error, for each requested lease."""
@@ -94,10 +97,11 @@ class Renewals:
         """Call `on_late` if an entry takes too long. A renewal can wait behind large writes, which do not impair this
         member, and etcd's client leaves a stream only after an error.
         """
-        node = self._node
+        node, raft = self._node, self._node.raft
         patience_s = node.load.waits.patience_s
         later_s = waited_s + LOOK_S if patience_s < math.inf else 0.0
-        leaderless_s = leaderless_s + LOOK_S if node.raft.leader == NO_NODE and not node.raft.is_cut_off else 0.0
+        awaits_leader = raft.leader == NO_NODE and raft.role is RoleName.FOLLOWER and not raft.is_cut_off
+        leaderless_s = leaderless_s + LOOK_S if awaits_leader else 0.0
         self._timers[caller] = self._loop.call_later(LOOK_S, self._look, caller, began, later_s, leaderless_s)
         # A member that has had no leader since its start cannot know whether the others have one.
         is_left_out = leaderless_s > LEFT_OUT_S if node.leader_changes else self._loop.time() - began > PATIENCE_S
