@@ -15,7 +15,7 @@ import asyncio
 import heapq
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -75,13 +75,13 @@ class Freshness:
         """What the mirror had when its watch resumed."""
         self._revision = 0
         self._reached_at = 0.0
-        self._items: Mapping[bytes, KeyValue] = {}
+        self._items: dict[bytes, KeyValue] = {}
 
     def watches_with(self, watch: AsyncWatch, cursor: WatchCursor) -> None:
         """Record the watch that follows a read of all keys."""
         self._watch, self._cursor, self._resume_count = watch, cursor, 0
 
-    def took(self, batch: WatchBatch, items: Mapping[bytes, KeyValue]) -> None:
+    def took(self, batch: WatchBatch, items: dict[bytes, KeyValue]) -> None:
         """Record that the mirror has applied a batch, which can be a report of progress, and now has `items`."""
         self._items, former_revision = items, self._revision
         if batch.is_snapshot:
@@ -119,7 +119,8 @@ class Freshness:
         """Take a sample if the watch has resumed. Keys after `former_revision` come from the new server."""
         if self._cursor is not None and self._cursor.resume_count != self._resume_count and self._unverified is None:
             self._resume_count = self._cursor.resume_count
-            since = _sample_start(item for item in self._items.values() if item.mod_revision <= former_revision)
+            items = reversed(self._items.values())  # A heap finds the newest ones fastest if they come first.
+            since = _sample_start(item for item in items if item.mod_revision <= former_revision)
             newest = {key: item for key, item in self._items.items() if item.mod_revision >= since}
             self._unverified = _Sample(self._revision, len(self._items), since, newest)
 
