@@ -33,7 +33,8 @@ class Isolation:
 
     def tick(self, passed_s: float) -> Trouble:
         self._now_s += passed_s
-        self._cut_off_s = self._cut_off_s + passed_s if self._raft.is_cut_off else 0.0
+        is_cut_off = self._raft.is_cut_off or (self._cut_off_s > 0 and self._is_still_alone())
+        self._cut_off_s = self._cut_off_s + passed_s if is_cut_off else 0.0
         # The core needs more than an election timeout to detect a cut.
         waited_s = max(self._cut_off_s and self._cut_off_s + min(self._timeout_s, PATIENCE_S), self._silence_s())
         if not waited_s:
@@ -43,6 +44,14 @@ class Isolation:
         if min(waited_s, self._now_s - self._needed_at) > PATIENCE_S:
             return Trouble(ISOLATED, waited_s)
         return Trouble(NO_QUORUM, waited_s) if self._cut_off_s else NO_TROUBLE
+
+    def _is_still_alone(self) -> bool:
+        """The core takes a snapshot for a new contact, although a slow disk might have held it since before the cut."""
+        raft = self._raft
+        if raft.leader == raft.node_id:
+            return False
+        silences_s = (self._peers[node].silent_s for node in (raft.leader, *raft.membership.members))
+        return min((one for one in silences_s if one is not None), default=0.0) > PATIENCE_S
 
     def _silence_s(self) -> float:
         """Return for how long the leader and a quorum have been silent; 0 unless a quorum would have stopped waiting."""
