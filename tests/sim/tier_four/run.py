@@ -102,6 +102,8 @@ class Run(tier_three.Run):
                 election_timeout_ms=defaults.election_timeout_ms,
                 log_bytes_retained=256 << 10,
             )
+            if self.seed % FLOOD_EVERY in FLOODS:  # Writes wait only for a voter's snapshot, so it must keep its vote.
+                host.config = replace(host.config, replace_after_s=defaults.replace_after_s)
         await self._start()
         while any(one.machine.records.cluster_version < CLUSTER_VERSION for one in self._cluster.programs()):  # noqa: ASYNC110
             await asyncio.sleep(LOOK_S)

@@ -21,6 +21,7 @@ REGRESSIONS = {
     758: "a replaced leader does not learn of its successor, while a renewal waits",
     1118: "the power fails while a member stores a snapshot",
     1345: "a slow disk finishes a snapshot after the member was cut off",
+    1448: "a follower returns into a flood, beside a spare",
 }
 # A seed shows a planted bug only if it passes without the bug.
 SEEDS = sorted({*range(30), *REGRESSIONS, *(known.seed for known in BUGS if known.tier == 4)})
