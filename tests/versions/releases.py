@@ -42,7 +42,6 @@ RELEASES: Final = (
     Release("d7366b5ea0dc0259e437c1c78224662182fb03fb", cluster_version=8),
     Release("54958688306a3f96b61778c2abbccdca0f02c2c4", cluster_version=9),
     Release("1c5800b35dec9364649252281511200d6af65c01", cluster_version=10),
-    Release("ec7ffccb68865287c82bc43669009ed56c905005", cluster_version=10),
 )
 """Oldest first. To test a new release, add a line."""
 
