@@ -41,6 +41,7 @@ class Limits:
     txn_ops_max: int
     is_full: Callable[[], bool] = lambda: False
     """See `Capacity.is_full`."""
+    is_making_room: Callable[[], bool] = lambda: False
     has_reserve: Callable[[], bool] = lambda: False
     space: SpaceKeeper | None = None
     alarms: Callable[[], Alarms] = tuple
@@ -50,13 +51,20 @@ class Limits:
     is_undecided: Callable[[int], bool] = lambda _: False
     """Returns whether this node does not know yet if all members support a cluster version."""
 
+    def must_wait(self) -> bool:
+        """Return whether a write needs `catch_up`."""
+        return bool(self.alarms()) or self.is_making_room()
+
     async def catch_up(self, node: Node, *, timeout_s: float) -> None:
         """If an alarm is active, wait until this node has applied all acknowledged changes, because the alarm might
-        have been cleared. Without a quorum, the alarm stays in effect. Call this before the checks.
+        have been cleared. Without a quorum, the alarm stays in effect. Also wait for a compaction that makes room.
+        Call this before the checks.
         """
         if self.alarms():
             with suppress(Unavailable, DeadlineExceeded):
                 await node.read(lambda _: None, timeout_s=timeout_s / 2)
+        elif self.space is not None and self.is_making_room():
+            await self.space.wait_for_room(timeout_s=timeout_s / 2)
 
     async def wait_for_eviction(self, commands: Iterable[store_pb2.Command], *, timeout_s: float) -> None:
         """Delay small evictable values that arrive faster than they are evicted. Call this while `is_evicting`."""
@@ -103,7 +111,7 @@ class Limits:
         """Return whether `check` certainly accepts all plain puts of a batch that has `size` bytes."""
         if size > SMALL_BYTES_MAX and self.is_evicting():
             return False
-        return size <= self.request_bytes_max and not self.is_full() and not self.alarms()
+        return size <= self.request_bytes_max and not (self.is_full() or self.is_making_room() or self.alarms())
 
     def is_evicting(self) -> bool:
         """Return whether `check` might refuse large evictable values."""

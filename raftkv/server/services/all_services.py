@@ -73,6 +73,7 @@ class AllServices:
             request_bytes_max=config.max_request_bytes,
             txn_ops_max=config.max_txn_ops,
             is_full=parts.capacity.is_full,
+            is_making_room=parts.capacity.is_making_room,
             has_reserve=parts.capacity.has_reserve,
             space=self.space,
             alarms=lambda: binding(machine.records.alarms, node),

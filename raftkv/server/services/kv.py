@@ -121,7 +121,7 @@ class KvService:
         """
         validate.check_put(request)
         self._limits.check_keys(request.key)
-        if self._limits.alarms() or self._limits.is_evicting():
+        if self._limits.must_wait() or self._limits.is_evicting():
             return None
         put = request.SerializeToString()
         self._limits.check_size(command_bytes("put", len(put)))
@@ -153,7 +153,7 @@ class KvService:
         if _is_short_read(compares, success[:] + failure[:], min(GROUPED_READS_MAX, self._limits.txn_ops_max)):
             self._limits.check_size(size)
             return request
-        if txn_weight(request) > GROUPED_WEIGHT_MAX or self._limits.alarms():
+        if txn_weight(request) > GROUPED_WEIGHT_MAX or self._limits.must_wait():
             return None
         command = self._checked(txn=request)
         return None if is_readonly(request) else command

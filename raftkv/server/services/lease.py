@@ -132,7 +132,7 @@ class LeaseService:
         return {
             paths.LEASE_GRANT: GroupHandler(
                 prepare=lambda request: (
-                    None if request.countsStops or self._limits.alarms() else self._grant_command(request)
+                    None if request.countsStops or self._limits.must_wait() else self._grant_command(request)
                 ),
                 carry_out=partial(submit_all, self._node),
                 writes=True,

@@ -64,6 +64,8 @@ class Capacity:
         self._last_limit_bytes = 0.0
         self.has_spare_space = False
         """Whether the database could double within the limits, and on this member."""
+        self.expects_room = False
+        """Whether history gives way to all writes, and the keeper has not yet failed to make room in this way."""
 
     @property
     def quota_bytes(self) -> int:
@@ -117,7 +119,11 @@ class Capacity:
         """
         size_bytes = self._machine.bytes_in_use
         leads_near_limit = size_bytes > self._last_limit_bytes and self._node.raft.role is RoleName.LEADER
-        return leads_near_limit and size_bytes > self.limit_bytes
+        return leads_near_limit and size_bytes > self.limit_bytes and not self.expects_room
+
+    def is_making_room(self) -> bool:
+        """Return whether writes must wait for a compaction, at the leader or at a follower."""
+        return self.expects_room and self._machine.bytes_in_use > self._last_limit_bytes and self.share > 1
 
     def has_reserve(self) -> bool:
         """Return whether workers may still write to a full store."""

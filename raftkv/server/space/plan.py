@@ -5,6 +5,9 @@
              compaction takes half of the history
     100 %    the alarm NOSPACE refuses new data, until the database is below 90 %
 
+A burst can pass all three between two measurements. With `--limit-history`, a member above 100 % therefore first lets
+its writes wait, and compacts. The alarm follows only if that makes no room.
+
 A compaction ends long reads and lagging watches. Its gain is therefore counted first, and must be worth that.
 """
 
@@ -70,6 +73,8 @@ class Facts:
     leads: bool = False
     has_alarm: bool = False
     """Whether a member has raised NOSPACE. An operator's alarm does not count."""
+    expects_room: bool = False
+    """See `Capacity.expects_room`."""
     has_evictable: bool = False
     is_unattended: bool = False
     """Whether this member has served workers or a cache, which expect a full store to recover by itself."""
@@ -82,6 +87,11 @@ class Facts:
         size, limit = self.size_bytes, self.limit_bytes
         gain = max(GAIN_OF_ROOM * (limit - size), GAIN_OF_LIMIT * limit)
         return min(gain, (size - CLEAR_AT * limit) / 2 + 1) if self.is_full else gain
+
+    @property
+    def gains_too_little(self) -> bool:
+        """Whether a count has shown that neither a compaction nor an eviction is worth it."""
+        return self.history_bytes is not None and self.history_bytes + self.evictable_bytes < self.gain_bytes_min
 
     @property
     def is_full(self) -> bool:
@@ -107,7 +117,7 @@ def next_action(facts: Facts) -> Action:
 def _for_alarm(facts: Facts) -> Action:
     if facts.has_alarm:
         return Action.CLEAR_ALARM if facts.committed_share < CLEAR_AT else Action.NONE
-    return Action.RAISE_ALARM if facts.leads and facts.committed_share > 1 else Action.NONE
+    return Action.RAISE_ALARM if facts.leads and facts.committed_share > 1 and not facts.expects_room else Action.NONE
 
 
 def _for_room(facts: Facts) -> Action:
@@ -121,13 +131,14 @@ def _for_room(facts: Facts) -> Action:
         return Action.COUNT
     if facts.history_bytes >= facts.gain_bytes_min:
         return Action.COMPACT | Action.HALVE if size > URGENT_AT * limit else Action.COMPACT
-    is_enough = facts.history_bytes + facts.evictable_bytes >= facts.gain_bytes_min
-    return Action.EVICT if facts.leads and is_enough else Action.NONE
+    return Action.EVICT if facts.leads and not facts.gains_too_little else Action.NONE
 
 
 def _history_gives_way(facts: Facts) -> bool:
     if facts.history is History.KEPT:
         return False
+    if facts.expects_room and facts.committed_share > 1 and not facts.has_alarm:
+        return True  # A follower's writes must not wait for a leader whose database is smaller.
     if facts.history is not History.DEFAULT or facts.has_evictable:
         return facts.leads
     return facts.is_unattended and facts.is_full  # The leader does not know of a follower's workers.

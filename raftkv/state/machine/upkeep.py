@@ -66,6 +66,10 @@ class Upkeep:
         """Report whether there is so much space that compacted records may wait. Any thread may call this."""
         self._has_spare_space = has_spare
 
+    def hasten_commit(self) -> None:
+        """Make a commit due, because writes wait for freed space, which only counts from the next commit on."""
+        self._unflushed.note_change(pages=self._limits.commit_pages)
+
     @property
     def has_deferred(self) -> bool:
         """Whether there are expired sessions or deferred deletions, which a commit would have to finish at once."""

@@ -1,4 +1,4 @@
-"""Small cache writes wait only while an almost full database grows fast."""
+"""Writes wait only while an almost full database grows fast."""
 
 import asyncio
 from types import SimpleNamespace
@@ -11,8 +11,8 @@ from raftkv.server.space.keeper import SpaceKeeper
 from tests.server.profiles import profiles_of
 
 
-async def waits_after(sizes, profiles):
-    """Return whether a write waits after a new member has measured these percentages of its limit."""
+async def measured(sizes, profiles):
+    """Return the keeper and the capacity of a new member that has measured these percentages of its limit."""
     left = list(sizes)
     node = SimpleNamespace(
         stopped=SimpleNamespace(done=lambda: not left),
@@ -23,6 +23,11 @@ async def waits_after(sizes, profiles):
     alarm = SimpleNamespace(leads=False, is_raised=False, warn=lambda: None, change=lambda _: asyncio.sleep(0))
     keeper = SpaceKeeper(node, machine, capacity, profiles, alarm)
     await keeper.keep_measuring()
+    return keeper, capacity
+
+
+async def waits_after(sizes, profiles):
+    keeper, _ = await measured(sizes, profiles)
     write = asyncio.create_task(keeper.admit_small(1, 1, timeout_s=5))
     await asyncio.sleep(0)
     return write.cancel()
@@ -40,3 +45,18 @@ def test_only_a_flood_delays_small_evictable_writes(tmp_path, monkeypatch, sizes
     profiles = profiles_of(profile_of(ServerConfig(data_dir=tmp_path)))
 
     assert asyncio.run(waits_after(sizes, profiles)) is waits
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("sizes", "is_limited", "expects_room"),
+    [([110], True, True), ([110, 110], True, False), ([110, 110, 90, 110], True, True), ([110], False, False)],
+    ids=["burst", "no room in time", "next burst", "no flag"],
+)
+def test_writes_wait_for_room_only_for_a_limited_time(tmp_path, monkeypatch, sizes, is_limited, expects_room):
+    monkeypatch.setattr("raftkv.server.space.keeper.MAKE_ROOM_MAX_S", 0.001)
+    config = ServerConfig(data_dir=tmp_path, limit_history=is_limited, auto_compaction_s=60)
+
+    _, capacity = asyncio.run(measured(sizes, profiles_of(profile_of(config))))
+
+    assert capacity.expects_room is expects_room

@@ -15,6 +15,7 @@ from tests.server.profiles import profiles_of
 CACHE, WORKERS, ALARM = {"has_evictable": True}, {"is_unattended": True}, {"has_alarm": True}
 KEPT, LIMITED, SHORT = ({"history": one} for one in (History.KEPT, History.LIMITED, History.SHORT))
 FOLLOWS = {"leads": False}
+BURST = LIMITED | {"expects_room": True}
 
 
 def counted(history, evictable=0):
@@ -44,6 +45,10 @@ CASES = {
     "little growth": (540, SHORT | {"least_bytes": 500}, Action.NONE),
     "full": (1001, {}, Action.RAISE_ALARM),
     "full, with history": (1001, LIMITED, Action.RAISE_ALARM | Action.COUNT),
+    "a burst": (1001, BURST, Action.COUNT),
+    "a burst at a follower": (1001, BURST | FOLLOWS | counted(500), Action.COMPACT | Action.HALVE),
+    "a follower below its limit": (999, BURST | FOLLOWS, Action.NONE),
+    "a follower after the alarm": (1001, BURST | FOLLOWS | ALARM, Action.NONE),
     "a full follower": (1001, FOLLOWS, Action.NONE),
     "a full disk": (1001, LIMITED | {"committed_share": 0.1}, Action.COUNT),
     "just below the limit": (910, ALARM, Action.NONE),
