@@ -5,9 +5,12 @@ Checks that depend on the store's contents belong to the state machine, because 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
+
+from google.protobuf.message import Message
 
 from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import (
@@ -33,6 +36,7 @@ from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 from raftkv.version import LONG_KEYS
 
 EVICTION_WAIT_MAX_S = 5.0
+WITH_RESERVE = ("lock", "claim")  # Jobs might take locks.
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -52,19 +56,31 @@ class Limits:
     """Returns whether this node does not know yet if all members support a cluster version."""
 
     def must_wait(self) -> bool:
-        """Return whether a write needs `catch_up`."""
+        """Return whether a write might need `catch_up` or `wait_for_room`."""
         return bool(self.alarms()) or self.is_making_room()
 
     async def catch_up(self, node: Node, *, timeout_s: float) -> None:
         """If an alarm is active, wait until this node has applied all acknowledged changes, because the alarm might
-        have been cleared. Without a quorum, the alarm stays in effect. Also wait for a compaction that makes room.
-        Call this before the checks.
+        have been cleared. Without a quorum, the alarm stays in effect. Call this before the checks.
         """
         if self.alarms():
             with suppress(Unavailable, DeadlineExceeded):
                 await node.read(lambda _: None, timeout_s=timeout_s / 2)
-        elif self.space is not None and self.is_making_room():
-            await self.space.wait_for_room(timeout_s=timeout_s / 2)
+
+    def room_deadline(self, timeout_s: float) -> float | None:
+        """Return until when the writes of a call may `wait_for_room`, or None if they need not."""
+        return asyncio.get_running_loop().time() + timeout_s / 2 if self.is_making_room() else None
+
+    async def wait_for_room(self, operation: str, request: Message, deadline: float) -> None:
+        """Wait for the compaction, unless even a full store would accept this operation. Call this before the checks.
+
+        Raises:
+            ResourceExhausted: there is no room at the deadline.
+        """
+        if self.space is None or not (operation == "lease_grant" or CLIENT_COMMANDS[operation].adds_data(request)):
+            return
+        if not ((operation in WITH_RESERVE or getattr(request, "usesReserve", False)) and self.has_reserve()):
+            await self.space.wait_for_room(deadline)
 
     async def wait_for_eviction(self, commands: Iterable[store_pb2.Command], *, timeout_s: float) -> None:
         """Delay small evictable values that arrive faster than they are evicted. Call this while `is_evicting`."""
@@ -95,7 +111,7 @@ class Limits:
         if size > KEY_BYTES_MAX and self.is_undecided(LONG_KEYS):
             self.check_keys(command.put.key if operation == "put" else _longest_key_put(command.txn))
         if CLIENT_COMMANDS[operation].adds_data(getattr(command, operation)):
-            self.check_room(uses_reserve=uses_reserve or operation in ("lock", "claim"))  # Jobs might take locks.
+            self.check_room(uses_reserve=uses_reserve or operation in WITH_RESERVE)
             if self.space is not None and size > SMALL_BYTES_MAX and not uses_reserve and _may_be_dropped(command):
                 self.space.admit_large(size)
             return operation == "claim" or (uses_reserve and not _takes_lock(command.txn))

@@ -154,8 +154,11 @@ class StoreService:
         reads: list[int] = []
         local_reads: list[int] = []
         of_workers: list[int] = []
+        deadline = self._limits.room_deadline(context.hold_s)
         for position, command in enumerate(request.commands):
             try:
+                if deadline and (operation := command.WhichOneof("operation")) in CLIENT_COMMANDS:
+                    await self._limits.wait_for_room(operation, getattr(command, operation), deadline)
                 if self._limits.check(command):
                     of_workers.append(position)
                 if first_version := CLIENT_COMMANDS[command.WhichOneof("operation")].first_version:

@@ -113,6 +113,8 @@ class KvService:
 
     async def put(self, request: rpc_pb2.PutRequest, context: Context) -> Any:
         await self._limits.catch_up(self._node, timeout_s=context.hold_s)
+        if deadline := self._limits.room_deadline(context.hold_s):
+            await self._limits.wait_for_room("put", request, deadline)
         return await self._submit(self._checked(put=request), context)
 
     def _put_command(self, request: rpc_pb2.PutRequest) -> bytes | None:
@@ -173,6 +175,8 @@ class KvService:
             await self._pace.turn()
         if not (only_reads := is_readonly(request)):
             await self._limits.catch_up(self._node, timeout_s=context.hold_s)
+            if deadline := self._limits.room_deadline(context.hold_s):
+                await self._limits.wait_for_room("txn", request, deadline)
         commands = self._checked(txn=request)
         if only_reads:
             return await self._read(request, context, is_local=is_serializable(request), weight=READ_WEIGHT)

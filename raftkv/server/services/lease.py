@@ -148,6 +148,8 @@ class LeaseService:
         await self._limits.catch_up(self._node, timeout_s=context.hold_s)
         if request.countsStops and self._versions is not None:
             await self._versions.wait_for_first_raise()
+        if deadline := self._limits.room_deadline(context.hold_s):
+            await self._limits.wait_for_room("lease_grant", request, deadline)
         command = self._grant_command(request)
         (answer,) = await self._node.submit(command, 1, caller=context.caller, timeout_s=context.hold_s)
         return answered(self._node, answer)

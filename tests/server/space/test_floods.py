@@ -1,11 +1,15 @@
 """Writes wait only while an almost full database grows fast."""
 
 import asyncio
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
 
 from raftkv.config import ServerConfig
+from raftkv.errors import ResourceExhausted
+from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.server.calls.limits import Limits
 from raftkv.server.profiles import profile_of
 from raftkv.server.space.keeper import SpaceKeeper
 from tests.server.profiles import profiles_of
@@ -60,3 +64,30 @@ def test_writes_wait_for_room_only_for_a_limited_time(tmp_path, monkeypatch, siz
     _, capacity = asyncio.run(measured(sizes, profiles_of(profile_of(config))))
 
     assert capacity.expects_room is expects_room
+
+
+PUTS = [{"request_put": {"key": b"a"}}]
+
+
+@pytest.mark.parametrize(
+    ("operation", "message", "has_reserve", "is_refused"),
+    [
+        ("put", rpc_pb2.PutRequest(), True, True),
+        ("lease_grant", rpc_pb2.LeaseGrantRequest(), True, True),
+        ("txn", rpc_pb2.TxnRequest(success=PUTS), True, True),
+        ("txn", rpc_pb2.TxnRequest(success=PUTS, usesReserve=True), True, False),
+        ("txn", rpc_pb2.TxnRequest(success=[{"request_delete_range": {"key": b"a"}}]), False, False),
+        ("delete_range", rpc_pb2.DeleteRangeRequest(), False, False),
+        ("claim", store_pb2.ClaimRequest(), True, False),
+        ("claim", store_pb2.ClaimRequest(), False, True),
+    ],
+)
+async def test_if_room_comes_too_late_only_what_a_full_store_accepts_passes(
+    operation, message, has_reserve, is_refused
+):
+    keeper, capacity = await measured([], None)
+    capacity.is_making_room = lambda: True
+    limits = Limits(request_bytes_max=100, txn_ops_max=10, space=keeper, has_reserve=lambda: has_reserve)
+
+    with pytest.raises(ResourceExhausted) if is_refused else nullcontext():
+        await limits.wait_for_room(operation, message, deadline=0)
