@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import raftkv
-from tests.server.process import Servers, Serving
+from tests.server.process import READY, Servers, Serving
 from tests.support import copy_data_dir, wait_for
 
 NUMBERS = (1, 2, 3, 4)
@@ -50,6 +50,8 @@ class Hosts:
         self.start(numbers, *flags)
         for number in (numbers,) if isinstance(numbers, int) else numbers:
             wait_for(lambda number=number: self.is_healthy(number, probe))
+            if probe == "health":
+                self.nodes[number].wait_for(READY)  # A new cluster is healthy just before it has raised its version.
 
     def is_healthy(self, number: int, probe: str = "health") -> bool:
         assert self.nodes[number].is_alive, self.nodes[number].lines[-5:]
