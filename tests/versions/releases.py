@@ -42,7 +42,7 @@ RELEASES: Final = (
     Release("d7366b5ea0dc0259e437c1c78224662182fb03fb", cluster_version=8),
     Release("54958688306a3f96b61778c2abbccdca0f02c2c4", cluster_version=9),
     Release("1c5800b35dec9364649252281511200d6af65c01", cluster_version=10),
-    Release("79afd1a53a53f4e8eb7a3778b867cca010d979d0", cluster_version=10),
+    Release("66b62488ba4b028bfb8d9a71681970d7a33b4cd6", cluster_version=10),
 )
 """Oldest first. To test a new release, add a line."""
 
