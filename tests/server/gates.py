@@ -16,6 +16,6 @@ def nobody_signs_in(node: Any) -> Gate:
     return Gate(node, users=lambda: users, tokens=lambda: tokens)
 
 
-def by_nobody(hold_s: float) -> Context:
+def by_nobody(timeout_s: float) -> Context:
     """The context of a call without a login."""
-    return Context(NOBODY, hold_s)
+    return Context(NOBODY, timeout_s)

@@ -103,11 +103,11 @@ class Gate:
         except RequestError:
             return None
 
-    async def admit(self, call: Call, access: Access, *, hold_s: float) -> Caller:
+    async def admit(self, call: Call, access: Access, *, timeout_s: float) -> Caller:
         """Return the caller, who must have `access`.
 
         Before a refusal, a quorum confirms that this node has the latest users and tokens. That may take half of
-        `hold_s`, so that time remains for the call itself.
+        `timeout_s`, so that time remains for the call itself.
 
         Raises:
             InvalidArgument: the caller has not logged in.
@@ -117,7 +117,7 @@ class Gate:
         """
         caller = self.find(call, access)
         if caller is None:
-            is_confirmed = await self._freshness.confirm(timeout_s=hold_s / 2)
+            is_confirmed = await self._freshness.confirm(timeout_s=timeout_s / 2)
             if not self._users().is_on:
                 if is_confirmed:
                     self._note_unneeded(token_in(call.metadata))
@@ -131,13 +131,13 @@ class Gate:
                 caller = STRANGER if isinstance(error, Unauthenticated) else NOBODY
         return caller
 
-    async def newest_users(self, *, hold_s: float) -> tuple[UserTable, bool]:
+    async def newest_users(self, *, timeout_s: float) -> tuple[UserTable, bool]:
         """Return the users for checking a new login, and whether a quorum has confirmed that they are current.
 
         Raises:
             Unavailable: this member has been without a quorum for too long.
         """
-        is_confirmed = await self._freshness.confirm(timeout_s=hold_s / 2)
+        is_confirmed = await self._freshness.confirm(timeout_s=timeout_s / 2)
         self.check_freshness()
         return self._users(), is_confirmed
 

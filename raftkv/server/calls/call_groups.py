@@ -53,11 +53,11 @@ ReadAll = Callable[[StateMachine, Sequence[Any], Caller], Sequence[bytes | Reque
 
 @immutable
 class Together(Generic[T]):
-    """Requests of one caller that are processed together. `hold_s` is the timeout of all of them."""
+    """Requests of one caller that are processed together. `timeout_s` is the timeout of all of them."""
 
     requests: Sequence[T]
     caller: Caller
-    hold_s: float
+    timeout_s: float
     connection: str = SEVERAL
 
 
@@ -92,7 +92,7 @@ def same_answer(serve: Callable[[Any, Context], Awaitable[Message]], request: Me
     async def run(together: Together[bytes], respond: Respond) -> None:
         answers: Sequence[Response | RequestError] | RequestError
         try:
-            response = await serve(request, Context(together.caller, together.hold_s))
+            response = await serve(request, Context(together.caller, together.timeout_s))
             answers = [response.SerializeToString()] * len(together.requests)
         except RequestError as error:
             answers = as_result(error)
@@ -120,7 +120,7 @@ class CallGroups(Generic[T]):
     """Groups simultaneous calls of one gRPC method, and counts them and their results.
 
     Args:
-        hold_s: returns the timeout, in seconds, of a call with a given deadline.
+        timeout_s: returns the timeout, in seconds, of a call with a given deadline.
         is_crowded: returns whether writes wait in a crowded queue.
     """
 
@@ -129,13 +129,13 @@ class CallGroups(Generic[T]):
         handler: GroupHandler[T],
         counts: MethodCounts,
         *,
-        hold_s: Callable[[float | None], float],
+        timeout_s: Callable[[float | None], float],
         is_crowded: Callable[[], bool] = lambda: False,
     ) -> None:
         assert handler.carry_out is not None, "a method that only reads"
         self._carry_out = handler.carry_out
         self._counts = counts
-        self._hold_s = hold_s
+        self._timeout_s = timeout_s
         self._is_crowded = is_crowded if handler.writes else None
         self._loop = asyncio.get_running_loop()
         self._groups: dict[_Key, _Group[T]] = {}
@@ -172,7 +172,7 @@ class CallGroups(Generic[T]):
         self._under_way += 1
         self._counts.started += count
         self._counts.received += count
-        together = Together(group.requests, caller, self._hold_s(group.calls[0].deadline), connection)
+        together = Together(group.requests, caller, self._timeout_s(group.calls[0].deadline), connection)
         self._carry_out(together, partial(self._answer, group, self._loop.time()))
         # Calls that are answered at once never overlap, so they would always look like those of a lone caller.
         self._is_lone = count == 1 and was_idle and self._under_way > 0

@@ -48,19 +48,19 @@ class LongReadLimit:
         self._untaken_bytes = untaken_bytes
         self._places = asyncio.Semaphore(at_once)
 
-    def turn(self, hold_s: float) -> Turn:
-        """Return a context manager for one long operation. The timeout `hold_s` includes the wait for its start."""
-        return Turn(self._places, self._untaken_bytes, hold_s)
+    def turn(self, timeout_s: float) -> Turn:
+        """Return a context manager for one long operation. The timeout includes the wait for its start."""
+        return Turn(self._places, self._untaken_bytes, timeout_s)
 
 
 class Turn:
     """A slot for one long operation. `come` waits for a free slot, and the end of the `with` block releases it."""
 
-    def __init__(self, places: asyncio.Semaphore, untaken_bytes: Callable[[], int], hold_s: float) -> None:
+    def __init__(self, places: asyncio.Semaphore, untaken_bytes: Callable[[], int], timeout_s: float) -> None:
         self._places = places
         self._untaken_bytes = untaken_bytes
         self._now = asyncio.get_running_loop().time
-        self._deadline = self._now() + hold_s
+        self._deadline = self._now() + timeout_s
         self._has_come = False
 
     def __enter__(self) -> Turn:

@@ -31,7 +31,7 @@ class ReadCalls:
 
     Args:
         short_max: the event loop itself answers up to this many different requests.
-        hold_s: returns the timeout, in seconds, of a call with a given deadline.
+        timeout_s: returns the timeout, in seconds, of a call with a given deadline.
     """
 
     def __init__(
@@ -41,7 +41,7 @@ class ReadCalls:
         counts: MethodCounts,
         *,
         short_max: int,
-        hold_s: Callable[[float | None], float],
+        timeout_s: Callable[[float | None], float],
     ) -> None:
         self.node = node
         self.read_all = read_all
@@ -49,7 +49,7 @@ class ReadCalls:
         self.short_max = short_max
         self.loop = asyncio.get_running_loop()
         self.newest: dict[_Key, _SharedRead] = {}
-        self._hold_s = hold_s
+        self._timeout_s = timeout_s
 
     def add(self, request: Any, call: PendingCall, caller: Caller) -> None:
         self.counts.started += 1
@@ -59,7 +59,7 @@ class ReadCalls:
         key = (caller, int((call.deadline or -now) / GRAIN_S), is_local)
         if (shared := self.newest.get(key)) is not None and shared.join(request, call):
             return
-        shared = self.newest[key] = _SharedRead(self, key, now, self._hold_s(call.deadline))
+        shared = self.newest[key] = _SharedRead(self, key, now, self._timeout_s(call.deadline))
         shared.join(request, call)
         if is_local or len(self.node.raft.membership.voters) == 1:  # No round would collect further calls.
             self.loop.call_soon(shared.begin, is_local)
@@ -70,13 +70,13 @@ class ReadCalls:
 class _SharedRead:
     """One read of the node, and the calls that it answers."""
 
-    __slots__ = ("_began", "_calls", "_different", "_hold_s", "_key", "_method", "_read", "_requests")
+    __slots__ = ("_began", "_calls", "_different", "_key", "_method", "_read", "_requests", "_timeout_s")
 
-    def __init__(self, method: ReadCalls, key: _Key, began: float, hold_s: float) -> None:
+    def __init__(self, method: ReadCalls, key: _Key, began: float, timeout_s: float) -> None:
         self._method = method
         self._key = key
         self._began = began
-        self._hold_s = hold_s
+        self._timeout_s = timeout_s
         self._requests: list[Any] = []
         self._calls: list[PendingCall] = []
         self._different: set[object] = set()
@@ -97,7 +97,7 @@ class _SharedRead:
     def begin(self, is_local: bool) -> None:
         is_short = len(self._different) <= self._method.short_max
         read = self._method.node.read_then(
-            self._run, self._complete, timeout_s=self._hold_s, is_short=is_short, is_local=is_local
+            self._run, self._complete, timeout_s=self._timeout_s, is_short=is_short, is_local=is_local
         )
         if self._calls:  # If they are answered already, this reference would be a lasting cycle.
             self._read = read
@@ -120,4 +120,4 @@ class _SharedRead:
         self._calls, self._requests = calls[count:], self._requests[count:]
         answer_all(calls[:count], responses, method.counts, method.loop.time() - self._began)
         if self._calls:  # The responses are large. The quorum's confirmation is valid for the others, too.
-            method.node.read_then(self._run, self._complete, timeout_s=self._hold_s, is_local=True)
+            method.node.read_then(self._run, self._complete, timeout_s=self._timeout_s, is_local=True)

@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -59,7 +59,7 @@ class _Waiter:
 
 
 class IdleWorkers:
-    """Implements `Store.WaitForJobs`. `hold_s` is the timeout of each read. `on_queue` is called with the caller and the
+    """Implements `Store.WaitForJobs`. `timeout_s` is the timeout of each read. `on_queue` is called with the caller and the
     prefix whenever this node begins to follow a queue.
     """
 
@@ -68,13 +68,13 @@ class IdleWorkers:
         node: Node,
         watches: WatchService,
         *,
-        hold_s: float,
+        timeout_s: float,
         on_queue: Callable[[Caller, bytes], None] = lambda *_: None,
     ) -> None:
         self._on_queue = on_queue
         self._node = node
         self._watches = watches
-        self._hold_s = hold_s
+        self._timeout_s = timeout_s
         self._count = 0
         self._rooms: dict[tuple[Caller, bytes], _Room] = {}
         """Callers cannot share a room, because their permissions can differ."""
@@ -93,17 +93,18 @@ class IdleWorkers:
         if len(request.worker) > WORKER_BYTES_MAX:
             raise InvalidArgument(f"raftkv: the name of a worker has more than {WORKER_BYTES_MAX} bytes")
         if not request.wait_ms:
-            return await _look(self._node, request.prefix, context, is_local=False)
+            return await _look(self._node, request.prefix, context.caller, timeout_s=context.timeout_s, is_local=False)
         if self._count >= WAITERS_MAX:
             raise ResourceExhausted(TOO_MANY_WAITERS.format(count=WAITERS_MAX))
         name = (context.caller, request.prefix)
         if name not in self._rooms:
             self._on_queue(*name)
-            inner = context._replace(hold_s=self._hold_s)
-            self._rooms[name] = _Room(self._node, self._watches, request.prefix, inner, partial(self._rooms.pop, name))
+            look = partial(_look, self._node, request.prefix, context.caller, timeout_s=self._timeout_s, is_local=True)
+            watch = partial(InnerWatch, self._watches, context, can_move=True)
+            self._rooms[name] = _Room(request.prefix, look, watch, partial(self._rooms.pop, name))
         self._count += 1
         try:
-            return await self._rooms[name].wait(request, min(request.wait_ms / 1000, context.hold_s, WAIT_MAX_S))
+            return await self._rooms[name].wait(request, min(request.wait_ms / 1000, context.timeout_s, WAIT_MAX_S))
         finally:
             self._count -= 1
 
@@ -112,10 +113,14 @@ class _Room:
     """The waiters of one queue, who share a watch. `on_end` is called when the room takes no more of them."""
 
     def __init__(
-        self, node: Node, watches: WatchService, prefix: bytes, context: Context, on_end: Callable[[], object]
+        self,
+        prefix: bytes,
+        look: Callable[[], Awaitable[store_pb2.WaitForJobsResponse]],
+        watch: Callable[..., InnerWatch],
+        on_end: Callable[[], object],
     ) -> None:
-        self._look = partial(_look, node, prefix, context, is_local=True)
-        self._watch = partial(InnerWatch, watches, context, can_move=True)
+        self._look = look
+        self._watch = watch
         self._prefix = prefix
         self._on_end = on_end
         self._loop = asyncio.get_running_loop()
@@ -259,12 +264,14 @@ class _Room:
                     waiter.result.set_result(error)
 
 
-async def _look(node: Node, prefix: bytes, context: Context, *, is_local: bool) -> store_pb2.WaitForJobsResponse:
+async def _look(
+    node: Node, prefix: bytes, caller: Caller, *, timeout_s: float, is_local: bool
+) -> store_pb2.WaitForJobsResponse:
     def read(machine: StateMachine) -> store_pb2.WaitForJobsResponse:
-        free, due_ns = machine.first_jobs(prefix, CLAIMS_MAX, context.caller)
+        free, due_ns = machine.first_jobs(prefix, CLAIMS_MAX, caller)
         version = machine.records.cluster_version
         return store_pb2.WaitForJobsResponse(
             revision=machine.revision, free_count=len(free), due_ns=due_ns, cluster_version=version
         )
 
-    return await (node.read_local if is_local else node.read)(read, timeout_s=context.hold_s)
+    return await (node.read_local if is_local else node.read)(read, timeout_s=timeout_s)

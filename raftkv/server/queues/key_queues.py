@@ -73,14 +73,14 @@ class KeyQueues:
     """Enters and leaves the queues of locks and elections. Each entry in a queue is a key in the store.
 
     Args:
-        hold_s: timeout in seconds for each request to the store.
+        timeout_s: timeout of each request to the store whose context has no deadline.
     """
 
-    def __init__(self, kv: KvService, leases: LeaseService, watches: WatchService, *, hold_s: float) -> None:
+    def __init__(self, kv: KvService, leases: LeaseService, watches: WatchService, *, timeout_s: float) -> None:
         self._kv = kv
         self._leases = leases
         self._watches = watches
-        self._hold_s = hold_s
+        self._timeout_s = timeout_s
         self._pace = Pace(STEPS_AT_ONCE)
         self._ended: deque[tuple[bytes, asyncio.Future[QueueEntry], Context]] = deque()
         """Calls that have failed, and whose queue entries must be deleted, with the prefixes of the queues."""
@@ -108,8 +108,8 @@ class KeyQueues:
         Raises:
             RequestError: the entry has not become the first one in the queue, and is deleted.
         """
-        deadline = asyncio.get_running_loop().time() + context.hold_s
-        context = context._replace(hold_s=self._hold_s)
+        deadline = asyncio.get_running_loop().time() + context.timeout_s
+        context = context.with_timeout(math.inf)
         prefix = requests.prefix_of(name)
         await self._pace.turn()
         lease = lease or await self.new_lease(context)
@@ -134,7 +134,7 @@ class KeyQueues:
 
     async def new_lease(self, context: Context) -> int:
         """Grant a lease for a request that names none. The server does not renew it."""
-        granted = await self._leases.grant(rpc_pb2.LeaseGrantRequest(TTL=SESSION_TTL_S), context)
+        granted = await self._leases.grant(rpc_pb2.LeaseGrantRequest(TTL=SESSION_TTL_S), self._bounded(context))
         return int(granted.ID)
 
     async def owner(self, name: bytes, context: Context) -> tuple[rpc_pb2.ResponseHeader, mvcc_pb2.KeyValue | None]:
@@ -148,8 +148,7 @@ class KeyQueues:
         self, key: bytes, revision: int, operation: rpc_pb2.RequestOp, context: Context
     ) -> rpc_pb2.TxnResponse:
         """Execute an operation on a key, but only if the key was created at `revision`."""
-        response: rpc_pb2.TxnResponse = await self._kv.txn(requests.change(key, revision, operation), context)
-        return response
+        return await self._txn(requests.change(key, revision, operation), context)
 
     async def _enter(self, prefix: bytes, lease: int, value: bytes | None, context: Context) -> QueueEntry:
         request = requests.enter(prefix, lease, value or b"")
@@ -159,7 +158,7 @@ class KeyQueues:
         request.failure[0].CopyFrom(rpc_pb2.RequestOp(request_txn=again))
         while True:
             try:
-                done = await self._kv.txn(request, context)
+                done = await self._txn(request, context)
             except Unanswered as error:
                 error.late.then(partial(self._entered_late, prefix, lease, context))
                 raise
@@ -242,9 +241,17 @@ class KeyQueues:
                 continue  # The history was compacted during a long search, which must start again.
 
     async def _range(self, request: rpc_pb2.RangeRequest, context: Context) -> rpc_pb2.RangeResponse:
-        response = whole(await self._kv.range(request, context))
+        response = whole(await self._kv.range(request, self._bounded(context)))
         await self._pace.turn()
         return rpc_pb2.RangeResponse.FromString(response)
+
+    async def _txn(self, request: rpc_pb2.TxnRequest, context: Context) -> rpc_pb2.TxnResponse:
+        response: rpc_pb2.TxnResponse = await self._kv.txn(request, self._bounded(context))
+        return response
+
+    def _bounded(self, context: Context) -> Context:
+        """Return the context for one request to the store. A call that waits for other clients has no deadline."""
+        return context.with_timeout(self._timeout_s) if context.deadline == math.inf else context
 
     def _leave_later(self, prefix: bytes, entering: asyncio.Future[QueueEntry], context: Context) -> asyncio.Task[None]:
         """Delete the queue entry of a call that has failed. Returns the task that deletes it."""
@@ -268,13 +275,13 @@ class KeyQueues:
                 place = await entering
                 request = requests.leave_unless_written(place.key, place.header.revision)
                 if place.has_waited:
-                    await self._kv.txn(request, context)
+                    await self._txn(request, context)
                     return
                 # Another call with this lease might get the lock at any moment, unless an earlier entry still exists.
                 while (before := (await self._last_before(prefix, place, context))[1]) is not None:
                     leave = rpc_pb2.RequestOp(request_txn=request)
                     behind = requests.change(before.key, before.create_revision, leave, lease=before.lease)
-                    if (await self._kv.txn(behind, context)).succeeded:
+                    if (await self._txn(behind, context)).succeeded:
                         break
                 return
             except (Unavailable, DeadlineExceeded) as error:

@@ -8,6 +8,7 @@ was an owner at some revision stays one for as long as it has its key.
 from __future__ import annotations
 
 import asyncio
+import math
 from functools import partial
 from typing import Final
 
@@ -34,12 +35,11 @@ _Name = tuple[Caller, bytes, int]
 
 
 class TurnWaiters:
-    """Implements `Store.WaitForTurn`. `hold_s` is the timeout of each read."""
+    """Implements `Store.WaitForTurn`."""
 
-    def __init__(self, queues: KeyQueues, watches: WatchService, *, hold_s: float) -> None:
+    def __init__(self, queues: KeyQueues, watches: WatchService) -> None:
         self._queues = queues
         self._watches = watches
-        self._hold_s = hold_s
         self._pace = Pace(STEPS_AT_ONCE)
         self._count = 0
         self._views: dict[_Name, QueueView] = {}
@@ -80,7 +80,7 @@ class TurnWaiters:
         view = self._views.get(name)
         if view is None or view.has_ended:
             _, prefix, slots = name
-            context = context._replace(hold_s=self._hold_s)
+            context = context.with_timeout(math.inf)
             watch = partial(InnerWatch, self._watches, context, can_move=True)
             view = self._views[name] = QueueView(prefix, partial(self._queues.members, prefix, context), watch, slots)
         elif view in self._closing:

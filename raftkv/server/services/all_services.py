@@ -45,9 +45,9 @@ from raftkv.server.space.keeper import SpaceKeeper
 from raftkv.state.lease.validate import min_ttl_s
 from raftkv.state.watch import WatchLimits
 
-HOLD_BASE_S = 5.0
+TIMEOUT_BASE_S = 5.0
 """A request without a deadline may take this time plus two election timeouts, as in etcd."""
-HOLD_ELECTION_MIN_S = 1.0
+ELECTION_TIMEOUT_MIN_S = 1.0
 """A shorter election timeout counts as etcd's default, because a large request on a slow link needs the time."""
 
 
@@ -88,13 +88,13 @@ class AllServices:
         self._store = StoreService(
             node, limits, turns, gate.audit, min_ttl_s=ttl_s, cluster_version=lambda: parts.versions.present
         )
-        hold_s = HOLD_BASE_S + 2 * max(config.election_timeout_ms / 1000, HOLD_ELECTION_MIN_S)
+        timeout_s = TIMEOUT_BASE_S + 2 * max(config.election_timeout_ms / 1000, ELECTION_TIMEOUT_MIN_S)
         self._batches = BatchStreams(self._store.batch, self._store.begin_lone)
         self.leases = LeaseService(
             node,
             limits,
             min_ttl_s=ttl_s,
-            hold_s=hold_s,
+            timeout_s=timeout_s,
             versions=parts.versions,
         )
         self.watches = WatchService(
@@ -110,7 +110,7 @@ class AllServices:
         )
         kv = KvService(node, limits, turns)
         range_streams = RangeStreamService(node, turns)
-        queues = KeyQueues(kv, self.leases, self.watches, hold_s=hold_s)
+        queues = KeyQueues(kv, self.leases, self.watches, timeout_s=timeout_s)
         elections = ElectionService(queues)
         passwords = PasswordWork()
         opened.callback(passwords.close)
@@ -122,8 +122,8 @@ class AllServices:
             self._store,
             self.leases,
             LockService(queues, kv),
-            IdleWorkers(node, self.watches, hold_s=hold_s, on_queue=self.space.note_idle_worker),
-            TurnWaiters(queues, self.watches, hold_s=hold_s),
+            IdleWorkers(node, self.watches, timeout_s=timeout_s, on_queue=self.space.note_idle_worker),
+            TurnWaiters(queues, self.watches),
             elections,
             cluster,
             SettingsService(node, parts.versions),
@@ -153,7 +153,7 @@ class AllServices:
             },
             many={**range_streams.many(), **maintenance.many(), **elections.many(), **health.many()},
             patient=frozenset({paths.LOCK, paths.CAMPAIGN}),
-            hold_s=hold_s,
+            timeout_s=timeout_s,
             others=HEALTH_METHODS,
         )
 

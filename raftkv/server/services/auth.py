@@ -114,14 +114,16 @@ class AuthService:
         An unknown user name gets the same error as a wrong password, and after the same time. Without a quorum, this
         member checks the password by itself, and the token is valid at this member only.
         """
-        users, is_confirmed = await self._gate.newest_users(hold_s=context.hold_s)
+        users, is_confirmed = await self._gate.newest_users(timeout_s=context.timeout_s)
         if not users.is_on:
             raise FailedPrecondition(AUTH_NOT_ENABLED)
         user = users.users.get(request.name)
         if user is not None and user.is_without_password:
             raise RequestError(NO_PASSWORD_USER, code=Code.UNKNOWN)
+        timeout_s = context.timeout_s
         if not await self._passwords.is_right(request.password, NOBODYS if user is None else user.password):
             raise InvalidArgument(AUTH_FAILED)
+        context = context.with_timeout(timeout_s)  # Do not discard a password check that has waited for its turn.
         if self._gate.jwt is not None:
             token = await self._passwords.run(partial(self._gate.jwt.sign, request.name, users.revision))
             return rpc_pb2.AuthenticateResponse(header=await self._header(context), token=token)
@@ -136,7 +138,7 @@ class AuthService:
         return rpc_pb2.AuthenticateResponse(header=done.header, token=token)
 
     async def status(self, _request: rpc_pb2.AuthStatusRequest, context: Context) -> rpc_pb2.AuthStatusResponse:
-        users, _ = await self._gate.newest_users(hold_s=context.hold_s)
+        users, _ = await self._gate.newest_users(timeout_s=context.timeout_s)
         return rpc_pb2.AuthStatusResponse(
             header=await self._header(context), enabled=users.is_on, authRevision=users.revision
         )
@@ -187,7 +189,7 @@ class AuthService:
         def job(machine: StateMachine) -> tuple[Any, int]:
             return look(machine.records.users), machine.revision
 
-        return await self._node.read(job, timeout_s=context.hold_s)
+        return await self._node.read(job, timeout_s=context.timeout_s)
 
     # Changes ----------------------------------------------------------------------------------------------------------
 
@@ -202,7 +204,9 @@ class AuthService:
                     return response_type(header=await self._header(context))
                 await self._members_know_users(context)
             if kind in ("user_add", "user_change_password"):
+                timeout_s = context.timeout_s
                 await self._keep_no_password(request, context)
+                context = context.with_timeout(timeout_s)  # As for a login, the time for hashing does not count.
             done = await submit_command(
                 self._node, store_pb2.Command(auth=store_pb2.AuthChange(**{kind: request})), context
             )
@@ -212,14 +216,14 @@ class AuthService:
 
     async def _header(self, context: Context) -> rpc_pb2.ResponseHeader:
         return header(
-            self._node, await self._node.read_local(lambda machine: machine.revision, timeout_s=context.hold_s)
+            self._node, await self._node.read_local(lambda machine: machine.revision, timeout_s=context.timeout_s)
         )
 
     async def _keep_no_password(
         self, request: rpc_pb2.AuthUserAddRequest | rpc_pb2.AuthUserChangePasswordRequest, context: Context
     ) -> None:
         """Replace the password in a request by its hash. Hashing is slow, so an invalid request is refused first."""
-        users = await self._node.read(lambda machine: machine.records.users, timeout_s=context.hold_s)
+        users = await self._node.read(lambda machine: machine.records.users, timeout_s=context.timeout_s)
         is_there = request.name in users.users
         if isinstance(request, rpc_pb2.AuthUserAddRequest):
             if not request.name:
@@ -237,7 +241,7 @@ class AuthService:
     async def _members_know_users(self, context: Context) -> None:
         """Wait until every member supports users and roles. Raises FailedPrecondition, naming those that do not."""
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + min(context.hold_s, VERSION_WAIT_S)
+        deadline = loop.time() + min(context.timeout_s, VERSION_WAIT_S)
         while self._versions.present < USERS:
             if loop.time() >= deadline:
                 raise FailedPrecondition(MEMBERS_TOO_OLD.format(older=", ".join(self._versions.older())))

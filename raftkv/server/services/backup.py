@@ -44,7 +44,7 @@ class BackupService:
         if request.reader:
             self._node.keep_log_for(request.reader, request.after if request.HasField("after") else None)
         begin = time.time()
-        index, revision, lineage, version = await self._node.read(_look, timeout_s=context.hold_s, is_short=True)
+        index, revision, lineage, version = await self._node.read(_look, timeout_s=context.timeout_s, is_short=True)
         response = backup_pb2.ReadResponse(
             header=header(self._node, revision),
             stamp=backup_pb2.Stamp(begin=begin, end=time.time(), index=index, revision=revision),

@@ -43,7 +43,7 @@ UNDER_WAY_MAX: Final = 32
 STREAMS_PER_CONNECTION_MAX: Final = 16
 """raftkv's client opens one stream for all small batches, and another one for each large batch."""
 TOO_MANY_STREAMS: Final = "raftkv: too many streams of batches: this connection has {count}, the limit"
-HOLD_MAX_S: Final = 24 * 3600.0
+TIMEOUT_MAX_S: Final = 24 * 3600.0
 """Maximum time for a batch, even if the client sends a longer timeout."""
 
 _TAKEN: Final = store_pb2.NumberedResponse().SerializeToString()
@@ -91,6 +91,7 @@ class _Stream:
         self._begin_lone = begin_lone
         self._call = call
         self._context = context
+        self._default_timeout_s = context.timeout_s
         self.untaken_bytes = 0
         self._under_way: set[asyncio.Task[None]] = set()
         self._lone: Reply | Read | None = None
@@ -203,9 +204,8 @@ class _Stream:
 
     def _context_of(self, request: store_pb2.NumberedRequest) -> Context:
         if not request.hold_ms:
-            return self._context
-        caller, _, address, common_name = self._context
-        return Context(caller, min(time_budget_s(request.hold_ms / 1000), HOLD_MAX_S), address, common_name)
+            return self._context.with_timeout(self._default_timeout_s)
+        return self._context.with_timeout(min(time_budget_s(request.hold_ms / 1000), TIMEOUT_MAX_S))
 
 
 def _numbered(number: int, response: list[bytes]) -> tuple[Response, int]:

@@ -117,7 +117,7 @@ class StoreService:
             answers = [answers] if isinstance(answers, RequestError) else answers
             respond([*_respond(node, request, answers, limits), _version_field(self._cluster_version())])
 
-        caller, timeout_s = context.caller, context.hold_s
+        caller, timeout_s = context.caller, context.timeout_s
         if plain_puts(request, raw) is not None:
             commands = request.SerializeToString()
             return node.submit_then(
@@ -141,20 +141,20 @@ class StoreService:
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
         request = _parse(raw)
         if self._limits.is_evicting():
-            await self._limits.wait_for_eviction(request.commands, timeout_s=context.hold_s)
+            await self._limits.wait_for_eviction(request.commands, timeout_s=context.timeout_s)
         # raftkv's client repeats the batch until its deadline, and then knows that nothing was applied.
         if self._node.serving.is_cut_off and not any(command.range.serializable for command in request.commands):
             raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
         if self._audit is None and self._limits.admits(len(raw)) and plain_puts(request, raw) is not None:
             return await self._put_all(request, context)
         if not all(command.HasField("range") for command in request.commands):
-            await self._limits.catch_up(self._node, timeout_s=context.hold_s)
+            await self._limits.catch_up(self._node, timeout_s=context.timeout_s)
         answers: list[Any] = [None] * len(request.commands)
         writes: list[int] = []
         reads: list[int] = []
         local_reads: list[int] = []
         of_workers: list[int] = []
-        deadline = self._limits.room_deadline(context.hold_s)
+        deadline = self._limits.room_deadline(context.timeout_s)
         for position, command in enumerate(request.commands):
             try:
                 if deadline and (operation := command.WhichOneof("operation")) in CLIENT_COMMANDS:
@@ -218,7 +218,7 @@ class StoreService:
                 request.SerializeToString(),
                 count,
                 caller=context.caller,
-                timeout_s=context.hold_s,
+                timeout_s=context.timeout_s,
                 connection=context.address,
             )
         except RequestError as error:
@@ -243,7 +243,7 @@ class StoreService:
                 commands,
                 len(positions),
                 caller=context.caller,
-                timeout_s=context.hold_s,
+                timeout_s=context.timeout_s,
                 operations=weight,
                 connection=context.address,
             )
@@ -267,7 +267,7 @@ class StoreService:
         could wait for each other forever. Only the first step needs a confirmation by a quorum, because later steps
         read the same state or a newer one.
         """
-        with self._turns.turn(context.hold_s) as turn:
+        with self._turns.turn(context.timeout_s) as turn:
             while positions:
                 ranges = [request.commands[position].range for position in positions[:JOB_GETS_MAX]]
                 try:

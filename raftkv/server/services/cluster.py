@@ -55,7 +55,7 @@ class ClusterService:
         """Return the member table. With `linearizable` (etcd 3.5 and later), it includes all acknowledged changes."""
         read = self._node.read if request.linearizable else self._node.read_local
         members, version = await read(
-            lambda machine: (machine.members, machine.records.cluster_version), timeout_s=context.hold_s
+            lambda machine: (machine.members, machine.records.cluster_version), timeout_s=context.timeout_s
         )
         return rpc_pb2.MemberListResponse(header=header(self._node, 0), members=members, clusterVersion=version)
 
@@ -106,11 +106,11 @@ class ClusterService:
         return response
 
     async def _change(self, change: store_pb2.MemberChange, context: Context) -> MemberTable:
-        table = await self._members.change(change, timeout_s=context.hold_s)
+        table = await self._members.change(change, timeout_s=context.timeout_s)
         # Wait until this node's own member table shows the change. The wait fails if this node was removed or hangs,
         # but the membership change is committed even then.
         with suppress(Unavailable, DeadlineExceeded):
-            await self._node.read(lambda machine: machine.members, timeout_s=context.hold_s)
+            await self._node.read(lambda machine: machine.members, timeout_s=context.timeout_s)
         return table
 
 

@@ -5,6 +5,7 @@ A client that wins an election keeps the leadership as long as it renews its lea
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import Any
@@ -88,7 +89,7 @@ class ElectionService:
     async def observe(self, request: election_pb2.LeaderRequest, context: Context) -> AsyncGenerator[Any, None]:
         """Send a response whenever an election has a new leader, and whenever the leader publishes a new value."""
         try:
-            async with aclosing(self._leaderships(request.name, context)) as leaderships:
+            async with aclosing(self._leaderships(request.name, context.with_timeout(math.inf))) as leaderships:
                 async for response in leaderships:
                     yield response
         except RequestError as error:

@@ -99,10 +99,10 @@ class KvService:
         read, now = self._node.read_local if is_local else self._node.read, asyncio.get_running_loop().time
         began = now()
         reading = await read(
-            lambda machine: RangeReading(machine, request, context.caller), timeout_s=context.hold_s, weight=weight
+            lambda machine: RangeReading(machine, request, context.caller), timeout_s=context.timeout_s, weight=weight
         )
         if reading.is_long:
-            with self._turns.turn(context.hold_s) as turn:
+            with self._turns.turn(context.timeout_s) as turn:
                 await reading.read_rest(self._node, turn)
         if reading.size >= PAGE_BYTES:
             await let_writes_pass(self._node, now() - began)
@@ -112,8 +112,8 @@ class KvService:
         return reading.response + header_bytes(self._node, reading.revision)
 
     async def put(self, request: rpc_pb2.PutRequest, context: Context) -> Any:
-        await self._limits.catch_up(self._node, timeout_s=context.hold_s)
-        if deadline := self._limits.room_deadline(context.hold_s):
+        await self._limits.catch_up(self._node, timeout_s=context.timeout_s)
+        if deadline := self._limits.room_deadline(context.timeout_s):
             await self._limits.wait_for_room("put", request, deadline)
         return await self._submit(self._checked(put=request), context)
 
@@ -161,21 +161,21 @@ class KvService:
         return None if is_readonly(request) else command
 
     async def delete_range(self, request: rpc_pb2.DeleteRangeRequest, context: Context) -> Any:
-        await self._limits.catch_up(self._node, timeout_s=context.hold_s)
+        await self._limits.catch_up(self._node, timeout_s=context.timeout_s)
         commands = self._checked(delete_range=request)
         if not request.range_end:
             return await self._submit(commands, context)
-        with self._deletes.turn(context.hold_s) as turn:
+        with self._deletes.turn(context.timeout_s) as turn:
             await turn.come()
-            return await self._submit(commands, context._replace(hold_s=turn.left_s))
+            return await self._submit(commands, context)
 
     async def txn(self, request: rpc_pb2.TxnRequest, context: Context) -> Any:
         weight = txn_weight(request)
         if weight > GROUPED_WEIGHT_MAX:
             await self._pace.turn()
         if not (only_reads := is_readonly(request)):
-            await self._limits.catch_up(self._node, timeout_s=context.hold_s)
-            if deadline := self._limits.room_deadline(context.hold_s):
+            await self._limits.catch_up(self._node, timeout_s=context.timeout_s)
+            if deadline := self._limits.room_deadline(context.timeout_s):
                 await self._limits.wait_for_room("txn", request, deadline)
         commands = self._checked(txn=request)
         if only_reads:
@@ -187,11 +187,11 @@ class KvService:
 
         If the deadline passes meanwhile, the outcome is unknown: the compaction is done, but old versions might remain.
         """
-        await self._limits.catch_up(self._node, timeout_s=context.hold_s)
+        await self._limits.catch_up(self._node, timeout_s=context.timeout_s)
         response = await self._submit(self._checked(compaction=request), context)
         if request.physical:
             try:
-                await self._node.compacted(timeout_s=context.hold_s)
+                await self._node.compacted(timeout_s=context.timeout_s)
             except RequestError as error:
                 raise request_error(error.code, error.message, outcome=Outcome.UNKNOWN) from None
         return response
@@ -215,7 +215,7 @@ class KvService:
             commands,
             1,
             caller=context.caller,
-            timeout_s=context.hold_s,
+            timeout_s=context.timeout_s,
             operations=operations,
             connection=context.address,
         )

@@ -94,7 +94,7 @@ class LeaseService:
 
     Args:
         min_ttl_s: minimum TTL.
-        hold_s: how long a renewal waits for a leader.
+        timeout_s: how long a renewal waits for a leader.
         versions: the cluster version; None: no lease gets an expiry time.
     """
 
@@ -104,14 +104,14 @@ class LeaseService:
         limits: Limits,
         *,
         min_ttl_s: int,
-        hold_s: float,
+        timeout_s: float,
         versions: ClusterVersion | None = None,
     ) -> None:
         self._versions = versions
         self._node = node
         self._limits = limits
         self._min_ttl_s = min_ttl_s
-        self._renewals = Renewals(node, hold_s=hold_s, on_late=lambda: self._streams.end_resuming(TIMED_OUT))
+        self._renewals = Renewals(node, timeout_s=timeout_s, on_late=lambda: self._streams.end_resuming(TIMED_OUT))
         self._streams: OpenStreams[_Stream] = OpenStreams(
             per_connection_max=STREAMS_PER_CONNECTION_MAX,
             too_many=TOO_MANY_STREAMS,
@@ -145,13 +145,13 @@ class LeaseService:
         }
 
     async def grant(self, request: rpc_pb2.LeaseGrantRequest, context: Context) -> Any:
-        await self._limits.catch_up(self._node, timeout_s=context.hold_s)
+        await self._limits.catch_up(self._node, timeout_s=context.timeout_s)
         if request.countsStops and self._versions is not None:
             await self._versions.wait_for_first_raise()
-        if deadline := self._limits.room_deadline(context.hold_s):
+        if deadline := self._limits.room_deadline(context.timeout_s):
             await self._limits.wait_for_room("lease_grant", request, deadline)
         command = self._grant_command(request)
-        (answer,) = await self._node.submit(command, 1, caller=context.caller, timeout_s=context.hold_s)
+        (answer,) = await self._node.submit(command, 1, caller=context.caller, timeout_s=context.timeout_s)
         return answered(self._node, answer)
 
     def _grant_command(self, request: rpc_pb2.LeaseGrantRequest) -> bytes:
@@ -168,18 +168,18 @@ class LeaseService:
         return store_pb2.BatchRequest(commands=(store_pb2.Command(lease_grant=granted),)).SerializeToString()
 
     async def revoke(self, request: rpc_pb2.LeaseRevokeRequest, context: Context) -> Any:
-        await self._limits.catch_up(self._node, timeout_s=context.hold_s)
+        await self._limits.catch_up(self._node, timeout_s=context.timeout_s)
         self._limits.check_sound()
         return await submit_command(self._node, store_pb2.Command(lease_revoke=request), context)
 
     async def time_to_live(self, request: rpc_pb2.LeaseTimeToLiveRequest, context: Context) -> Any:
         found = await self._node.read(
-            lambda machine: machine.leases.time_to_live(request, context.caller), timeout_s=context.hold_s
+            lambda machine: machine.leases.time_to_live(request, context.caller), timeout_s=context.timeout_s
         )
         return answered(self._node, found)
 
     async def leases(self, _request: rpc_pb2.LeaseLeasesRequest, context: Context) -> Any:
-        found = await self._node.read(lambda machine: machine.leases.list(context.caller), timeout_s=context.hold_s)
+        found = await self._node.read(lambda machine: machine.leases.list(context.caller), timeout_s=context.timeout_s)
         return answered(self._node, found)
 
     # Streams ----------------------------------------------------------------------------------------------------------

@@ -74,7 +74,7 @@ class MaintenanceService:
                 machine.records.alarms,
                 machine.records.cluster_version,
             ),
-            timeout_s=context.hold_s,
+            timeout_s=context.timeout_s,
         )
         return rpc_pb2.StatusResponse(
             header=header(node, revision),
@@ -105,12 +105,12 @@ class MaintenanceService:
             raise InvalidArgument(UNKNOWN_ALARM)
         if request.action == rpc_pb2.AlarmRequest.GET:
             alarms, revision = await self._node.read(
-                lambda machine: (machine.records.alarms, machine.revision), timeout_s=context.hold_s
+                lambda machine: (machine.records.alarms, machine.revision), timeout_s=context.timeout_s
             )
             return rpc_pb2.AlarmResponse(header=header(self._node, revision), alarms=listed(alarms, request.alarm))
         # An alarm has no revision, so the response has the revision of the store. The revision is read before the alarm
         # changes, so that no error can occur after the change.
-        revision = await self._node.read_local(lambda machine: machine.revision, timeout_s=context.hold_s)
+        revision = await self._node.read_local(lambda machine: machine.revision, timeout_s=context.timeout_s)
         if request.action == rpc_pb2.AlarmRequest.ACTIVATE and request.alarm == rpc_pb2.NONE:
             return rpc_pb2.AlarmResponse(header=header(self._node, revision))  # As in etcd 3.7, NONE has no effect.
         command = store_pb2.Command(alarm=store_pb2.AlarmChange(request=request))
@@ -158,14 +158,14 @@ class MaintenanceService:
         As in etcd, the header has the current revision. `hash_revision` has the hashed one, as in etcd 3.5.
         """
         digest, compact_revision, revision = await self._hash(request.revision, context)
-        now = await self._node.read_local(lambda machine: machine.revision, timeout_s=context.hold_s)
+        now = await self._node.read_local(lambda machine: machine.revision, timeout_s=context.timeout_s)
         return rpc_pb2.HashKVResponse(
             header=header(self._node, now), hash=digest, compact_revision=compact_revision, hash_revision=revision
         )
 
     async def _hash(self, revision: int, context: Context) -> tuple[int, int, int]:
         try:
-            return await self._node.hash_kv(revision, timeout_s=context.hold_s)
+            return await self._node.hash_kv(revision, timeout_s=context.timeout_s)
         except CorruptionError:  # A stored value is damaged: this node's data differs from that of the other members.
             raise DataLoss(CORRUPT) from None
 
@@ -177,7 +177,7 @@ class MaintenanceService:
     async def move_leader(self, request: rpc_pb2.MoveLeaderRequest, context: Context) -> rpc_pb2.MoveLeaderResponse:
         """Respond when the requested member has become the leader. The response has no header, as in etcd."""
         self._node.peers.choose(request.targetID)
-        await move_leader(self._node, request.targetID, timeout_s=context.hold_s)
+        await move_leader(self._node, request.targetID, timeout_s=context.timeout_s)
         return rpc_pb2.MoveLeaderResponse()
 
     async def downgrade(self, request: rpc_pb2.DowngradeRequest, context: Context) -> rpc_pb2.DowngradeResponse:
@@ -189,7 +189,7 @@ class MaintenanceService:
             is_version = re.fullmatch(r"\d+\.\d+(\.\d+)?", request.version, re.ASCII)
             raise InvalidArgument(INVALID_DOWNGRADE if is_version else MALFORMED_DOWNGRADE)
         revision, version = await self._node.read(
-            lambda machine: (machine.revision, machine.records.cluster_version), timeout_s=context.hold_s
+            lambda machine: (machine.revision, machine.records.cluster_version), timeout_s=context.timeout_s
         )
         return rpc_pb2.DowngradeResponse(header=header(self._node, revision), version=etcd_cluster_version(version))
 

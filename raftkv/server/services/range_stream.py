@@ -68,7 +68,7 @@ class RangeStreamService:
             ResourceExhausted: too many other long reads were running.
         """
         _check(request)
-        with self._sorted_turns.turn(context.hold_s) as turn:
+        with self._sorted_turns.turn(context.timeout_s) as turn:
             if request.sort_target != rpc_pb2.RangeRequest.KEY:
                 await turn.come()
             async with aclosing(self._messages(request, context)) as messages:
@@ -80,7 +80,7 @@ class RangeStreamService:
         began = now()
         streamed = await read(
             lambda machine: _StreamedRange(machine, request, context.caller),
-            timeout_s=context.hold_s,
+            timeout_s=context.timeout_s,
             weight=READ_WEIGHT,
         )
         reading = streamed.reading

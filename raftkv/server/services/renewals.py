@@ -41,14 +41,14 @@ class Renewals:
     """Collects renewals for the next log entry. Use it only on the event loop.
 
     Args:
-        hold_s: how long a renewal waits for a leader.
+        timeout_s: how long a renewal waits for a leader.
         on_late: called repeatedly while a renewal waits that another member would answer much sooner.
     """
 
-    def __init__(self, node: Node, *, hold_s: float, on_late: Callable[[], None]) -> None:
+    def __init__(self, node: Node, *, timeout_s: float, on_late: Callable[[], None]) -> None:
         self._on_late = on_late
         self._node = node
-        self._hold_s = hold_s
+        self._timeout_s = timeout_s
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[Caller, deque[tuple[Sequence[int], Respond]]] = {}
         """The renewals for the next entry of each caller that has one in progress. Their streams bound their number."""
@@ -91,7 +91,7 @@ class Renewals:
             batch.commands.add().lease_renew.ID = lease_id
         self._timers[caller] = self._loop.call_later(LOOK_S, self._look, caller, self._loop.time(), LOOK_S)
         raw = batch.SerializeToString()
-        self._node.submit_then(raw, len(leases), complete, caller=caller, timeout_s=self._hold_s, is_urgent=True)
+        self._node.submit_then(raw, len(leases), complete, caller=caller, timeout_s=self._timeout_s, is_urgent=True)
 
     def _look(self, caller: Caller, began: float, waited_s: float, leaderless_s: float = 0.0) -> None:
         """Call `on_late` if an entry takes too long. A renewal can wait behind large writes, which do not impair this

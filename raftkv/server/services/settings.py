@@ -34,7 +34,7 @@ class SettingsService:
 
     async def get(self, _request: SettingsRequest, context: Context) -> SettingsResponse:
         """Return the cluster settings. Settings that were never set are missing in the response."""
-        settings = await self._node.read(lambda machine: machine.records.settings, timeout_s=context.hold_s)
+        settings = await self._node.read(lambda machine: machine.records.settings, timeout_s=context.timeout_s)
         return SettingsResponse(header=header(self._node, 0), settings=settings)
 
     async def change(self, request: SettingsChange, context: Context) -> SettingsResponse:

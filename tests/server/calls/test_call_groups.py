@@ -29,7 +29,7 @@ class Echo:
         self.sizes = []
         self.counts = MethodCounts()
         handler = GroupHandler(prepare=lambda request: request, carry_out=self.carry_out)
-        self.groups = CallGroups(handler, self.counts, hold_s=lambda _: 1.0)
+        self.groups = CallGroups(handler, self.counts, timeout_s=lambda _: 1.0)
 
     def carry_out(self, together, respond):
         self.sizes.append(len(together.requests))
@@ -86,7 +86,7 @@ async def test_grouped_and_refused_calls_are_counted():
 async def test_writes_are_grouped_by_connection_while_the_queue_is_crowded():
     seen = []
     handler = GroupHandler(prepare=lambda request: request, carry_out=lambda group, _: seen.append(group), writes=True)
-    groups = CallGroups(handler, MethodCounts(), hold_s=lambda _: 1.0, is_crowded=lambda: True)
+    groups = CallGroups(handler, MethodCounts(), timeout_s=lambda _: 1.0, is_crowded=lambda: True)
 
     for connection in "aba":
         call = FakeCall()

@@ -27,7 +27,6 @@ from tests.server.gates import by_nobody
 from tests.state.auth.support import switching_on
 from tests.support import eventually
 
-CONTEXT = by_nobody(TIMEOUT_S)
 SNAPSHOT = rpc_pb2.SnapshotRequest()
 
 
@@ -50,18 +49,20 @@ async def write(this: Member, call: str) -> Any:
     limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128, alarms=lambda: this.machine.records.alarms)
     put = rpc_pb2.PutRequest(key=b"key")
     if call == "lease":
-        lease = LeaseService(this.node, limits, min_ttl_s=1, hold_s=TIMEOUT_S)
-        return await lease.grant(rpc_pb2.LeaseGrantRequest(TTL=60), CONTEXT)
+        lease = LeaseService(this.node, limits, min_ttl_s=1, timeout_s=TIMEOUT_S)
+        return await lease.grant(rpc_pb2.LeaseGrantRequest(TTL=60), by_nobody(TIMEOUT_S))
     if call == "batch":
         store = StoreService(this.node, limits, LongReadLimit())
         batch = store_pb2.BatchRequest(commands=[store_pb2.Command(put=put)])
-        answer = store_pb2.BatchResponse.FromString(b"".join(await store.batch(batch.SerializeToString(), CONTEXT)))
+        answer = store_pb2.BatchResponse.FromString(
+            b"".join(await store.batch(batch.SerializeToString(), by_nobody(TIMEOUT_S)))
+        )
         assert not answer.answers[0].HasField("failure"), answer
         return answer
     kv = KvService(this.node, limits, LongReadLimit())
     if call == "put":
-        return await kv.put(put, CONTEXT)
-    return await kv.txn(rpc_pb2.TxnRequest(success=[rpc_pb2.RequestOp(request_put=put)]), CONTEXT)
+        return await kv.put(put, by_nobody(TIMEOUT_S))
+    return await kv.txn(rpc_pb2.TxnRequest(success=[rpc_pb2.RequestOp(request_put=put)]), by_nobody(TIMEOUT_S))
 
 
 @pytest.mark.parametrize("call", ["put", "txn", "batch", "lease"])
@@ -70,9 +71,9 @@ async def test_a_write_succeeds_at_every_member_after_an_alarm_has_ended(
 ) -> None:
     first, late = (MaintenanceService(members[number].node, tmp_path) for number in (1, 2))
     alarm: dict[str, Any] = {"memberID": 5, "alarm": rpc_pb2.NOSPACE}
-    await late.alarm(rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.ACTIVATE, **alarm), CONTEXT)
+    await late.alarm(rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.ACTIVATE, **alarm), by_nobody(TIMEOUT_S))
     members[2].applier.is_held = True
-    await first.alarm(rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.DEACTIVATE, **alarm), CONTEXT)
+    await first.alarm(rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.DEACTIVATE, **alarm), by_nobody(TIMEOUT_S))
 
     assert await answer_of(members[2], write(members[2], call))
 
@@ -123,6 +124,6 @@ async def test_every_member_reports_that_authentication_was_enabled(members: dic
     await members[1].node.submit(commands(*changes), len(changes), caller=THE_NODE, timeout_s=TIMEOUT_S)
 
     service = AuthService(late.node, gate, None, None, token_ttl_s=1.0)  # type: ignore[arg-type]
-    status = await answer_of(late, service.status(rpc_pb2.AuthStatusRequest(), CONTEXT))
+    status = await answer_of(late, service.status(rpc_pb2.AuthStatusRequest(), by_nobody(TIMEOUT_S)))
 
     assert status.enabled

@@ -53,7 +53,7 @@ async def refuses(_request: Any, _context: Any) -> AsyncGenerator[rpc_pb2.Snapsh
 async def port_of(serve: Any, unary: Mapping[str, Any] = MappingProxyType({})) -> AsyncIterator[int]:
     """The port of a server, without a node, that serves this method."""
     node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
-    rpcs = Services(node, unary, gate=nobody_signs_in(node), many={PATH: serve}, hold_s=1.0).rpcs
+    rpcs = Services(node, unary, gate=nobody_signs_in(node), many={PATH: serve}, timeout_s=1.0).rpcs
     port = free_port()
     listener = Listener([f"http://127.0.0.1:{port}"], flag="--test", rpcs=rpcs, message_bytes_max=1 << 20)
     listener.bind()

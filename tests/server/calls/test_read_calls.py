@@ -26,7 +26,11 @@ class Echo:
         self.reads, self.made, self.counts = Reads(first_context=0), [], MethodCounts()
         self.has_read_large = False
         self.calls = ReadCalls(
-            self, lambda _, requests, __: list(map(bytes, requests[:2])), self.counts, short_max=2, hold_s=lambda _: 1.0
+            self,
+            lambda _, requests, __: list(map(bytes, requests[:2])),
+            self.counts,
+            short_max=2,
+            timeout_s=lambda _: 1.0,
         )
 
     def read_then(self, job, respond, *, timeout_s, is_short=False, is_local=False):

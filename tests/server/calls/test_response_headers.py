@@ -57,7 +57,7 @@ async def test_the_last_header_of_a_get_response_is_complete() -> None:
         complete(job(SimpleNamespace(revision=REVISION_ONLY.revision)))
 
     reads = ReadCalls(
-        node_with(read_then=read_then), lambda *_: [found], MethodCounts(), short_max=1, hold_s=lambda _: 1.0
+        node_with(read_then=read_then), lambda *_: [found], MethodCounts(), short_max=1, timeout_s=lambda _: 1.0
     )
 
     reads.add(b"key", call := FakeCall(), NOBODY)

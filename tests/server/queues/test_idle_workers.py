@@ -24,7 +24,7 @@ class Waiting:
         self.watches = WatchService(
             node, WatchLimits(), users=lambda: users, who=lambda _: NOBODY, progress_interval_s=600
         )
-        self.service = idle_workers.IdleWorkers(node, self.watches, hold_s=WAIT_S)
+        self.service = idle_workers.IdleWorkers(node, self.watches, timeout_s=WAIT_S)
         self.calls = []
 
     async def add(self, count, **fields):

@@ -48,7 +48,7 @@ class HeldLock:
 async def test_a_call_that_fails_without_a_quorum_leaves_the_queue_later(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(key_queues, "LEAVE_AGAIN_S", 0.001)
     store: Any = HeldLock(failures=3)
-    queues = KeyQueues(store, store, store, hold_s=10.0)
+    queues = KeyQueues(store, store, store, timeout_s=10.0)
 
     with pytest.raises(DeadlineExceeded):
         await queues.take(b"lock", 2, None, by_nobody(0.01))
@@ -72,7 +72,7 @@ class LosingQuorum(HeldLock):
 async def test_a_key_that_is_written_after_its_call_has_failed_is_deleted() -> None:
     store: Any = LosingQuorum()
     with pytest.raises(Unavailable):
-        await KeyQueues(store, store, store, hold_s=10.0).take(b"lock", 2, None, by_nobody(10.0))
+        await KeyQueues(store, store, store, timeout_s=10.0).take(b"lock", 2, None, by_nobody(10.0))
     assert store.deleted == []
 
     store.late.set([rpc_pb2.TxnResponse(succeeded=True, header=rpc_pb2.ResponseHeader(revision=3))])
@@ -89,7 +89,7 @@ class StoppingNode(HeldLock):
 
 async def test_a_call_that_waits_for_a_lock_leaves_the_queue_before_the_node_stops() -> None:
     store: Any = StoppingNode(failures=0)
-    queues = KeyQueues(store, store, store, hold_s=10.0)
+    queues = KeyQueues(store, store, store, timeout_s=10.0)
 
     with pytest.raises(Unavailable, match=STOPPED):
         await queues.take(b"lock", 2, None, by_nobody(0.5))
@@ -116,7 +116,7 @@ class RefusingLock(HeldLock):
 async def test_refused_lock_requests_need_no_memory_during_an_outage() -> None:
     """Clients might repeat them for hours, while the node waits for a quorum to delete the key of an earlier call."""
     store: Any = RefusingLock(failures=1_000_000)
-    queues = KeyQueues(store, store, store, hold_s=10.0)
+    queues = KeyQueues(store, store, store, timeout_s=10.0)
     with pytest.raises(DeadlineExceeded):
         await queues.take(b"lock", 2, None, by_nobody(0.01))
     await asyncio.sleep(0.01)
@@ -155,7 +155,7 @@ class EmptiedQueue:
 async def test_a_call_whose_key_is_deleted_before_it_reads_the_queue_enters_again(value: bytes | None) -> None:
     store: Any = EmptiedQueue()
 
-    place, _ = await KeyQueues(store, store, store, hold_s=10.0).take(b"lock", 2, value, by_nobody(10.0))
+    place, _ = await KeyQueues(store, store, store, timeout_s=10.0).take(b"lock", 2, value, by_nobody(10.0))
 
     assert [(key.key, key.create_revision) for key in store.keys] == [(place.key, place.revision)]
 
@@ -164,6 +164,6 @@ async def test_a_free_lock_needs_one_write_and_one_read() -> None:
     store: Any = EmptiedQueue()
     store.requests = before = 1
 
-    await KeyQueues(store, store, store, hold_s=10.0).take(b"lock", 2, None, by_nobody(10.0))
+    await KeyQueues(store, store, store, timeout_s=10.0).take(b"lock", 2, None, by_nobody(10.0))
 
     assert store.requests - before == 2

@@ -17,7 +17,7 @@ from tests.support import WAIT_S
 async def queue(monkeypatch):
     queue = Queue(1, 2, 3, 4)
     monkeypatch.setattr(turn_waiters, "InnerWatch", lambda _service, _context, request, **_: queue.watch(request))
-    service = turn_waiters.TurnWaiters(SimpleNamespace(members=lambda *_: queue.read()), None, hold_s=WAIT_S)
+    service = turn_waiters.TurnWaiters(SimpleNamespace(members=lambda *_: queue.read()), None)
 
     def wait(member, slots=1):
         request = store_pb2.WaitForTurnRequest(prefix=PREFIX, lease=member, create_revision=member, slots=slots)

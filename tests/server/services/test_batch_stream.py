@@ -60,7 +60,7 @@ class Work:
             self._news.notify_all()
 
     async def __call__(self, batch: bytes, context: Context) -> list[bytes]:
-        self.begun[batch] = context.hold_s
+        self.begun[batch] = context.timeout_s
         try:
             async with self._news:
                 await self._news.wait_for(lambda: batch in self.allowed or b"all" in self.allowed)
@@ -103,7 +103,7 @@ async def serving(work: Work, address: str = "") -> AsyncIterator[tuple[Listener
     """A server for batches without a node, and a channel to it."""
     node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
     batches = BatchStreams(work)
-    rpcs = Services(node, {}, gate=nobody_signs_in(node), streams={paths.BATCHES: batches.serve}, hold_s=HOLD_S).rpcs
+    rpcs = Services(node, {}, gate=nobody_signs_in(node), streams={paths.BATCHES: batches.serve}, timeout_s=HOLD_S).rpcs
     address = address or f"127.0.0.1:{free_port()}"
     listener = Listener([f"http://{address}"], flag="--test", rpcs=rpcs, message_bytes_max=REQUEST_BYTES_MAX)
     listener.bind()
@@ -173,7 +173,8 @@ async def test_a_malformed_frame_ends_the_stream_after_earlier_batches() -> None
     assert list(work.begun) == [b"good"]
 
 
-async def test_the_time_a_batch_may_wait_is_limited() -> None:
+async def test_the_time_a_batch_may_wait_is_limited(monkeypatch) -> None:
+    monkeypatch.setattr("raftkv.server.calls.context.time", SimpleNamespace(monotonic=lambda: 100.0))
     work = Work()
     await work.allow(b"all")
     async with stream_of(work) as client:
@@ -182,10 +183,10 @@ async def test_the_time_a_batch_may_wait_is_limited() -> None:
             assert (await client.next()).number == number
 
     assert work.begun == {
-        b"0": HOLD_S,
+        b"0": pytest.approx(HOLD_S),
         b"1": pytest.approx(0.00075),
         b"1000": pytest.approx(0.98),
-        b"%d" % (2**32 - 1): 86_400.0,
+        b"%d" % (2**32 - 1): pytest.approx(86_400.0),
     }
 
 

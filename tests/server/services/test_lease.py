@@ -252,7 +252,7 @@ async def test_responses_to_a_client_that_never_reads_its_renewals_are_limited(t
 async def test_simultaneous_renewals_of_a_lease_share_log_entries(tmp_path: Path) -> None:
     async with member(tmp_path) as only:
         await only.leads()
-        renewals = Renewals(only.node, hold_s=10.0, on_late=lambda: None)
+        renewals = Renewals(only.node, timeout_s=10.0, on_late=lambda: None)
         before = only.node.raft.commit_index
 
         answers = [await answer for answer in [renewals.renew(7, NOBODY) for _ in range(300)]]
@@ -278,7 +278,7 @@ def test_a_call_with_a_single_renewal_is_answered(servers: Servers) -> None:
 
 def lease_service(node: Node) -> LeaseService:
     limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128)
-    return LeaseService(node, limits, min_ttl_s=1, hold_s=10.0)
+    return LeaseService(node, limits, min_ttl_s=1, timeout_s=10.0)
 
 
 class Caller:

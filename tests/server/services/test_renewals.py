@@ -36,7 +36,7 @@ async def test_a_renewal_leaves_only_a_member_that_has_missed_an_election(monkey
 
     with monkeypatch.context() as patch:
         patch.setattr(asyncio.get_running_loop(), "call_later", lambda _, *call: timers.append(call))
-        renewals.Renewals(node, hold_s=10.0, on_late=lambda: late.append(True)).renew(1, NOBODY)
+        renewals.Renewals(node, timeout_s=10.0, on_late=lambda: late.append(True)).renew(1, NOBODY)
         await asyncio.sleep(0)
 
         assert not is_late_after(2)

@@ -185,16 +185,16 @@ async def test_a_member_that_is_without_a_quorum_for_too_long_refuses_every_logi
 
     quorum.answers = False
     now[0] = UNCONFIRMED_S_MAX
-    assert (await gate.newest_users(hold_s=1.0)) == (users, False)
+    assert (await gate.newest_users(timeout_s=1.0)) == (users, False)
     assert gate.find(call, Access.ROOT)
     now[0] += 1
     with pytest.raises(Unavailable, match="24 hours"):
-        await gate.newest_users(hold_s=1.0)
+        await gate.newest_users(timeout_s=1.0)
     with pytest.raises(Unavailable, match="24 hours"):
-        await gate.admit(call, Access.ROOT, hold_s=1.0)
+        await gate.admit(call, Access.ROOT, timeout_s=1.0)
 
     quorum.answers = True
-    assert (await gate.newest_users(hold_s=1.0)) == (users, True)
+    assert (await gate.newest_users(timeout_s=1.0)) == (users, True)
     assert gate.find(call, Access.ROOT)
 
 
