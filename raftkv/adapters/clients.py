@@ -13,7 +13,10 @@ from raftkv.errors import ConfigError, NotFound
 
 T = TypeVar("T")
 
-CONNECT_OPTIONS: Final = ("endpoints", "timeout", "ca_cert", "cert", "key", "user", "password", "prefer_leader")
+CONNECT_OPTIONS: Final = (
+    *("endpoints", "namespace", "timeout", "prefer_leader"),
+    *("ca_cert", "cert", "key", "user", "password"),
+)
 
 _clients: dict[str, Client] = {}
 """Clients by their arguments. Django creates a backend for each thread or request, and all of them share one client."""

@@ -38,6 +38,7 @@ from raftkv.client.watches.mirroring import AsyncMirror, Codec, MirrorTask, OnCh
 from raftkv.client.watches.watch_cursor import Only, WatchCursor, watch_request
 from raftkv.client.watches.watching import AsyncWatch
 from raftkv.net.client_tls import ClientTls
+from raftkv.net.namespace import Namespace
 
 if TYPE_CHECKING:
     from raftkv.client.transport.grpcio_channel import GrpcioChannels
@@ -73,9 +74,11 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         login: Login | None = None,
         channels: GrpcioChannels | None = None,
         prefer_leader: bool = False,
+        namespace: Namespace | None = None,
     ) -> None:
         self.endpoints = endpoints
-        self.sender: AsyncSender = AsyncSender(Access(endpoints, tls, login, channels, prefer_leader), timeout, limits)
+        access = Access(endpoints, tls, login, channels, prefer_leader, namespace)
+        self.sender: AsyncSender = AsyncSender(access, timeout, limits)
 
     async def put(
         self,
@@ -589,7 +592,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         return AsyncRegistration(home, Presence(home, key, value, ttl, self.sender.seconds(timeout)))
 
     async def leases(self, *, timeout: float | None = None) -> tuple[int, ...]:
-        """Return the IDs of all leases."""
+        """Return the IDs of all leases of the store, also in a namespace."""
         return await self.sender.send(lease_calls.leases(), timeout)
 
     def lock(
@@ -850,6 +853,7 @@ def _again(access: Access, timeout: float, limits: Limits) -> AsyncClient:
         login=access.login,
         channels=access.channels,
         prefer_leader=access.prefer_leader,
+        namespace=access.namespace,
     )
 
 

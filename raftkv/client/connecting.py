@@ -14,6 +14,7 @@ from raftkv.client.transport.login import login_of
 from raftkv.errors import ConfigError
 from raftkv.net.client_tls import Pem, tls_of
 from raftkv.net.endpoints import parse_endpoints
+from raftkv.net.namespace import namespace_of
 
 if TYPE_CHECKING:
     import grpc
@@ -34,6 +35,7 @@ def connect(
     password: str | None = None,
     channels: Channels | None = None,
     prefer_leader: bool = True,
+    namespace: str | bytes | None = None,
 ) -> Client:
     """Create a client of a cluster. The client connects when it is first used.
 
@@ -68,10 +70,12 @@ def connect(
             client. Such a client works only in the process that created it.
         prefer_leader: after some dozen writes, move to the leader of a raftkv cluster, if it is among the endpoints and
             no farther away. With False, the client keeps each endpoint until it fails, in the order of the list.
+        namespace: a prefix that ends with a slash, such as "shop/". The client puts it before every key, also those of
+            locks, queues and schedules, and returns keys without it. No environment variable sets it.
 
     Raises:
-        ConfigError: an endpoint, the timeout, a certificate, a key or a channel is invalid; a user is given without a
-            password; or gevent or eventlet has replaced Python's threads.
+        ConfigError: an endpoint, the timeout, a certificate, a key, a channel or the namespace is invalid; a user is
+            given without a password; or gevent or eventlet has replaced Python's threads.
     """
     access = _access(endpoints, ca_cert, cert, key, user, password, channels, for_asyncio=False)
     return Client(
@@ -82,6 +86,7 @@ def connect(
         login=access.login,
         channels=access.channels,
         prefer_leader=_checked_preference(prefer_leader),
+        namespace=namespace_of(namespace),
     )
 
 
@@ -97,6 +102,7 @@ def connect_async(
     password: str | None = None,
     channels: Channels | None = None,
     prefer_leader: bool = True,
+    namespace: str | bytes | None = None,
 ) -> AsyncClient:
     """Create a client for asyncio. Arguments and errors are those of `raftkv.connect`; `channels` can also be
     channels of `grpc.aio`.
@@ -113,6 +119,7 @@ def connect_async(
         login=access.login,
         channels=access.channels,
         prefer_leader=_checked_preference(prefer_leader),
+        namespace=namespace_of(namespace),
     )
 
 

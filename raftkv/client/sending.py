@@ -275,7 +275,7 @@ class AsyncSender(Sender):
             self._engine = None
 
     def __repr__(self) -> str:
-        return f"<raftkv async client of {', '.join(self.access.endpoints)}{' (closed)' if self._is_closed else ''}>"
+        return f"<raftkv async client of {self.access}{' (closed)' if self._is_closed else ''}>"
 
 
 class BlockingSender(Sender):

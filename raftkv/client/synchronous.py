@@ -37,6 +37,7 @@ from raftkv.client.watches.mirroring import Codec, Mirror, OnChange, OnError, mi
 from raftkv.client.watches.watch_cursor import Only, WatchCursor, watch_request
 from raftkv.client.watches.watching import Watch
 from raftkv.net.client_tls import ClientTls
+from raftkv.net.namespace import Namespace
 
 if TYPE_CHECKING:
     from raftkv.client.transport.grpcio_channel import GrpcioChannels
@@ -106,9 +107,11 @@ class Client(Closing):
         login: Login | None = None,
         channels: GrpcioChannels | None = None,
         prefer_leader: bool = False,
+        namespace: Namespace | None = None,
     ) -> None:
         self.endpoints = endpoints
-        self.sender = BlockingSender(Access(endpoints, tls, login, channels, prefer_leader), timeout, limits)
+        access = Access(endpoints, tls, login, channels, prefer_leader, namespace)
+        self.sender = BlockingSender(access, timeout, limits)
         self._closed = False
 
     put = blocking(AsyncClient.put)
@@ -307,7 +310,7 @@ class Client(Closing):
         return _again, self.sender.arguments
 
     def __repr__(self) -> str:
-        return f"<raftkv client of {', '.join(self.endpoints)}{' (closed)' if self._closed else ''}>"
+        return f"<raftkv client of {self.sender.access}{' (closed)' if self._closed else ''}>"
 
     def _kept(self, user: U) -> U:
         """Give `user` a reference to this client, so that the client stays open as long as `user` exists."""
@@ -324,4 +327,5 @@ def _again(access: Access, timeout: float, limits: Limits) -> Client:
         login=access.login,
         channels=access.channels,
         prefer_leader=access.prefer_leader,
+        namespace=access.namespace,
     )

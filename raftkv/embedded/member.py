@@ -20,6 +20,7 @@ from raftkv.client.threads.check_monkeypatching import check_threads
 from raftkv.client.transport.login import Login, login_of
 from raftkv.errors import ConfigError
 from raftkv.net.endpoints import ENVIRONMENT
+from raftkv.net.namespace import Namespace, namespace_of
 
 if TYPE_CHECKING:
     from raftkv.embedded.supervisor import Supervisor
@@ -35,9 +36,11 @@ _CLUSTER: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
 class MemberClient(Client):
     """A client that uses the cluster member on this host. Created by `raftkv.member`."""
 
-    def __init__(self, supervisor: Supervisor, *, timeout: float, login: Login | None) -> None:
+    def __init__(
+        self, supervisor: Supervisor, *, timeout: float, login: Login | None, namespace: Namespace | None
+    ) -> None:
         self._supervisor = supervisor
-        super().__init__(supervisor.endpoints, timeout=timeout, login=login)
+        super().__init__(supervisor.endpoints, timeout=timeout, login=login, namespace=namespace)
 
     def close(self) -> None:
         """Close the client. If no other client on this host uses the member, the member stops."""
@@ -64,6 +67,7 @@ def member(
     timeout: float = TIMEOUT_S,
     user: str | None = None,
     password: str | None = None,
+    namespace: str | bytes | None = None,
 ) -> Client:
     """Run a cluster member in a separate process, and return a client that is connected to it.
 
@@ -95,6 +99,7 @@ def member(
         timeout: default timeout of requests, in seconds, which includes a possible restart of the member.
         user: name of the user, if authentication is enabled.
         password: password of the user.
+        namespace: a prefix of all keys of the client, as in `raftkv.connect`. The backup covers the whole store.
 
     Raises:
         ConfigError: an argument is invalid, a package of the extra `server` is missing, the system is neither Linux
@@ -102,12 +107,13 @@ def member(
         MemberStartError: the member did not start, or is not ready in time.
     """
     if _is_replaced(directory):
-        return connect(timeout=timeout, user=user, password=password)
+        return connect(timeout=timeout, user=user, password=password, namespace=namespace)
     login = login_of(user, password, with_environment=False)
+    checked = namespace_of(namespace)
     supervisor = _supervisor(directory, join, cluster, address, linger, flags, login, backup)
     try:
         supervisor.open(start_timeout)
-        return MemberClient(supervisor, timeout=timeout, login=login)
+        return MemberClient(supervisor, timeout=timeout, login=login, namespace=checked)
     except BaseException:
         supervisor.close()
         raise
@@ -127,6 +133,7 @@ async def member_async(
     timeout: float = TIMEOUT_S,
     user: str | None = None,
     password: str | None = None,
+    namespace: str | bytes | None = None,
 ) -> AsyncIterator[AsyncClient]:
     """Run a cluster member in a separate process. The arguments and exceptions are the same as for `raftkv.member`.
 
@@ -134,14 +141,17 @@ async def member_async(
         await kv.put("config/mode", "blue")
     """
     if _is_replaced(directory):
-        async with connect_async(timeout=timeout, user=user, password=password) as kv:
+        async with connect_async(timeout=timeout, user=user, password=password, namespace=namespace) as kv:
             yield kv
         return
     login = login_of(user, password, with_environment=False)
+    namespace_of(namespace)  # Refuse it before a member starts.
     supervisor = _supervisor(directory, join, cluster, address, linger, flags, login, backup)
     try:
         await asyncio.to_thread(supervisor.open, start_timeout)
-        async with connect_async(supervisor.endpoints, timeout=timeout, user=user, password=password) as kv:
+        async with connect_async(
+            supervisor.endpoints, timeout=timeout, user=user, password=password, namespace=namespace
+        ) as kv:
             yield kv
     finally:
         await asyncio.to_thread(supervisor.close)

@@ -33,6 +33,7 @@ from raftkv.net.lookup import Addresses, addresses_of, is_ip_address, look_up
 
 if TYPE_CHECKING:
     from raftkv.net.client_tls import ClientTls
+    from raftkv.net.namespace import Namespace
 
 MESSAGE_BYTES_MAX: Final = 2**32
 PIECE_BYTES: Final = 1 << 16
@@ -139,6 +140,24 @@ class Call(Stream):
             self.carrier.settle(self, ErrorCode.CANCEL)
 
 
+class NamespacedCall(Call):
+    """A call that translates the keys of every message."""
+
+    __slots__ = ("_namespace", "_path")
+
+    def __init__(self, channel: Channel, carrier: Connection, number: int, namespace: Namespace, path: str) -> None:
+        super().__init__(channel, carrier, number)
+        self._namespace = namespace
+        self._path = path
+
+    def send(self, message: bytes) -> None:
+        super().send(self._namespace.request(self._path, message))
+
+    def read(self, deadline: float | None = None, wake: socket.socket | None = None) -> bytes | None:
+        message = super().read(deadline, wake)
+        return None if message is None else self._namespace.response(self._path, message)
+
+
 class Channel:
     """One connection. After it has failed, `trouble` has the reason, and the caller must create a new channel."""
 
@@ -151,6 +170,7 @@ class Channel:
         lookup_s: float = 0.0,
         ping_after_s: float = 0.0,
         ping_timeout_s: float = 6.0,
+        namespace: Namespace | None = None,
     ) -> None:
         """Connect.
 
@@ -162,6 +182,7 @@ class Channel:
             ping_after_s: seconds without received data after which a waiting call pings the server; at least
                 PING_AFTER_S.
             ping_timeout_s: time limit for the server's response to a ping.
+            namespace: the prefix of all keys in the calls; None: the whole store.
 
         Raises:
             NotConnected: the connection failed. The error message gives the reason.
@@ -174,6 +195,7 @@ class Channel:
         self._ping_timeout_s = ping_timeout_s
         self._outgoing = bytearray()
         self._target = target
+        self._namespace = namespace
         self._carrier = Connection(self._outgoing.extend, None, Limits(), on_done=lambda: None)
         self._carrier.greet()
         end = time.monotonic() + timeout_s
@@ -209,7 +231,12 @@ class Channel:
         fields = (("user-agent", "raftkv"), *metadata)
         headers = request_headers(self._target.authority, path, is_secure=self._target.is_secure, metadata=fields)
         headers += timeout_header(timeout_s)
-        return self._carrier.ask(lambda carrier, number: Call(self, carrier, number), headers)
+        namespace = self._namespace
+        if namespace is None:
+            return self._carrier.ask(lambda carrier, number: Call(self, carrier, number), headers)
+        return self._carrier.ask(
+            lambda carrier, number: NamespacedCall(self, carrier, number, namespace, path), headers
+        )
 
     def ask(
         self, path: str, message: bytes, *, metadata: Metadata = (), timeout_s: float, is_stream: bool = False

@@ -36,6 +36,7 @@ from raftkv.pb.services import method_at
 
 if TYPE_CHECKING:
     from raftkv.net.client_tls import ClientTls
+    from raftkv.net.namespace import Namespace
 
 Asked = TypeVar("Asked")
 Answer = TypeVar("Answer")
@@ -96,6 +97,7 @@ class Caller:
         login: tuple[str, str] | None = None,
         token: str = "",
         log: Callable[[str], None] | None = None,
+        namespace: Namespace | None = None,
     ) -> None:
         """Create a caller without connecting.
 
@@ -107,6 +109,7 @@ class Caller:
             login: see the attribute.
             token: see the attribute.
             log: receives a line for each failed attempt of `call`.
+            namespace: the prefix of all keys in the calls; None: the whole store.
         """
         self.endpoints = tuple(endpoints)
         self.timeouts = timeouts
@@ -115,6 +118,7 @@ class Caller:
         self._tls = tls
         self._is_tls_default = is_tls_default
         self._log = log
+        self._namespace = namespace
         self._channels: dict[str, Channel] = {}
 
     def __enter__(self) -> Self:
@@ -228,6 +232,7 @@ class Caller:
                 lookup_s=min(timeout_s, self.timeouts.dial_s),
                 ping_after_s=self.timeouts.ping_after_s,
                 ping_timeout_s=self.timeouts.ping_s,
+                namespace=self._namespace,
             )
         except NotConnected as error:
             raise NoConnection(str(error)) from None

@@ -22,6 +22,7 @@ from raftkv.errors import ConfigError
 from raftkv.extras import how_to_install, import_server
 from raftkv.lab.errors import LabError
 from raftkv.net.endpoints import parse_endpoints
+from raftkv.net.namespace import namespace_of
 
 if TYPE_CHECKING:
     from raftkv.lab.cluster import LocalCluster
@@ -98,13 +99,17 @@ class Cluster:
         """Return the client address of one node."""
         return self._local.endpoint(name)
 
-    def connect(self, *names: str, timeout: float = CONNECT_S) -> Client:
-        """Return a client of the named nodes, by default of all. The caller closes it."""
-        return Client(self._addresses(names), timeout=timeout)
+    def connect(self, *names: str, timeout: float = CONNECT_S, namespace: str | bytes | None = None) -> Client:
+        """Return a client of the named nodes, by default of all. The caller closes it. For `namespace`, see
+        `raftkv.connect`.
+        """
+        return Client(self._addresses(names), timeout=timeout, namespace=namespace_of(namespace))
 
-    def connect_async(self, *names: str, timeout: float = CONNECT_S) -> AsyncClient:
+    def connect_async(
+        self, *names: str, timeout: float = CONNECT_S, namespace: str | bytes | None = None
+    ) -> AsyncClient:
         """Return a client for asyncio; see `connect`."""
-        return AsyncClient(self._addresses(names), timeout=timeout)
+        return AsyncClient(self._addresses(names), timeout=timeout, namespace=namespace_of(namespace))
 
     def kill(self, *names: str) -> None:
         """Kill nodes at once, as in a power failure."""

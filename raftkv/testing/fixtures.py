@@ -7,6 +7,7 @@
 | `raftkv_node` | session | a cluster of one node |
 | `raftkv_client` | test | a client of `raftkv_node`, with an empty store |
 | `raftkv_async_client` | test | an asyncio client of `raftkv_node`, with an empty store |
+| `raftkv_namespace` | test | the namespace of these two clients: None, unless `conftest.py` overrides this fixture |
 | `raftkv_cluster` | test | a cluster of three nodes, for tests that cause failures |
 
 `raftkv_async_client` needs pytest-asyncio, or anyio's plugin.
@@ -42,17 +43,23 @@ def raftkv_node() -> Iterator[Cluster]:
 
 
 @pytest.fixture
-def raftkv_client(raftkv_node: Cluster) -> Iterator[Client]:
-    """A client of `raftkv_node`. The store is empty when the test begins."""
-    with raftkv_node.connect() as kv:
+def raftkv_namespace() -> str | None:
+    """The namespace of `raftkv_client` and `raftkv_async_client`. Override this fixture to set one."""
+    return None
+
+
+@pytest.fixture
+def raftkv_client(raftkv_node: Cluster, raftkv_namespace: str | None) -> Iterator[Client]:
+    """A client of `raftkv_node`. The store, or the namespace, is empty when the test begins."""
+    with raftkv_node.connect(namespace=raftkv_namespace) as kv:
         kv.delete(prefix="")
         yield kv
 
 
 @async_fixture
-async def raftkv_async_client(raftkv_node: Cluster) -> AsyncIterator[AsyncClient]:
-    """An asyncio client of `raftkv_node`. The store is empty when the test begins."""
-    async with raftkv_node.connect_async() as kv:
+async def raftkv_async_client(raftkv_node: Cluster, raftkv_namespace: str | None) -> AsyncIterator[AsyncClient]:
+    """An asyncio client of `raftkv_node`. The store, or the namespace, is empty when the test begins."""
+    async with raftkv_node.connect_async(namespace=raftkv_namespace) as kv:
         await kv.delete(prefix="")
         yield kv
 

@@ -27,6 +27,14 @@ def test_every_test_starts_with_an_empty_store(raftkv_client, raftkv_node) -> No
 @pytest.mark.asyncio
 async def test_the_asyncio_client_has_an_empty_store_too(raftkv_async_client) -> None:
     assert await raftkv_async_client.count() == 0
+
+@pytest.mark.parametrize("raftkv_namespace", ["shop/"])
+@pytest.mark.asyncio
+async def test_both_clients_can_have_a_namespace(raftkv_client, raftkv_async_client, raftkv_node) -> None:
+    raftkv_client.put("k", "v")
+    with raftkv_node.connect() as whole:
+        assert "shop/k" in whole
+    assert await raftkv_async_client.exists("k")
 """
 
 
@@ -76,7 +84,7 @@ def test_the_pytest_fixtures_give_each_test_an_empty_store(pytester: pytest.Pyte
     pytester.makeconftest('pytest_plugins = ["raftkv.testing.fixtures"]')
     pytester.makepyfile(USING)
 
-    pytester.runpytest_subprocess("-p", "no:cacheprovider").assert_outcomes(passed=3)
+    pytester.runpytest_subprocess("-p", "no:cacheprovider").assert_outcomes(passed=4)
 
 
 @pytest.mark.long

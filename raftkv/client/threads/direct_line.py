@@ -157,7 +157,7 @@ class DirectLine:
         metadata = connection.metadata()
         if self._channel is None:
             self._beside = connection, connection.token
-            self._channel = Channel(connection.address, self._access.tls, timeout_s=OPEN_S)
+            self._channel = self._access.dial_blocking(connection.address, OPEN_S)
             _call_soon(connection, self._look, self._channel, connection)
             self._stream = self._with_room().begin(paths.BATCHES, metadata=metadata)
             self._stream.read(time.monotonic() + OPEN_S)

@@ -25,5 +25,6 @@ If one of them answers first, it gets the new operations, and those unanswered o
 that writes often moves to the leader (`leader_search.py`).
 
 **Connections** use HTTP/2 on the event loop (`raftkv.net.http2`, `channel.py`), or the program's grpcio channels
-(`grpcio_channel.py`). `interface.py` has what the two have in common.
+(`grpcio_channel.py`). `interface.py` has what the two have in common. Only `access.py` opens channels. In a namespace, it
+wraps each one in a translation of keys (`namespaced_channel.py`).
 """

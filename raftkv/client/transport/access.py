@@ -1,4 +1,4 @@
-"""How a client reaches its cluster: endpoints, TLS or the program's grpcio channels, and the login."""
+"""How a client reaches its cluster: endpoints, TLS or the program's grpcio channels, the login, and the namespace."""
 
 from __future__ import annotations
 
@@ -8,9 +8,12 @@ from typing import TYPE_CHECKING
 from raftkv.client.transport.channel import Channel
 from raftkv.client.transport.interface import GrpcChannel
 from raftkv.client.transport.login import Login
+from raftkv.client.transport.namespaced_channel import NamespacedChannel
 from raftkv.errors import ConfigError
+from raftkv.net.blocking_channel import Channel as BlockingChannel
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.endpoints import parse_endpoint
+from raftkv.net.namespace import Namespace
 
 if TYPE_CHECKING:
     from raftkv.client.transport.grpcio_channel import GrpcioChannels
@@ -18,7 +21,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """The checked arguments of `connect`.
+    """The checked arguments of `connect`. Every channel of a client is opened here, so none can miss the namespace.
 
     Attributes:
         endpoints: as `parse_endpoints` returns them, or the names of `channels`.
@@ -29,6 +32,7 @@ class Access:
     login: Login | None = None
     channels: GrpcioChannels | None = None
     prefer_leader: bool = False
+    namespace: Namespace | None = None
 
     async def dial(self, address: str, rotation: int = 0) -> GrpcChannel:
         """Connect to an endpoint; see `Channel.connect`. The caller sets the time limit.
@@ -36,9 +40,24 @@ class Access:
         Raises:
             NotConnected: the attempt failed.
         """
+        channel: GrpcChannel
         if self.channels is not None:
-            return await self.channels.connect(address)
-        return await Channel.connect(address, self.tls, rotation)
+            channel = await self.channels.connect(address)
+        else:
+            channel = await Channel.connect(address, self.tls, rotation)
+        return channel if self.namespace is None else NamespacedChannel(channel, self.namespace)
+
+    def dial_blocking(self, address: str, timeout_s: float) -> BlockingChannel:
+        """Like `dial`, on the calling thread. Not for `channels`."""
+        return BlockingChannel(address, self.tls, timeout_s=timeout_s, namespace=self.namespace)
+
+    def stored_key(self, key: bytes) -> bytes:
+        """Return a key of the program as the store has it, for a message to an operator."""
+        return key if self.namespace is None else self.namespace.prefix + key
+
+    def __str__(self) -> str:
+        endpoints = ", ".join(self.endpoints)
+        return endpoints if self.namespace is None else f"{endpoints} in the namespace {self.namespace}"
 
     def address_of(self, endpoint: str) -> str:
         """Check the endpoint that a caller has chosen for one call.

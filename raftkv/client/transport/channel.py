@@ -246,6 +246,12 @@ class Channel(asyncio.Protocol):
     def has_room(self) -> bool:
         return self._is_open and self._carrier.may_ask
 
+    def keep(self, *, is_kept: bool) -> None:
+        self.is_kept = is_kept
+
+    def call_at_end(self, function: Callable[[], None]) -> None:
+        self.on_end = function
+
     def begin(self, path: str, *, metadata: Sequence[tuple[str, str]] = (), timeout: float | None = None) -> Call:
         call = self._begin(path, metadata, timeout)
         self.flush()

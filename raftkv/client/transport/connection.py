@@ -21,7 +21,6 @@ from raftkv.client.limits import Limits
 from raftkv.client.operation import Kind
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.batch_stream import Answer, BatchStream
-from raftkv.client.transport.channel import Channel
 from raftkv.client.transport.interface import HEALTH_CHECK, GrpcCall, GrpcChannel
 from raftkv.client.transport.login import AUTHENTICATE, Login, is_over, needs_none
 from raftkv.client.transport.outcomes import CLOSED, CallFailed, failure_of, unreadable
@@ -137,13 +136,13 @@ class Connection:
 
     def keep(self, *, is_kept: bool) -> None:
         """See `Channel.is_kept`."""
-        if self._channels and isinstance(first := self._channels[0], Channel):
-            first.is_kept = is_kept
+        if self._channels:
+            self._channels[0].keep(is_kept=is_kept)
 
     def call_at_end(self, function: Callable[[], None]) -> None:
         """Call a function when `is_ready` becomes false. It replaces an earlier one. grpcio reports no such event."""
-        if self._channels and isinstance(first := self._channels[0], Channel):
-            first.on_end = function
+        if self._channels:
+            self._channels[0].call_at_end(function)
 
     def send_batch(self, request: bytes, deadline: float, on_answer: Callable[[Answer], None]) -> bool:
         """Send a batch at once on the shared stream. Returns False if the batch is too large or the stream is not

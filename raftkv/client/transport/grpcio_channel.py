@@ -99,6 +99,12 @@ class GrpcioChannel:
     def has_room(self) -> bool:
         return self.is_open  # grpcio queues the calls that exceed the server's limit.
 
+    def keep(self, *, is_kept: bool) -> None:
+        """Do nothing, because the program has set the pings of its channel."""
+
+    def call_at_end(self, function: Callable[[], None]) -> None:
+        """Do nothing, because grpcio reports no such event."""
+
     def begin(self, path: str, *, metadata: Metadata = ()) -> GrpcioCall:
         if isinstance(self._channel, grpc.aio.Channel):
             return GrpcioCall(self, _AsyncioStream(self._channel, path, metadata))

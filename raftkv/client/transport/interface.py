@@ -51,8 +51,9 @@ class GrpcCall(Protocol):
 class GrpcChannel(Protocol):
     """The calls to one server. It is never used again after its connection has ended."""
 
-    answered_at: float
-    """`time.monotonic()` at which data of a response last arrived, except for `NO_SIGN_OF_LIFE`."""
+    @property
+    def answered_at(self) -> float:
+        """`time.monotonic()` at which data of a response last arrived, except for `NO_SIGN_OF_LIFE`."""
 
     @property
     def is_open(self) -> bool:
@@ -65,6 +66,12 @@ class GrpcChannel(Protocol):
     @property
     def has_room(self) -> bool:
         """Whether another call can begin now. Servers limit the number of calls on one connection."""
+
+    def keep(self, *, is_kept: bool) -> None:
+        """Tell the channel whether the client has no other connection; see `Channel.is_kept`."""
+
+    def call_at_end(self, function: Callable[[], None]) -> None:
+        """Call a function when `is_open` becomes false, if the channel notices that. It replaces an earlier one."""
 
     def begin(self, path: str, *, metadata: Metadata = ()) -> GrpcCall:
         """Begin a call. The channel must have room."""
