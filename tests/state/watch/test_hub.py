@@ -527,7 +527,16 @@ def test_watches_lose_repeat_and_reorder_no_event_in_random_interleavings(
 
     for (number, watch_id), (key, end, start) in watches.items():
         _check(driver, clients[number], watch_id, driver.expected(key, end, start))
+    for client in clients:
+        _check_progress(client)
     assert driver.budget.bytes == 0
+
+
+def _check_progress(client: Client) -> None:
+    sent = 0
+    for response in client.read:
+        assert response.watch_id != -1 or response.header.revision >= sent, "progress is below an event"
+        sent = max([sent, *(event.kv.mod_revision for event in response.events)])
 
 
 def _random_action(
