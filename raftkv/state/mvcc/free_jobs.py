@@ -31,6 +31,8 @@ from raftkv.state.mvcc.sorted_keys import SortedKeys
 
 SLICE_KEYS: Final = 1000
 """This many keys are joined for one search, which is much faster than a search in each."""
+RANGE_KEYS_MIN: Final = 100
+"""Fewer deleted keys are followed one by one, because a range clears the cache of all queues."""
 HEADS_MAX: Final = 1024
 HEAD_KEYS_MAX: Final = 128
 
@@ -120,16 +122,31 @@ class FreeJobs:
     def delete_all(self, keys: Sequence[bytes], *, is_range: bool) -> None:
         """Follow the deletion of keys, given in ascending order. With `is_range`, no key between them exists any more."""
         if is_range:
-            self._heads.clear()
-            for listed in (self._long_jobs, *self._starts.values()):
-                listed.discard(keys[0], keys[-1])
-            self.change(next((key for key in reversed(keys) if len(key) <= KEY_BYTES_MAX), keys[-1]))
+            self._delete_range(keys)
         for start in range(0, len(keys), SLICE_KEYS):
             some = keys[start : start + SLICE_KEYS]
             joined = b"".join(some)
-            if self._might_claim(some, joined) or (not is_range and _might_be_jobs(joined)):
-                for key in some:
+            if not is_range and _might_be_jobs(joined):
+                self._delete_jobs(some)
+            if self._might_claim(some, joined):
+                for key in filter(self._might_have_job, some):
                     self.change(key)
+
+    def _delete_range(self, keys: Sequence[bytes]) -> None:
+        """Follow the deletion of the jobs among keys between which no other key exists."""
+        self._heads.clear()
+        for listed in (self._long_jobs, *self._starts.values()):
+            listed.discard(keys[0], keys[-1])
+        self.change(next((key for key in reversed(keys) if len(key) <= KEY_BYTES_MAX), keys[-1]))
+
+    def _delete_jobs(self, keys: Sequence[bytes]) -> None:
+        """Follow the deletion of the jobs among any keys. Those of a lease are often neighbours, and so form a range."""
+        if len(keys) >= RANGE_KEYS_MIN and self._are_neighbours(keys):
+            self._delete_range(keys)
+            return
+        for key in keys:
+            if _might_be_jobs(key):
+                self.change(key)
 
     def _update(self, key: bytes, size: int) -> None:
         """Restore the invariants for a short key, whose first `size` bytes are its area, and for the next key."""
@@ -198,6 +215,22 @@ class FreeJobs:
             return True
         area, cursor = (name + _JOBS)[:KEY_BYTES_MAX], self._index.cursor
         return cursor.set_range(area) and cursor.key().startswith(area)
+
+    def _might_have_job(self, key: bytes) -> bool:
+        """Return whether a key might be the claim of a job in the index. This takes a tenth of the time of `change`."""
+        count = key.count(TAKEN)
+        if count != 1 or len(key) > KEY_BYTES_MAX:
+            return count > 0
+        return self._index.seek(key.replace(TAKEN, JOBS))
+
+    def _are_neighbours(self, keys: Sequence[bytes]) -> bool:
+        """Return whether sorted keys are all short, and the index has no other key between them."""
+        if self._long_keys is not None and any(self._long_keys.order.in_range(keys[0], keys[-1] + b"\0")):
+            return False
+        cursor = self._index.cursor
+        if not cursor.set_key(keys[0]):
+            return False
+        return list(islice(cursor.iternext_nodup(keys=True, values=False), len(keys))) == list(keys)
 
     def _is_free(self, key: bytes, size: int) -> bool:
         if not self._exists(key):

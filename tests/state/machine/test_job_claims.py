@@ -184,6 +184,25 @@ def test_a_start_and_a_deletion_of_a_range_do_not_visit_each_key(tmp_path, area)
     assert work(area) < work(b"other") + 1000
 
 
+def test_the_end_of_a_lease_does_not_visit_each_key_that_looks_like_a_job(tmp_path):
+    def work(area):
+        with closing(open_machine(tmp_path / area.decode())) as machine:
+            keys = [put(b"ci/%b/%d" % (area, number), lease=7) for number in range(3000)]
+            apply(machine, Command(raise_version=CLUSTER_VERSION), GRANT, *keys)
+            return calls_in(lambda: apply(machine, Command(lease_revoke={"ID": 7})))
+
+    assert work(b"jobs") < work(b"runs") + 1000
+
+
+def test_a_deleted_key_that_looks_like_a_claim_costs_one_lookup(tmp_path):
+    def work(part):
+        with closing(open_machine(tmp_path / part.decode())) as machine:
+            apply(machine, *(put(b"user/%d/%b/at" % (number, part)) for number in range(1000)))
+            return calls_in(lambda: apply(machine, delete(b"user/", b"user0")))
+
+    assert work(b"taken") < work(b"given") + 6 * 1000
+
+
 def free_jobs_in(keys, prefix, count):
     waiting, due = (
         [one.removeprefix(area) for one in keys if one.startswith(area)]
@@ -198,7 +217,7 @@ def free_jobs_in(keys, prefix, count):
 def test_the_free_jobs_depend_only_on_the_keys(tmp_path, seed, monkeypatch):
     """Members start, compact and roll back at different times, and must make the same claims."""
     limits = {"sorted_keys.CHUNK_KEYS_MAX": 2, "free_jobs.SLICE_KEYS": 2 + seed % 8, "store.DEFERRED_KEYS_MIN": 6}
-    limits |= {"free_jobs.HEAD_KEYS_MAX": 4, "free_jobs.HEADS_MAX": 2 + seed % 7}
+    limits |= {"free_jobs.HEAD_KEYS_MAX": 4, "free_jobs.HEADS_MAX": 2 + seed % 7, "free_jobs.RANGE_KEYS_MIN": 1}
     for name, limit in limits.items():
         monkeypatch.setattr(f"raftkv.state.mvcc.{name}", limit)
     choose, prefixes = random.Random(seed), (b"q/", b"q/jobs/", b"q/taken/", b"/")[: 1 + seed % 4]
