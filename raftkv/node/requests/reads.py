@@ -190,7 +190,7 @@ def run_jobs(machine: StateMachine, reads: list[Read]) -> list[Any]:
     results: list[Any] = []
     weight = 0
     for read in reads:
-        if weight >= JOB_WEIGHT_MAX:
+        if weight >= JOB_WEIGHT_MAX or (results and machine.disk_waits.must_stop()):
             break
         if read.future.done():
             results.append(None)

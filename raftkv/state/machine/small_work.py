@@ -26,7 +26,7 @@ from raftkv.state.mvcc.store import Store
 WORK_MAX: Final = 512
 """The most work at a time, which takes about 5 ms. The unit is a put without options."""
 READ: Final = 128
-"""The work of an operation that reads a value, which might be a megabyte that is not in memory."""
+"""The work of an operation that reads a value, which might be a megabyte that is not in memory (`large_values`)."""
 COMPOUND: Final = 32
 """The work of a counter, a lock, a revocation or an advance of the clock."""
 TXN_OPERATIONS_MAX: Final = 32

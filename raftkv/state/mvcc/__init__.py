@@ -41,6 +41,8 @@ uncommitted ones.
     lmdb_library    LMDB's options and errors    file_index      the index in such a file
     prefetch        asks for pages in advance    index           the interface of both
     read_ahead      lets long reads fetch neighbouring pages
+    large_values    fetches the pages of a large value together
+    disk_waits      limits the event loop's waits for the disk
     memory_maps     advice to the kernel about the maps, such as for core dumps
     work_limit      limits the work of one log entry
     long_keys       keys that are too long for LMDB

@@ -5,8 +5,10 @@ This module follows LMDB's rules:
 
 - The map must be larger than the file, and can only be enlarged while this process has no open transaction. Before
   `grow` enlarges the map, it therefore waits until all readers are closed.
-- Only the thread that began a write transaction may use this transaction. A read transaction can move between threads
-  (`MDB_NOTLS`).
+- A write transaction must end on the thread that began it, which holds LMDB's mutex. py-lmdb's manual also forbids any
+  other use by a second thread. raftkv assumes that this is safe between the beginning and the end, one thread at a
+  time: the event loop does small work in the apply thread's transaction. py-lmdb 1.6.2 and 3.0.0 were tried. A read
+  transaction can move between threads (`MDB_NOTLS`).
 - If a process is killed, its slot in LMDB's reader table stays occupied, and LMDB can never reuse the pages that this
   reader saw. Each commit therefore removes dead processes from the reader table.
 - A page that is allocated and freed in one transaction is never written. If the last page of a file was never written,
@@ -15,7 +17,8 @@ This module follows LMDB's rules:
   the file is sparse.
 - Every commit of the data file must be synced, so it never has the options `MDB_NOSYNC` and `MDB_WRITEMAP`.
 - Neighbouring pages of an old file are unrelated. Reading ahead at a page fault would therefore push useful pages out of
-  the kernel's cache, so it is turned off (`MDB_NORDAHEAD`), except during long reads (`read_ahead`).
+  the kernel's cache, so it is turned off (`MDB_NORDAHEAD`), except during long reads (`read_ahead`). The pages of a
+  large value are requested together (`large_values`).
 - While another process has the lock file open, LMDB takes the number of the last transaction from there, even if the
   data file was replaced (`mdb_txn_renew0` in mdb.c). Whenever an environment is opened, raftkv therefore compares the
   transaction numbers in the lock file and in the data file.
@@ -39,6 +42,7 @@ from raftkv.errors import TOO_MANY_REQUESTS, CorruptionError, DiskFullError, Res
 from raftkv.state.mvcc.checking import check_and_index
 from raftkv.state.mvcc.file_index import FileIndex
 from raftkv.state.mvcc.index import Index, LongKeyDatabases
+from raftkv.state.mvcc.large_values import LargeValues
 from raftkv.state.mvcc.lmdb_file import fetch
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, bytes_of, lmdb_errors
 from raftkv.state.mvcc.memory_index import MemoryIndex
@@ -152,6 +156,7 @@ class Environment:
                 self._set_map(max(self.map_bytes, self.committed_bytes + spare_bytes(self.committed_bytes)))
                 self._env.reader_check()
                 self.revisions = self._env.open_db(b"revisions")
+                self.large_values = LargeValues(self._env, b"revisions")
                 # All values have the same size, but LMDB's option `dupfixed` is not set, because it saves no space
                 # here. With this option, lmdb 3.0.0 crashes when it copies an environment in which the values of one
                 # key fill a page.

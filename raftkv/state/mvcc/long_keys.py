@@ -22,6 +22,7 @@ from zlib import crc32
 import lmdb
 
 from raftkv.pb.stored_values import user_key_of
+from raftkv.state.mvcc.large_values import GetValue
 from raftkv.state.mvcc.schema import LONG_INDEX_SALT, LONG_ORDER_SALT, REVISION_BYTES
 
 DIGEST_BYTES: Final = 32
@@ -151,16 +152,16 @@ class KeyOrder:
 class LongKeys:
     """The keys that are too long for LMDB, within the store's open write transaction."""
 
-    def __init__(self, *, index: lmdb.Cursor[bytes], order: lmdb.Cursor[bytes], values: lmdb.Cursor[bytes]) -> None:
+    def __init__(self, *, index: lmdb.Cursor[bytes], order: lmdb.Cursor[bytes], get_value: GetValue) -> None:
         self.index = VersionIndex(index, LONG_INDEX_SALT)
         self.order = KeyOrder(order)
-        self.values = values
+        self.get_value = get_value
 
     def key_of(self, digest: bytes) -> bytes:
         """Return the long key that has this digest."""
         is_found = self.index.seek(digest)
         assert is_found, f"no long key has the digest {digest.hex()}"
-        return user_key_of(self.values.get(self.index.found_version()[:REVISION_BYTES], b""))
+        return user_key_of(self.get_value(self.index.found_version()[:REVISION_BYTES]) or b"")
 
 
 def digest_of(key: bytes) -> bytes:

@@ -21,7 +21,7 @@ class ValuesInCommit:
     def __init__(self, environment: Environment, committing: Mapping[bytes, bytes]) -> None:
         self._reader = environment.reader()
         self.view = self._reader.txn
-        self._get_older = self.view.cursor(environment.revisions).get
+        self._get_older = environment.large_values.getter(self.view.cursor(environment.revisions))
         self._committing = committing
         self.unwritten: dict[bytes, bytes] = {}
 

@@ -11,8 +11,9 @@ from google.protobuf.message import DecodeError, EncodeError
 
 from raftkv.errors import Compacted, Outcome, ResourceExhausted, Unavailable
 from raftkv.node.requests.reads import JOB_WEIGHT_MAX, ROUNDS_AT_ONCE, Read, Reads, deliver, run_jobs
+from raftkv.state.mvcc.disk_waits import DiskWaits
 
-MACHINE = SimpleNamespace(has_read_large=False)
+MACHINE = SimpleNamespace(has_read_large=False, disk_waits=DiskWaits())
 
 
 def read(result: Any = None) -> Read:
@@ -196,7 +197,7 @@ async def test_a_group_of_reads_ends_after_a_few_large_values() -> None:
     made = [read() for _ in range(100)]
 
     assert len(run_jobs(MACHINE, made)) == 100
-    assert len(run_jobs(SimpleNamespace(has_read_large=True), made)) == 4
+    assert len(run_jobs(SimpleNamespace(has_read_large=True, disk_waits=DiskWaits()), made)) == 4
 
 
 async def test_the_result_of_a_cancelled_read_is_dropped() -> None:

@@ -13,6 +13,7 @@ from raftkv.pb.fast_parse import LocalKey
 from raftkv.server.calls.call_groups import CALLS_MAX
 from raftkv.server.calls.read_calls import ReadCalls
 from raftkv.state.auth import NOBODY, Caller
+from raftkv.state.mvcc.disk_waits import DiskWaits
 from tests.server.calls.test_call_groups import FakeCall
 
 
@@ -25,6 +26,7 @@ class Echo:
         self.raft = SimpleNamespace(node_id=1, term=1, membership=SimpleNamespace(voters=voters))
         self.reads, self.made, self.counts = Reads(first_context=0), [], MethodCounts()
         self.has_read_large = False
+        self.disk_waits = DiskWaits()
         self.calls = ReadCalls(
             self,
             lambda _, requests, __: list(map(bytes, requests[:2])),

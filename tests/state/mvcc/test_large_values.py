@@ -1,0 +1,79 @@
+"""The pages of a large value are requested together, whichever command reads it."""
+
+import ctypes
+import random
+from contextlib import closing, nullcontext
+
+import lmdb
+import pytest
+
+from raftkv.pb import rpc_pb2
+from raftkv.state.mvcc import large_values
+from raftkv.state.mvcc.history import ChangeReader
+from tests.state.machine.support import apply, open_machine, put
+from tests.state.machine.test_small_work import Command, committing, increment, move_index
+
+LARGE = random.Random(0).randbytes(300_000)
+
+
+@pytest.fixture
+def machine(tmp_path):
+    with closing(open_machine(tmp_path)) as machine:
+        move_index(machine)
+        apply(machine, put(b"large", LARGE), put(b"small", bytes(5000)))
+        machine.commit()
+        yield machine
+
+
+@pytest.fixture
+def advised(monkeypatch):
+    """The contents of the memory that the kernel was asked to fetch."""
+    found = bytearray()
+    monkeypatch.setattr(large_values, "_madvise", lambda start, size, _: found.extend(ctypes.string_at(start, size)))
+    return found
+
+
+def previous_value(machine):
+    apply(machine, put(b"large"))
+    machine.changes(ChangeReader(machine.revision), records=10, size=1 << 20, previous=True)
+
+
+READS = {
+    "get": lambda machine: machine.gets([b"large"]),
+    "get with a filter": lambda machine: machine.range(rpc_pb2.RangeRequest(key=b"large", min_mod_revision=1)),
+    "put": lambda machine: apply(machine, put(b"large", prev_kv=True)),
+    "deletion": lambda machine: apply(machine, Command(delete_range={"key": b"large", "prev_kv": True})),
+    "comparison": lambda machine: apply(machine, Command(txn={"compare": [{"key": b"large", "target": "VALUE"}]})),
+    "increment": lambda machine: apply(machine, increment(b"large")),
+    "watch": previous_value,
+}
+
+
+@pytest.mark.parametrize("kind", READS)
+def test_exactly_the_pages_of_a_large_value_are_fetched(machine, advised, kind):
+    READS[kind](machine)
+
+    assert LARGE in advised
+    assert len(advised) % len(LARGE) < 8192
+
+
+@pytest.mark.parametrize("is_in_commit", [False, True])
+def test_a_small_value_needs_no_advice_unlike_a_large_one(machine, advised, is_in_commit):
+    apply(machine, put(b"other"))
+
+    with committing(machine) if is_in_commit else nullcontext():
+        machine.gets([b"small"])
+        assert not advised
+        machine.gets([b"large"])
+        assert LARGE in advised
+
+
+def test_values_are_read_without_advice_if_the_cursor_has_another_layout(tmp_path, advised, monkeypatch):
+    monkeypatch.setattr(large_values, "_words_of", lambda _: memoryview(bytes(64)).cast("P"))
+    with lmdb.open(str(tmp_path)) as env:
+        with env.begin(write=True) as txn:
+            txn.put(b"key", LARGE)
+        values = large_values.LargeValues(env, b"key")
+
+        with env.begin() as txn:
+            assert (values.getter(txn.cursor())(b"key"), advised) == (LARGE, b"")
