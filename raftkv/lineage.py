@@ -192,6 +192,18 @@ def conflict(own: Claim, other: Claim) -> str:
     return ""
 
 
+def lacks_commit(claim: Claim, earlier: Claim) -> bool:
+    """Return whether a log lacks the last entry that an earlier claim has reported as committed.
+
+    A member never loses such an entry, so the two claims are then from different copies of its data.
+    """
+    index = earlier.commit_index
+    if claim.last_index < index:
+        return True
+    found, committed = claim.lineage.term_at(index), earlier.lineage.term_at(index)
+    return _differ(found.number, committed.number) or _differ(found.mark, committed.mark)
+
+
 def contains_writes(other: Claim, own: Claim, *, needs_marks: bool) -> bool:
     """Return whether `other` has committed every write that `own` has committed.
 

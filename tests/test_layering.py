@@ -21,8 +21,8 @@ ROWS: dict[int, set[str]] = {
     7: {"client", "aio", "offline"},
     6: {"node"},
     5: {"transport", "net.caller"},
-    4: {"config", "net.blocking_channel", "net.listeners", "storage", "state.machine"},
-    3: {"wire", "lineage", "state.watch", "diagnosis.doctor", "net.grpc_status"},
+    4: {"diagnosis.doctor", "config", "net.blocking_channel", "net.listeners", "storage", "state.machine"},
+    3: {"wire", "lineage", "state.watch", "net.grpc_status"},
     2: {
         "command_table",
         "raft",

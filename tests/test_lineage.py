@@ -14,6 +14,7 @@ from raftkv.lineage import (
     contains_writes,
     is_ahead,
     is_write,
+    lacks_commit,
     mark_data,
 )
 from raftkv.raft.types import Entry, EntryKind
@@ -55,6 +56,28 @@ CURRENT = claim(FIRST, SECOND, commit=20)
 )
 def test_both_members_find_the_same_conflict(other, why):
     assert conflict(CURRENT, other) == conflict(other, CURRENT) == why
+
+
+@pytest.mark.parametrize(
+    ("later", "is_copy"),
+    [
+        (claim(FIRST, SECOND, (21, 3, 5), commit=30), False),
+        (claim(FIRST, SECOND, commit=15, last=20), False),
+        (claim((1, 0, 0), commit=30), False),
+        (claim(FIRST, SECOND, commit=19), True),
+        (claim(FIRST, SECOND, (20, 3, 5), commit=30), True),
+        (claim(FIRST, (10, 2, 5), commit=30), True),
+    ],
+    ids=["forced", "commit not saved", "unknown terms", "shorter", "forced earlier", "another leader"],
+)
+def test_only_a_copy_lacks_the_entry_that_its_member_has_reported_as_committed(later, is_copy):
+    assert lacks_commit(later, CURRENT) is is_copy
+
+
+def test_an_old_copy_is_recognized_although_the_short_claim_lacks_its_terms():
+    latest = claim(FIRST, (10, 0, 0), (900, 40, 0xAB), commit=1000)
+
+    assert lacks_commit(claim(FIRST, SECOND, (21, 3, 5), commit=30), latest)
 
 
 def test_a_leader_conflicts_with_entries_that_it_lacks():

@@ -1,4 +1,5 @@
 from raftkv.pb import backup_pb2 as _backup_pb2
+from raftkv.pb import peer_pb2 as _peer_pb2
 from raftkv.pb import rpc_pb2 as _rpc_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
@@ -13,7 +14,7 @@ class NodeRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class NodeReport(_message.Message):
-    __slots__ = ("header", "name", "version", "clock", "started_at", "members", "voters", "outgoing_voters", "leader", "leader_since", "commit_index", "applied_index", "followers", "severity", "reasons", "alarms", "links", "machine", "settings", "storage", "certificates", "load", "memories", "drill", "last_term", "last_index", "tie_breaker", "spares", "refusals", "held", "outvoted", "pacing", "lags", "backups")
+    __slots__ = ("header", "name", "version", "clock", "started_at", "members", "voters", "outgoing_voters", "leader", "leader_since", "commit_index", "applied_index", "followers", "severity", "reasons", "alarms", "links", "machine", "settings", "storage", "certificates", "load", "memories", "drill", "last_term", "last_index", "tie_breaker", "spares", "refusals", "held", "claim", "other_histories", "outvoted", "pacing", "lags", "backups")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -44,6 +45,8 @@ class NodeReport(_message.Message):
     SPARES_FIELD_NUMBER: _ClassVar[int]
     REFUSALS_FIELD_NUMBER: _ClassVar[int]
     HELD_FIELD_NUMBER: _ClassVar[int]
+    CLAIM_FIELD_NUMBER: _ClassVar[int]
+    OTHER_HISTORIES_FIELD_NUMBER: _ClassVar[int]
     OUTVOTED_FIELD_NUMBER: _ClassVar[int]
     PACING_FIELD_NUMBER: _ClassVar[int]
     LAGS_FIELD_NUMBER: _ClassVar[int]
@@ -78,11 +81,13 @@ class NodeReport(_message.Message):
     spares: Spares
     refusals: _containers.RepeatedCompositeFieldContainer[Refusal]
     held: str
+    claim: _peer_pb2.Claim
+    other_histories: _containers.RepeatedCompositeFieldContainer[OtherHistory]
     outvoted: _containers.RepeatedScalarFieldContainer[int]
     pacing: Pacing
     lags: _containers.RepeatedCompositeFieldContainer[Lag]
     backups: _containers.RepeatedCompositeFieldContainer[_backup_pb2.Status]
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., clock: _Optional[float] = ..., started_at: _Optional[float] = ..., members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., voters: _Optional[_Iterable[int]] = ..., outgoing_voters: _Optional[_Iterable[int]] = ..., leader: _Optional[int] = ..., leader_since: _Optional[float] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., followers: _Optional[_Iterable[_Union[Follower, _Mapping]]] = ..., severity: _Optional[str] = ..., reasons: _Optional[_Iterable[str]] = ..., alarms: _Optional[_Iterable[_Union[_rpc_pb2.AlarmMember, _Mapping]]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., machine: _Optional[_Union[Machine, _Mapping]] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., storage: _Optional[_Union[Storage, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., memories: _Optional[_Union[Memories, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., spares: _Optional[_Union[Spares, _Mapping]] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., held: _Optional[str] = ..., outvoted: _Optional[_Iterable[int]] = ..., pacing: _Optional[_Union[Pacing, _Mapping]] = ..., lags: _Optional[_Iterable[_Union[Lag, _Mapping]]] = ..., backups: _Optional[_Iterable[_Union[_backup_pb2.Status, _Mapping]]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., clock: _Optional[float] = ..., started_at: _Optional[float] = ..., members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., voters: _Optional[_Iterable[int]] = ..., outgoing_voters: _Optional[_Iterable[int]] = ..., leader: _Optional[int] = ..., leader_since: _Optional[float] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., followers: _Optional[_Iterable[_Union[Follower, _Mapping]]] = ..., severity: _Optional[str] = ..., reasons: _Optional[_Iterable[str]] = ..., alarms: _Optional[_Iterable[_Union[_rpc_pb2.AlarmMember, _Mapping]]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., machine: _Optional[_Union[Machine, _Mapping]] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., storage: _Optional[_Union[Storage, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., memories: _Optional[_Union[Memories, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., spares: _Optional[_Union[Spares, _Mapping]] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., held: _Optional[str] = ..., claim: _Optional[_Union[_peer_pb2.Claim, _Mapping]] = ..., other_histories: _Optional[_Iterable[_Union[OtherHistory, _Mapping]]] = ..., outvoted: _Optional[_Iterable[int]] = ..., pacing: _Optional[_Union[Pacing, _Mapping]] = ..., lags: _Optional[_Iterable[_Union[Lag, _Mapping]]] = ..., backups: _Optional[_Iterable[_Union[_backup_pb2.Status, _Mapping]]] = ...) -> None: ...
 
 class Lag(_message.Message):
     __slots__ = ("member", "seconds")
@@ -123,6 +128,18 @@ class Refusal(_message.Message):
     reason: str
     has_diverged: bool
     def __init__(self, member: _Optional[int] = ..., reason: _Optional[str] = ..., has_diverged: _Optional[bool] = ...) -> None: ...
+
+class OtherHistory(_message.Message):
+    __slots__ = ("member", "name", "peer_urls", "reason")
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PEER_URLS_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    member: int
+    name: str
+    peer_urls: str
+    reason: str
+    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class Spares(_message.Message):
     __slots__ = ("voters", "replace_after", "ready", "gone", "promoted", "demoted", "wait")

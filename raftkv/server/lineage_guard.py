@@ -24,6 +24,7 @@ from raftkv.raft import Raft, RoleName
 from raftkv.raft.quorum import has_quorum
 from raftkv.raft.types import NodeId
 from raftkv.server.meeting import Differs, Meeting, Misses, Refuses, Removes, Report, Verdict, WasRemoved, decide
+from raftkv.server.other_histories import OtherHistories
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.storage import DataDir, DataMark, PeerRecords
 from raftkv.storage.peer_records import PeerUrls, why_outdated
@@ -86,6 +87,7 @@ class LineageGuard:
         self._refusals: dict[NodeId, report_pb2.Refusal] = {}
         self._diverged: dict[NodeId, float] = {}
         """Peers whose own responses have confirmed a different history, and since when they have had no leader."""
+        self._other_histories = OtherHistories()
         self._led_at = math.inf
         """Time at which this member last had a leader, or has started."""
         self._log_once = LogOnce()
@@ -119,6 +121,10 @@ class LineageGuard:
 
     def refusals(self) -> list[report_pb2.Refusal]:
         return [self._refusals[member.ID] for member in self._node.members if member.ID in self._refusals]
+
+    def other_histories(self) -> list[report_pb2.OtherHistory]:
+        """Return the nodes that have recently served another history while this member served its own."""
+        return self._other_histories.current(asyncio.get_running_loop().time())
 
     # The data of peers ------------------------------------------------------------------------------------------------
 
@@ -230,8 +236,12 @@ class LineageGuard:
         if not self._node.leader_changes and self._own_urls().isdisjoint(self._listened_urls):
             self._stop(CloneError(self._data_dir.path, f"according to {source}"))
 
-    def removal(self, source: str, claim: peer_pb2.Claim) -> Removed | None:
-        verdict = self._decide(claim, Removes())
+    def met(self, roster: peer_pb2.Roster) -> None:
+        if roster.claim.is_serving and self._node.raft.leader and (why := self.conflict(roster.claim)):
+            self._other_histories.add(roster, why, asyncio.get_running_loop().time())
+
+    def removal(self, source: str, claim: peer_pb2.Claim, *, is_survivor: bool = False) -> Removed | None:
+        verdict = self._decide(claim, Removes(is_survivor))
         return None if verdict is Verdict.CONTINUE else Removed(source, is_final=verdict is Verdict.STOP_FOR_GOOD)
 
     def diverged(self, peer: NodeId, claim: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:

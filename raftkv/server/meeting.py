@@ -1,8 +1,13 @@
 """Decides whether a member stops for a peer that contradicts it. `decide` reads from top to bottom, and does no I/O.
 
-**A healthy quorum never stops for a peer that has a quorum of its own.** Two quorums are two installations, such as
-production and a copy of its volumes behind a stale name. They refuse each other, and both continue. A member that has been
-without a leader for less than `HOMELESS_S` might still belong to a quorum, so the decision waits for that long.
+**A member stops for the quorum that has replaced its cluster.** After `--force-new-cluster` and new members, the removed
+ones can return and elect a leader. Clients know the addresses of both sides, so two of them could hold one lock. A forced
+*copy* of a member looks the same, unless it lacks entries that the real member has reported as committed. Without that
+evidence the member stops, because an outage does less harm than a split brain.
+
+**A healthy quorum stops for no other quorum.** Two quorums are then two installations, such as production and a copy of
+its volumes behind a stale name. They refuse each other, and both continue. A member that has been without a leader for less
+than `HOMELESS_S` might still belong to a quorum, so the decision waits for that long.
 
 A single voter is no quorum in this sense, because it can be one half of a cluster: each member of a pair can take over,
 and any member can be started with `--force-new-cluster`. Without two quorums, a member stops
@@ -42,7 +47,14 @@ class Differs:
 
 @dataclass(frozen=True, slots=True)
 class Removes:
-    """The peer reports that this member was removed."""
+    """The peer reports that this member was removed.
+
+    Attributes:
+        is_survivor: whether the peer continues this cluster after `--force-new-cluster`: it has none of the other
+            members, and nothing shows that it runs on a copy.
+    """
+
+    is_survivor: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +126,8 @@ def decide(meeting: Meeting, report: Report) -> Verdict:
         # Only a quorum without any write can be outdated. It has started without its volumes, and the peer has them.
         is_homeless = isinstance(report, Differs) and report.other_leaderless_s > HOMELESS_S
         return Verdict.STOP_FOR_GOOD if is_homeless and is_ahead(meeting.other, meeting.own) else Verdict.CONTINUE
+    if isinstance(report, Removes) and report.is_survivor and _is_quorum(meeting.other):
+        return Verdict.STOP_FOR_GOOD
     if _is_quorum(meeting.own) and _is_quorum(meeting.other) and _are_apart(meeting):
         return Verdict.CONTINUE if isinstance(report, Misses) else _continue(meeting)  # Anyone can call.
     match report:

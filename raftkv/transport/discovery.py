@@ -23,7 +23,7 @@ from contextlib import asynccontextmanager
 
 from raftkv import wire
 from raftkv.errors import LEADER_CHANGED, FailedPrecondition, Outcome, PeerError, RequestError, Unavailable
-from raftkv.lineage import founder_of, is_stranger
+from raftkv.lineage import Claim, founder_of, is_stranger, lacks_commit
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.rpc import Rpc
@@ -271,14 +271,19 @@ class Discovery:
         """
         if roster.cluster_id != self._own().cluster_id:
             return
+        self._histories.met(roster)
         why = self._histories.conflict(roster.claim)
         is_foreign = bool(why) or is_stranger(roster.claim, founder_of(self._histories.claim(is_short=True)))
         is_called = roster.sender in (0, link.node)  # Releases before 0.5 do not name themselves.
-        if is_foreign and not is_called:  # A stale name has led to another installation.
+        is_survivor = _is_survivor(roster, self._own(), link)
+        if is_foreign and not (is_called or is_survivor):  # A stale name has led to another installation.
             return
         if roster.to_clone and not is_foreign:
             self._histories.cloned(link.name)
-        if self._node_id in roster.table.removed and (removed := self._histories.removal(link.name, roster.claim)):
+        removed = None
+        if self._node_id in roster.table.removed:
+            removed = self._histories.removal(link.name, roster.claim, is_survivor=is_survivor)
+        if removed is not None:
             self._on_removed(removed)
         elif why:
             # A removed member stops by itself, and a node with another ID is not this peer.
@@ -312,6 +317,8 @@ class Discovery:
         return [peer_rpc("Meet", self._serve_meet), peer_rpc("ChangeMembers", self._serve_change)]
 
     async def _serve_meet(self, theirs: peer_pb2.Roster, _call: Call) -> peer_pb2.Roster:
+        if theirs.cluster_id == self._own().cluster_id:
+            self._histories.met(theirs)
         link = next((one for one in self._links() if one.node == theirs.sender), None)
         if link is not None and link.is_connected and link.run_id != theirs.run_id:
             return await self._answer_second_run(link, theirs)
@@ -339,6 +346,28 @@ class Discovery:
         except RequestError as error:
             return peer_pb2.ChangeMembersResponse(failure=wire.encode_error(error))
         return peer_pb2.ChangeMembersResponse(done=table)
+
+
+def _is_survivor(theirs: peer_pb2.Roster, own: peer_pb2.Roster, link: PeerLink) -> bool:
+    """Whether the node at a peer's address seems to continue this cluster after `--force-new-cluster`.
+
+    It is the peer itself or a new member in its place, and its cluster has none of the other members. A forced copy of
+    the peer is the same, except that the real peer is still connected, or has committed entries that the copy lacks.
+    """
+    members = {one.ID for one in own.table.members}
+    kept = members & {one.ID for one in theirs.table.members}
+    is_called = theirs.sender in (0, link.node)
+    has_same_url = not _urls_of(theirs, theirs.sender).isdisjoint(_urls_of(own, link.node))
+    has_taken_place = has_same_url and link.node in theirs.table.removed
+    is_forced = (is_called or has_taken_place) and kept <= {link.node}
+    # The peer's last claim is not stored. Otherwise, a survivor with an older volume would count as a copy for ever.
+    contradicts_peer = link.claim is not None and lacks_commit(Claim.of(theirs.claim), Claim.of(link.claim))
+    is_copy = link.is_connected or contradicts_peer
+    return is_forced and not is_copy
+
+
+def _urls_of(roster: peer_pb2.Roster, node: NodeId) -> set[str]:
+    return {url for one in roster.table.members if node == one.ID for url in one.peerURLs}
 
 
 def _check_cluster(cluster_id: int, own: peer_pb2.Roster) -> None:

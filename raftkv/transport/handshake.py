@@ -67,8 +67,14 @@ class Histories(Protocol):
     def diverged(self, peer: NodeId, claim: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:
         """Report that a verified peer has another history. `has_twin`: it has reached another run of this member."""
 
-    def removal(self, source: str, claim: peer_pb2.Claim) -> Removed | None:
-        """Judge the report of a verified peer that this member was removed. Returns the event if the report counts."""
+    def met(self, roster: peer_pb2.Roster) -> None:
+        """Report the member table of any caller or peer with this cluster's ID, which might serve another history."""
+
+    def removal(self, source: str, claim: peer_pb2.Claim, *, is_survivor: bool = False) -> Removed | None:
+        """Judge the report of a verified peer that this member was removed. Returns the event if the report counts.
+
+        `is_survivor`: the peer continues this member's cluster after `--force-new-cluster`.
+        """
 
     def refused(self, peer: NodeId, why: str) -> bool:
         """Report that a verified peer refuses this member's data. Returns whether this member must stop at once."""

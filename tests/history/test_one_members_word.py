@@ -9,7 +9,9 @@ import pytest
 
 from raftkv.server.background.corruption import CorruptionCheck
 from raftkv.server.lineage_guard import STILL_SERVE
+from raftkv.server.other_histories import OtherHistories
 from raftkv.storage import PeerRecords
+from raftkv.storage.refusal import REFUSAL_FILE
 from tests.history.scripts import by_id, simulate, until
 from tests.sim.tier_three.cluster import Layout
 from tests.sim.tier_three.episodes import write
@@ -84,13 +86,17 @@ async def grow(cluster, single):
     await write(cluster, added)
 
 
-def test_a_working_majority_and_a_forced_member_that_has_grown_both_continue():
-    """The forced member might run on a copy of a volume, in a staging cluster."""
+def test_a_working_majority_and_a_forced_copy_that_has_grown_both_continue():
+    """The copy of the volume lacks a write that its member has reported."""
 
     async def script(cluster):
         single, *others = cluster.hosts
         cluster.checks.may_lose = True
+        copy = cluster.disks.copy(single.disk)
+        await write(cluster, single)
+        await asyncio.sleep(2)
         await single.stop()
+        single.disk = copy
         is_cut, cluster.network.is_cut = cluster.network.is_cut, lambda *pair: len({"n2", "n3"} & set(pair)) == 1
         single.start(force_new_cluster=True)
         await grow(cluster, single)
@@ -101,6 +107,57 @@ def test_a_working_majority_and_a_forced_member_that_has_grown_both_continue():
         await write(cluster, others[0])
 
     assert "different histories" in simulate(script)
+
+
+@pytest.mark.parametrize("is_replaced", [False, True], ids=["the survivor", "a new member at its address"])
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.rotated)])
+def test_a_majority_that_was_only_cut_off_stops_for_the_cluster_that_has_replaced_it(is_replaced, seed):
+    async def script(cluster):
+        survivor, *removed = cluster.hosts
+        cluster.checks.may_lose = True
+        with cluster.apart(*removed):
+            await survivor.stop()
+            cluster.hosts, cluster.removed = [survivor], removed
+            survivor.start(force_new_cluster=True)
+            await write(cluster, survivor)
+            added = [cluster.add_host(survivor) for _ in removed]
+            await cluster.heal("--force-new-cluster")
+            if is_replaced:
+                survivor.crash()
+                survivor.disk = cluster.disks.empty()
+                survivor.join_instead(added[0])
+                survivor.start()
+                await cluster.heal("the loss of the survivor's disk")
+            await write(cluster, removed[0])
+        await asyncio.sleep(4)
+        assert not any(host.node for host in removed)
+        await write(cluster, survivor)
+
+    assert "this member was removed" in simulate(script, seed=seed)
+
+
+def test_an_idle_cluster_that_has_stopped_for_a_forced_copy_continues_without_its_refusals():
+    """Nothing tells this copy from a survivor. The way back is that of docs/recovery.md."""
+
+    async def script(cluster):
+        copied, *others = cluster.hosts
+        await write(cluster, copied)
+        await copied.stop()
+        staging = cluster.add_staging(is_copy=True, forced=copied)
+        await staging.heal("the start of the copy")
+        await asyncio.sleep(3)  # Until then, the copy accepts a stream from the members that it has removed.
+        cluster.network.stale[copied.address] = f"{copied.address}.staging"
+        await until(lambda: all((host.disk / REFUSAL_FILE).exists() for host in others))
+        cluster.network.stale.clear()
+        for host in others:
+            host.crash()
+            (host.disk / REFUSAL_FILE).unlink()
+        for host in cluster.hosts:
+            host.start()
+        await cluster.heal("the removal of the refusals")
+        assert cluster.checks.rebuilds == 0
+
+    simulate(script)
 
 
 @pytest.mark.parametrize("has_grown", [False, True], ids=["alone", "grown"])
@@ -119,6 +176,24 @@ def test_removed_members_do_not_serve_again_while_the_forced_member_is_down(has_
         assert cluster.leader() is None
 
     simulate(script)
+
+
+def test_both_sides_report_a_stale_name_that_leads_to_a_copy_of_the_cluster(monkeypatch):
+    witnesses = set()
+    monkeypatch.setattr(OtherHistories, "add", lambda *_: witnesses.add(PROCESS.get().host))
+
+    async def script(cluster):
+        staging = cluster.add_staging(is_copy=True)
+        await staging.heal("the start of the copy")
+        await cluster.heal("the copy")
+        assert not witnesses
+        cluster.network.stale["n1"] = "n1.staging"
+        await cluster.hosts[0].stop()
+        await asyncio.sleep(4)
+
+    simulate(script)
+
+    assert witnesses == {"n2", "n3", "n1.staging"}
 
 
 async def record_clones(confused, originals) -> None:

@@ -48,6 +48,7 @@ EMPTY_ALONE = replace(EMPTY, voters=1)
 STRANGER = peer(founder=9)
 LOST_STRANGER = peer(founder=9, serves=False)
 HOMELESS = Differs(other_leaderless_s=LONG_S)
+SURVIVOR = Removes(is_survivor=True)
 RELEASE_0_3 = Claim()
 """It sends no claim."""
 
@@ -91,9 +92,14 @@ CASES = {
     "only the forced member has written": (meet(IDLE, peer(1)), Removes(), FOR_GOOD),
     "a forced member of release 0.4": (meet(side(), replace(peer(1), can_yield=False)), Removes(), FOR_GOOD),
     "a forced member without writes, no leader here": (meet(WAITING, peer(1, writes=False)), Removes(), STOP),
-    "a forced member has grown": (meet(side(), peer(2)), Removes(), CONTINUE),
+    "a forced copy has grown": (meet(side(), peer(2)), Removes(), CONTINUE),
     "the same, at a start": (meet(WAITING, peer(2), has_had_leader=False), Removes(), FOR_GOOD),
     "the same, long without a leader": (meet(WAITING, peer(2), leaderless_s=LONG_S), Removes(), FOR_GOOD),
+    "the survivor has grown": (meet(side(), peer(2)), SURVIVOR, FOR_GOOD),
+    "the survivor has grown, nothing committed since": (meet(IDLE, peer(), conflict=""), SURVIVOR, FOR_GOOD),
+    "the survivor has grown, and only this side has written": (meet(side(), peer(writes=False)), SURVIVOR, FOR_GOOD),
+    "the survivor is alone": (meet(side(), peer(1)), SURVIVOR, CONTINUE),
+    "the survivor has grown, and has no leader": (meet(side(), peer(serves=False)), SURVIVOR, CONTINUE),
     "forced, and the others serve": (meet(side(1), peer()), WasRemoved(), FOR_GOOD),
     "forced, and the others have no leader": (meet(side(1), peer(serves=False)), WasRemoved(), CONTINUE),
     "forced and grown, and the others serve": (meet(side(2), peer()), WasRemoved(), CONTINUE),
@@ -135,7 +141,7 @@ def test_the_facts_decide_whether_a_member_stops(meeting: Meeting, report: Repor
 
 
 @pytest.mark.parametrize("report", [Differs(), HOMELESS, Removes(), Refuses(), WasRemoved(), Misses()], ids=repr)
-def test_a_quorum_never_stops_for_another_quorum(report: Report) -> None:
+def test_a_quorum_never_stops_for_a_quorum_that_has_not_replaced_it(report: Report) -> None:
     sizes = [(voters, writes) for voters in (2, 3, 5) for writes in (False, True)]
     meetings = [
         meet(side(ours, writes=we_write), peer(theirs, writes=they_write), conflict=why, has_quorum_left=False)

@@ -14,6 +14,7 @@ from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.lineage_guard import LineageGuard
 from raftkv.startup import decision, rebuilding
 from raftkv.storage import peer_records
+from raftkv.transport import discovery
 from tests.sim.planting import Planter, bug, nothing
 
 
@@ -39,6 +40,16 @@ def a_quorum_stops_for_another_quorum(plant: Planter) -> None:
     plant(meeting, "_is_quorum", lambda _: False)
     original = LineageGuard.diverged
     plant(LineageGuard, "diverged", lambda *arguments, **_: original(*arguments))
+
+
+@bug(63, tier=3, seed=2)
+def removed_members_serve_beside_the_survivor(plant: Planter) -> None:
+    plant(discovery, "_is_survivor", lambda *_: False)
+
+
+@bug(63, tier=3, seed=6)
+def a_quorum_stops_for_a_forced_copy(plant: Planter) -> None:
+    plant(discovery, "lacks_commit", lambda *_: False)
 
 
 @bug(63, tier=3, seed=14)

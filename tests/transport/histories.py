@@ -45,7 +45,10 @@ class OneHistory:
     def diverged(self, peer: int, claim: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:
         self.has_diverged.append(peer)
 
-    def removal(self, source: str, claim: peer_pb2.Claim) -> Removed | None:
+    def met(self, roster: peer_pb2.Roster) -> None:
+        pass
+
+    def removal(self, source: str, claim: peer_pb2.Claim, *, is_survivor: bool = False) -> Removed | None:
         return Removed(source)
 
     def refused(self, peer: int, why: str) -> bool:

@@ -13,6 +13,7 @@ from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Failure
 from raftkv.cli.options import Settings
 from raftkv.diagnosis.doctor.cluster import OLDER, Answer, Cluster, assembled
+from raftkv.diagnosis.doctor.split_brain import other_side
 from raftkv.diagnosis.why.timeline import Record, record_in
 from raftkv.errors import USER_NAME_EMPTY, Code, RequestError, Unimplemented
 from raftkv.net.caller import Caller, ask_all
@@ -166,7 +167,8 @@ def _members_of_newest(reports: list[report_pb2.NodeReport]) -> Iterable[rpc_pb2
             "one, as after a restore, stop the nodes of the other one, run raftkv data set-aside there, and start them "
             "with --join"
         )
-    return max(reports, key=lambda report: report.applied_index).members
+    foreign = other_side(reports)
+    return max((one for one in reports if one not in foreign), key=lambda report: report.applied_index).members
 
 
 def _trouble(refusals: dict[str, RequestError]) -> str:

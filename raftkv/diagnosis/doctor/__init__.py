@@ -11,7 +11,7 @@
 
 `tie_breaker.py` checks the record that lets half of the voters continue, and `spares.py` describes which spare replaces
 a lost member. `absence.py` describes why a member is missing, and what brings it back. `lineage.py` finds members
-whose data the others refuse. `overload.py` names the member for which writes are slowed down. `backups.py` checks
+whose data the others refuse, and `split_brain.py` two histories that both serve. `overload.py` names the member for which writes are slowed down. `backups.py` checks
 a continuous backup, and `capacity.py` the memory limits and quotas. `symptoms.py` names what is wrong with a member that runs.
 
 `raftkv doctor`, `raftkv top` and the page at `/` show the findings. A rolling restart checks the findings before it

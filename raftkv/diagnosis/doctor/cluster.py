@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from raftkv.diagnosis.doctor.split_brain import SplitBrain, other_side, split_brain_in
 from raftkv.pb.report_pb2 import NodeReport
 from raftkv.raft.lag import Lag, has_caught_up
 from raftkv.raft.quorum import has_quorum, majority
@@ -16,6 +17,7 @@ SILENT_TIMEOUTS: Final = 3
 """If a leader and a follower have exchanged no messages for this many election timeouts, one of them has failed."""
 OLDER: Final = "it runs an older raftkv, which does not report its status"
 """Release 0.1 has no Report service."""
+OTHER_HISTORY: Final = "the node at its address has another history"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -97,6 +99,7 @@ class Cluster:
     serving: frozenset[NodeId]
     successors: frozenset[NodeId] = frozenset()
     replaced: Mapping[str, str] = field(default_factory=dict)
+    split_brain: SplitBrain | None = None
 
     @property
     def has_quorum(self) -> bool:
@@ -194,10 +197,17 @@ def assembled(answers: Sequence[Answer], troubles: Mapping[NodeId, str]) -> Clus
     """Combine the reports into a `Cluster`. The member list comes from the report with the highest applied index.
 
     Args:
-        answers: reports of different members, at least one.
+        answers: reports of different members, at least one. If two histories serve, the result describes the first.
         troubles: why other members have not answered.
     """
     assert answers, "no member has answered"
+    reports = [one.report for one in answers]
+    foreign = {report.header.member_id: OTHER_HISTORY for report in other_side(reports)}
+    own = [one for one in answers if one.report.header.member_id not in foreign]
+    return replace(_of_one_history(own, {**troubles, **foreign}), split_brain=split_brain_in(reports))
+
+
+def _of_one_history(answers: Sequence[Answer], troubles: Mapping[NodeId, str]) -> Cluster:
     by_node = {one.report.header.member_id: one for one in answers}
     newest = max((one.report for one in answers), key=lambda report: (report.applied_index, report.header.raft_term))
     leader, term = _leader(answers)

@@ -1,5 +1,5 @@
-"""Finds members whose data the others refuse, and a sole voter that does not become the leader because its data might
-be an older copy. See `raftkv.lineage`.
+"""Reports a split brain, members whose data the others refuse, and a sole voter that does not become the leader because
+its data might be an older copy. See `raftkv.lineage`.
 """
 
 from __future__ import annotations
@@ -9,12 +9,15 @@ from shlex import quote
 
 from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.finding import Finding, Level
+from raftkv.diagnosis.doctor.split_brain import SplitBrain
 from raftkv.pb.report_pb2 import NodeReport, Refusal
 from raftkv.raft.quorum import has_quorum
 from raftkv.raft.types import NodeId
 
 
 def findings(cluster: Cluster) -> Iterator[Finding]:
+    if cluster.split_brain is not None:
+        yield _split_brain(cluster.split_brain)
     for report, refusal in _refusals(cluster):
         name = cluster.name_of(refusal.member)
         if refusal.has_diverged:
@@ -43,6 +46,9 @@ def lineage_remedy(cluster: Cluster, node: NodeId | None = None) -> str:
     It takes precedence over the usual advice to replace a missing member, because that member could have writes that
     all others lack.
     """
+    split = cluster.split_brain
+    if split is not None and (node is None or node in split.theirs):
+        return _split_brain(split).mend
     mends = [
         _mend(cluster, report, refusal)
         for report, refusal in _refusals(cluster)
@@ -52,16 +58,32 @@ def lineage_remedy(cluster: Cluster, node: NodeId | None = None) -> str:
     return next(iter(mends), "")
 
 
+def _split_brain(split: SplitBrain) -> Finding:
+    theirs = ", ".join(sorted(split.theirs.values()))
+    return Finding(
+        check="lineage",
+        level=Level.CRITICAL,
+        what=f"split brain: {split.ours} and {theirs} have different histories, and both serve: {split.reason}",
+        why="each side accepts writes that the other one lacks, and two clients can hold the same lock",
+        mend=(
+            "if one side is another installation, such as a copy for staging, correct the name or address that leads "
+            "from one to the other. Otherwise, stop all members of one side now, and keep their data; after "
+            "--force-new-cluster, stop the members that it has removed"
+        ),
+    )
+
+
 def _refusals(cluster: Cluster) -> list[tuple[NodeReport, Refusal]]:
     """Return one refusal for each refused member, preferably from the leader's report. If two members refuse each
-    other, only one of them counts as refused.
+    other, only one of them counts as refused. A member on the other side of a split brain is reported there.
     """
     found: dict[NodeId, tuple[NodeReport, Refusal]] = {}
     for report in sorted(cluster.reports, key=lambda one: one.header.member_id != cluster.leader):
         if report.header.member_id not in found:
             for refusal in report.refusals:
                 found.setdefault(refusal.member, (report, refusal))
-    return list(found.values())
+    split = cluster.split_brain.theirs if cluster.split_brain else {}
+    return [pair for member, pair in found.items() if not (member in split and pair[1].has_diverged)]
 
 
 def _is_overruled(cluster: Cluster, report: NodeReport) -> bool:

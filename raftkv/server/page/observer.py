@@ -136,7 +136,9 @@ class Observer:
         read_ms, *found = await asyncio.gather(self._time_a_read(), *map(self._ask, members))
         answers = {node: one for node, one in zip(members, found, strict=True) if isinstance(one, Answer)}
         troubles = {node: one for node, one in zip(members, found, strict=True) if isinstance(one, str)}
-        shown = summary(assembled(list(answers.values()), troubles)) | {
+        own_id = self._sources.node.raft.node_id  # In a split brain, the page shows the side of its own node.
+        own_first = sorted(answers.values(), key=lambda one: one.report.header.member_id != own_id)
+        shown = summary(assembled(own_first, troubles)) | {
             "by": self._sources.config.name,
             "version": __version__,
             "cluster_id": f"{self._sources.node.cluster_id:x}",

@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import itertools
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
+from unittest.mock import patch
 
 from raftkv.config import ServerConfig
 from raftkv.errors import RequestError
@@ -57,6 +59,7 @@ class Cluster:
         self.checks = Checks(self.programs, self.disks, network.time)
         self.is_writing = True
         self.clones: list[Host] = []
+        self.removed: list[Host] = []
         self.staging: Cluster | None = None
         self._keys = (b"key %d" % number for number in itertools.count())
         self._writes: set[asyncio.Task[None]] = set()
@@ -79,7 +82,7 @@ class Cluster:
             self.hosts.append(Host(config, join, network, self.disks, self.checks, say))
 
     def programs(self) -> list[Program]:
-        return [host.program for host in (*self.hosts, *self.clones) if host.program is not None]
+        return [host.program for host in (*self.hosts, *self.clones, *self.removed) if host.program is not None]
 
     def clone(self, host: Host) -> Host:
         """Start a copy of a host at another address."""
@@ -90,8 +93,21 @@ class Cluster:
         clone.start()
         return clone
 
-    def add_staging(self, *, is_copy: bool) -> Cluster:
-        """Start a second installation with the same flags, and with empty disks or copies of all disks and records."""
+    def add_host(self, joins: Host) -> Host:
+        """Start a new host with an empty disk, which joins the cluster of another one."""
+        name = f"n{len(self.hosts) + len(self.removed) + 1}"
+        config = replace(_at(name, joins.config), name=name)
+        added = Host(config, "", self.network, self.disks, self.checks, self.say)
+        self.hosts.append(added)
+        added.join_instead(joins)
+        added.start()
+        return added
+
+    def add_staging(self, *, is_copy: bool, forced: Host | None = None) -> Cluster:
+        """Start a second installation with the same flags, and with empty disks or copies of all disks and records.
+
+        With `forced`, only that host is copied. It starts with `--force-new-cluster`, and the others join it.
+        """
         staging = self.staging = Cluster(self.layout, self.network, Path(), self.say)
         staging.disks, staging._keys = self.disks, self._keys
         staging.checks = Checks(staging.programs, self.disks, self.network.time)
@@ -103,8 +119,11 @@ class Cluster:
             self.records.update({(".staging", *name[1:]): record for name, record in self.records.items()})
         for host, model in zip(staging.hosts, self.hosts, strict=True):
             host.address += ".staging"
-            host.disk = self.disks.copy(model.disk) if is_copy else host.disk
-            host.start()
+            if forced is None or forced is model:
+                host.disk = self.disks.copy(model.disk) if is_copy else host.disk
+            else:
+                host.join_instead(forced)
+            host.start(force_new_cluster=forced is model)
         return staging
 
     def cut(self, *hosts: Host) -> None:
@@ -112,6 +131,15 @@ class Cluster:
         if hosts or self.network.cut:
             self.checks.connected_since = math.inf if hosts else self.network.time()
         self.network.cut = {host.address for host in hosts}
+
+    @contextmanager
+    def apart(self, *hosts: Host) -> Iterator[None]:
+        """Cut the links between these hosts and all others."""
+        network, side = self.network, {host.address for host in hosts}
+        self.checks.connected_since = math.inf
+        with patch.object(network, "is_cut", lambda *pair: len(side.intersection(pair)) == 1 and pair[0] != pair[1]):
+            yield
+        self.checks.connected_since = network.time()
 
     # Clients
 
@@ -175,7 +203,8 @@ class Cluster:
         end = self.network.time() + seconds
         while self.network.time() < end:
             if self.is_whole():
-                writes = [one.run(self.network.create_task, self.write(one)) for one in self.programs() if one.node]
+                programs = [host.program for host in (*self.hosts, *self.clones) if host.node]
+                writes = [one.run(self.network.create_task, self.write(one)) for one in programs]
                 if all(await asyncio.gather(*writes)) and self.is_whole():
                     return True
             await asyncio.sleep(LOOK_S)

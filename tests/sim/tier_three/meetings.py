@@ -6,8 +6,10 @@ import asyncio
 from dataclasses import replace
 
 from raftkv.offline.restoring import restore
+from raftkv.server.lineage_guard import ANNOUNCE_S
 from raftkv.server.meeting import HOMELESS_S
 from tests.sim.checkers import Violation
+from tests.sim.tier_three.checks import NOTICE_S, committed_keys
 from tests.sim.tier_three.cluster import Cluster
 from tests.sim.tier_three.episodes import a_disk_is_emptied, crash, pause, write
 
@@ -86,4 +88,71 @@ async def one_host_is_restored_and_the_others_start_empty(cluster: Cluster) -> N
         host.start()
 
 
-MEETINGS = (a_stale_name_leads_to_a_copy_of_the_cluster, one_host_is_restored_and_the_others_start_empty)
+async def the_removed_members_return_after_a_recovery(cluster: Cluster) -> None:
+    """A survivor is forced, and new hosts join it. The old hosts serve until their link to it returns."""
+    rng, checks = cluster.rng, cluster.checks
+    survivor = rng.choice(cluster.hosts)
+    removed = [host for host in cluster.hosts if host is not survivor]
+    checks.may_lose = True
+    cluster.is_writing = rng.random() < 0.7
+    await asyncio.sleep(1.0)  # The survivor stores what it has reported as committed.
+    with cluster.apart(*removed):
+        crash(cluster, survivor, *(removed if rng.random() < 0.7 else ()))
+        cluster.hosts, cluster.removed = [survivor], removed
+        survivor.start(force_new_cluster=True)
+        await write(cluster, survivor)
+        for _ in removed:
+            cluster.add_host(survivor)
+        await cluster.heal("--force-new-cluster")
+        for host in removed:
+            host.start()
+        await pause(cluster, 2 * HOMELESS_S)
+        keys = {host: committed_keys(cluster.disks.copy(host.disk)) for host in removed}
+
+    await asyncio.sleep(NOTICE_S)
+    crash(cluster, *(cluster.hosts if rng.random() < 0.5 else ()))
+    await asyncio.sleep(NOTICE_S)
+
+    if serving := [host.name for host in removed if host.node]:
+        raise Violation("removed members stop", ", ".join(serving))
+    crash(cluster, *removed)
+    if emptied := [host.name for host in removed if not keys[host] <= committed_keys(cluster.disks.copy(host.disk))]:
+        raise Violation("removed members keep their data", ", ".join(emptied))
+    for host in cluster.hosts:
+        host.start()
+    cluster.is_writing = True
+
+
+async def a_stale_name_leads_to_a_forced_copy(cluster: Cluster) -> None:
+    """A copy of one member has grown into a cluster. It gets the name of that member, which stops or restarts."""
+    rng, stale = cluster.rng, cluster.network.stale
+    if len(cluster.hosts) == 2:  # The half of a pair that remains is a single voter, and has no quorum of its own.
+        return await a_stale_name_leads_to_a_copy_of_the_cluster(cluster)
+    copied = rng.choice(cluster.hosts)
+    staging = cluster.add_staging(is_copy=True, forced=copied)
+    await write(cluster, copied)
+    await staging.heal("the start of the copy")
+    await asyncio.sleep(2 * ANNOUNCE_S)
+    stale[copied.address] = f"{copied.address}.staging"
+    await copied.stop()
+    running = {host: host.program for host in (*cluster.hosts, *staging.hosts) if host is not copied}
+    if rng.random() < 0.5:
+        await pause(cluster)
+        copied.start()
+
+    await asyncio.sleep(HOMELESS_S + 2.0)
+
+    if ended := [host.address for host, program in running.items() if host.program is not program]:
+        raise Violation("a quorum never stops for a copy", ", ".join(ended))
+    await write(cluster, next(iter(running)))
+    stale.clear()
+    crash(staging, *staging.hosts)
+    return copied.start()
+
+
+MEETINGS = (
+    the_removed_members_return_after_a_recovery,
+    a_stale_name_leads_to_a_forced_copy,
+    a_stale_name_leads_to_a_copy_of_the_cluster,
+    one_host_is_restored_and_the_others_start_empty,
+)

@@ -114,7 +114,7 @@ class Run:
     def _end(self, *tasks: asyncio.Task[None]) -> None:
         """End all nodes, so that they close their files."""
         cluster = self._cluster
-        hosts = (*cluster.hosts, *cluster.clones, *(cluster.staging.hosts if cluster.staging else ()))
+        hosts = (*cluster.hosts, *cluster.clones, *cluster.removed, *(cluster.staging.hosts if cluster.staging else ()))
         trace, self._world.trace = self._world.trace, None
         for task in tasks:
             task.cancel()
