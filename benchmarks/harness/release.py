@@ -13,7 +13,7 @@ from typing import Final
 import click
 import pytest
 
-from tests.versions.releases import RELEASES, ROOT, unpack
+from tests.versions.releases import RELEASES, ROOT, Version, unpack
 
 LAST_RELEASE: Final = [release for release in RELEASES if not release.is_interim][-1]
 
@@ -25,12 +25,25 @@ def name_of(commit: str) -> str:
 
 
 @contextmanager
-def release_environment() -> Iterator[dict[str, str]]:
-    """Yield the environment of a process that imports `raftkv` from the release, and all else from this checkout."""
+def _unpacked() -> Iterator[Version]:
     with tempfile.TemporaryDirectory(prefix="raftkv-release-") as directory:
         try:
-            unpack(LAST_RELEASE, Path(directory))
+            version = unpack(LAST_RELEASE, Path(directory))
         except pytest.skip.Exception as error:
             raise click.ClickException(str(error)) from None
         compileall.compile_dir(directory, quiet=2)
-        yield os.environ | {"PYTHONPATH": f"{directory}{os.pathsep}{ROOT}", "PYTHONSAFEPATH": "1"}
+        yield version
+
+
+@contextmanager
+def release_environment() -> Iterator[dict[str, str]]:
+    """Yield the environment of a process that imports `raftkv` from the release, and all else from this checkout."""
+    with _unpacked() as version:
+        yield os.environ | {"PYTHONPATH": f"{version.directory}{os.pathsep}{ROOT}", "PYTHONSAFEPATH": "1"}
+
+
+@contextmanager
+def release_command() -> Iterator[list[str]]:
+    """Yield the command that starts a node of the release."""
+    with _unpacked() as version:
+        yield version.serve

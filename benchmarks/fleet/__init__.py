@@ -1,0 +1,14 @@
+"""Faults on a cluster that has history, mutual TLS, users and many clients.
+
+    scenarios.py  a fleet and a fault
+         │
+    rig.py        starts members (tests/rigs/production.py) and clients, and measures what a fault does to them
+         ├─ bystander.py     one more client, which writes and puts the marks
+         ├─ real_clients.py  etcdctl, and raftkv's Python client
+         └─ model_process.py ── go_model.py ── go_channel.py ── tls_connection.py     most of the clients
+
+Each client keeps a key alive with a lease, and watches shop/config/. A *mark* is a put there that follows a fault. The
+clients are *served* when 99 % of them have received it.
+
+Not implemented: distant clients, a user for each client, and a real balancer, which would need a core of its own.
+"""
