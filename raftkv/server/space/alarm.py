@@ -70,19 +70,25 @@ class SpaceAlarm:
 
     def changes(self, action: Action) -> Iterator[rpc_pb2.AlarmRequest]:
         """Yield the requests that this member must send to raise or clear alarms."""
-        raft, alarms, leads = self._node.raft, self._machine.records.alarms, self.leads
+        alarms = self._machine.records.alarms
         if Action.RAISE_ALARM in action and not any(one.kind == rpc_pb2.NOSPACE for one in alarms):
             log.warning("new data is refused: %s", self._cause())
-            yield rpc_pb2.AlarmRequest(action=ACTIVATE, memberID=raft.node_id, alarm=rpc_pb2.NOSPACE)
+            yield rpc_pb2.AlarmRequest(action=ACTIVATE, memberID=self._node.raft.node_id, alarm=rpc_pb2.NOSPACE)
         for alarm in alarms:
-            earlier = set(self._connected()) - self._profiles.peers().keys()
-            is_ours = alarm.member not in earlier if leads else alarm.member == raft.node_id and raft.leader in earlier
             has_room = alarm.kind == rpc_pb2.NOSPACE and Action.CLEAR_ALARM in action
             is_removed = all(alarm.member != one.ID for one in self._node.members)
-            if alarm.by_itself and is_ours and (has_room or is_removed):
+            if alarm.by_itself and (has_room or is_removed) and self._clears_alarms_of(alarm.member):
                 why = "the database is below its limit again" if has_room else "this member was removed"
                 log.info("clearing the alarm of %s: %s", self._node.name_of(alarm.member), why)
                 yield rpc_pb2.AlarmRequest(action=DEACTIVATE, memberID=alarm.member, alarm=alarm.message().alarm)
+
+    def _clears_alarms_of(self, member: NodeId) -> bool:
+        raft = self._node.raft
+        # Members before release 0.5 send no profile, and clear only their own alarms.
+        of_earlier_releases = set(self._connected()) - self._profiles.peers().keys()
+        if self.leads:
+            return member not in of_earlier_releases
+        return member == raft.node_id and raft.leader in of_earlier_releases
 
     def _cause(self) -> str:
         in_use, quota = self._machine.bytes_in_use, self._capacity.quota_bytes

@@ -43,9 +43,11 @@ class OwnProfile:
         self._memory_at = -inf
 
     def __call__(self) -> Profile:
-        profile, free_bytes = self._profile, self._free_bytes()
+        profile = self._profile
+        free_bytes = self._free_bytes()
         if time.monotonic() >= self._memory_at + MEMORY_LOOK_S:
-            profile.memory_bytes, self._memory_at = memory_limit_bytes(), time.monotonic()
+            profile.memory_bytes = memory_limit_bytes()
+            self._memory_at = time.monotonic()
         if free_bytes:
             profile.room_bytes = self._machine.bytes_at_commit + max(0, free_bytes - self._free_bytes_min)
         else:  # It is unknown, or a drill pretends that the disk is full, which must not cost any history.
@@ -108,7 +110,8 @@ class Capacity:
 
     def look(self) -> None:
         """Update `has_spare_space`, and the limit that keeps `is_full` cheap. Call this regularly."""
-        own, self._last_limit_bytes = self._profiles.own(), self.limit_bytes
+        own = self._profiles.own()
+        self._last_limit_bytes = self.limit_bytes
         limit_bytes = min(self._last_limit_bytes, own.room_bytes, self._fitting_bytes(own.memory_bytes))
         self.has_spare_space = own.room_bytes < inf and 2 * self._machine.bytes_in_use < limit_bytes
         self._machine.upkeep.space_measured(has_spare=self.has_spare_space)

@@ -54,18 +54,25 @@ class Eviction:
     async def find(self, wanted_bytes: float, limit_bytes: float) -> float:
         """Return the size of the keys that can be evicted, or infinity if it is more than `wanted_bytes`."""
         kept_bytes = _kept_bytes(limit_bytes)
-        return inf if await self._exceed(kept_bytes + wanted_bytes) else max(0, self._ahead_bytes - kept_bytes)
+        if await self._exceed(kept_bytes + wanted_bytes):
+            return inf
+        return max(0, self._ahead_bytes - kept_bytes)
 
     async def evict(self, wanted_bytes: float, limit_bytes: float) -> None:
         """Revoke the unused leases, and delete the oldest keys, as long as this member leads."""
         await self._revoke_unused_leases()
-        kept_bytes, count = _kept_bytes(limit_bytes), 0
-        while self._node.raft.role is RoleName.LEADER and (victims := await self._take(wanted_bytes, kept_bytes)):
+        kept_bytes = _kept_bytes(limit_bytes)
+        count = 0
+        while self._node.raft.role is RoleName.LEADER:
+            victims = await self._take(wanted_bytes, kept_bytes)
+            if not victims:
+                break
             command = store_pb2.Command(txn=deletion_of(victims))
             done = await submit_command(self._node, command, Context(THE_NODE, CHANGE_S))
             for victim, response in zip(victims, done.responses, strict=True):
                 if response.response_txn.succeeded:
-                    wanted_bytes, count = wanted_bytes - victim.size_bytes, count + 1
+                    wanted_bytes -= victim.size_bytes
+                    count += 1
         if count:
             log.info("evicted %d keys", count)
 
@@ -80,13 +87,16 @@ class Eviction:
 
     async def _take(self, wanted_bytes: float, kept_bytes: float) -> list[Written]:
         """Remove and return the oldest keys, for one transaction."""
-        taken, key_bytes = list[Written](), 0
-        while (
-            wanted_bytes > 0 and len(taken) < TXN_KEYS and key_bytes < TXN_KEY_BYTES and await self._exceed(kept_bytes)
-        ):
-            taken.append(one := self._ahead.popleft())
-            self._ahead_bytes -= one.size_bytes
-            wanted_bytes, key_bytes = wanted_bytes - one.size_bytes, key_bytes + len(one.key)
+        taken: list[Written] = []
+        key_bytes = 0
+        while wanted_bytes > 0 and len(taken) < TXN_KEYS and key_bytes < TXN_KEY_BYTES:
+            if not await self._exceed(kept_bytes):
+                break
+            oldest = self._ahead.popleft()
+            taken.append(oldest)
+            self._ahead_bytes -= oldest.size_bytes
+            wanted_bytes -= oldest.size_bytes
+            key_bytes += len(oldest.key)
         return taken
 
     async def _exceed(self, size_bytes: float) -> bool:
