@@ -30,12 +30,6 @@ def command_head(operation: str, request_bytes: int, rest_bytes: int = 0) -> byt
     return tags.field(tags.BATCH_COMMANDS, _request_head(operation, request_bytes), request_bytes + rest_bytes)
 
 
-@lru_cache(maxsize=4096)
-def command_bytes(operation: str, request_bytes: int) -> int:
-    """Return the size of a Command that contains only this request."""
-    return len(_request_head(operation, request_bytes)) + request_bytes
-
-
 def _request_head(operation: str, request_bytes: int) -> bytes:
     return tags.tag_of(store_pb2.Command, operation) + varint(request_bytes)
 

@@ -208,4 +208,5 @@ def refuse(call: PendingCall, error: RequestError, counts: MethodCounts) -> None
     counts.started += 1
     counts.received += 1
     counts.handled[error.code] += 1
+    counts.durations.add(0.0)
     call.fail(error)

@@ -1,16 +1,23 @@
-"""Checks whether writes follow etcd's rules, are small enough, and fit into the database, before they enter the log.
+"""Admits writes to the log. The same steps apply to unary calls, JSON and the commands of a batch.
+
+    validate ──► try_admit ──────────────────────────────────► the log
+       │           │  └──► wait ──► check again ─────────────────┘
+       ▼           ▼                    ▼
+    invalid     refused              refused
+
+A write waits only if it cannot be accepted yet: its alarm might have been cleared, a compaction is making room, or
+evictions have fallen behind. A fast path may accept a write (`admits`) or fall back to these steps, but never refuses.
 
 Checks that depend on the store's contents belong to the state machine, because every replica must get the same result.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-
-from google.protobuf.message import Message
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Final
 
 from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import (
@@ -22,12 +29,17 @@ from raftkv.errors import (
     DeadlineExceeded,
     InvalidArgument,
     Outcome,
+    RequestError,
     ResourceExhausted,
     Unavailable,
+    as_result,
 )
 from raftkv.node import Node
 from raftkv.pb import key_queue_requests, rpc_pb2, store_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES, SMALL_BYTES_MAX
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.calls.responses import submit
 from raftkv.server.space.keeper import SpaceKeeper
 from raftkv.state.machine import Alarms
 from raftkv.state.mvcc import validate
@@ -37,10 +49,16 @@ from raftkv.version import LONG_KEYS
 
 EVICTION_WAIT_MAX_S = 5.0
 WITH_RESERVE = ("lock", "claim")  # Jobs might take locks.
+DELETES_AT_ONCE: Final = 16
+"""Maximum number of calls or batches with range deletions in flight. Once a deletion is in the log, it delays all later
+writes, and must be applied even if its client has disconnected.
+"""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Limits:
+    """The rules for the writes of clients. Use this class only on the event loop."""
+
     request_bytes_max: int
     txn_ops_max: int
     is_full: Callable[[], bool] = lambda: False
@@ -54,124 +72,160 @@ class Limits:
     """Returns whether this node's data is wrong, while a quorum of the others serves."""
     is_undecided: Callable[[int], bool] = lambda _: False
     """Returns whether this node does not know yet if all members support a cluster version."""
+    range_deletions: LongReadLimit = field(default_factory=partial(LongReadLimit, at_once=DELETES_AT_ONCE))
 
-    def must_wait(self) -> bool:
-        """Return whether a write might need `catch_up` or `wait_for_room`."""
-        return bool(self.alarms()) or self.is_making_room()
+    def admits(self, size: int) -> bool:
+        """Return whether valid puts of this total size certainly pass `try_admit`, which may then be skipped."""
+        if size > self.request_bytes_max or (self.space is not None and self.space.is_near()):
+            return False
+        return not (self.is_full() or self.is_making_room() or self.alarms())
 
-    async def catch_up(self, node: Node, *, timeout_s: float) -> None:
-        """If an alarm is active, wait until this node has applied all acknowledged changes, because the alarm might
-        have been cleared. Without a quorum, the alarm stays in effect. Call this before the checks.
-        """
-        if self.alarms():
-            with suppress(Unavailable, DeadlineExceeded):
-                await node.read(lambda _: None, timeout_s=timeout_s / 2)
-
-    def room_deadline(self, timeout_s: float) -> float | None:
-        """Return until when the writes of a call may `wait_for_room`, or None if they need not."""
-        return asyncio.get_running_loop().time() + timeout_s / 2 if self.is_making_room() else None
-
-    async def wait_for_room(self, operation: str, request: Message, deadline: float) -> None:
-        """Wait for the compaction, unless even a full store would accept this operation. Call this before the checks.
-
-        Raises:
-            ResourceExhausted: there is no room at the deadline.
-        """
-        if self.space is None or not (operation == "lease_grant" or CLIENT_COMMANDS[operation].adds_data(request)):
-            return
-        if not ((operation in WITH_RESERVE or getattr(request, "usesReserve", False)) and self.has_reserve()):
-            await self.space.wait_for_room(deadline)
-
-    async def wait_for_eviction(self, commands: Iterable[store_pb2.Command], *, timeout_s: float) -> None:
-        """Delay small evictable values that arrive faster than they are evicted. Call this while `is_evicting`."""
-        puts = (put for command in commands for put in _puts_of(command) if put.lease in EVICTABLE_LEASES)
-        sizes = [put.ByteSize() for put in puts if len(put.value) <= SMALL_BYTES_MAX]
-        if sizes and self.space is not None:
-            await self.space.admit_small(len(sizes), sum(sizes), timeout_s=min(timeout_s / 4, EVICTION_WAIT_MAX_S))
-
-    def check(self, command: store_pb2.Command) -> bool:
-        """Raise the same errors as etcd if a command is not allowed. This removes `usesReserve` from the command, because
-        a member of an earlier release would log a repetition of it without that field.
-
-        Returns:
-            Whether a worker adds data with it. Call `note_worker` if it is then accepted.
+    def validate(self, command: store_pb2.Command) -> None:
+        """Raise the same errors as etcd if a client may not send this command.
 
         Raises:
             InvalidArgument: the request is malformed or too large.
-            DataLoss: the command writes, although the data of a member differs from that of the others.
-            ResourceExhausted: the command might add data, although the database is full.
-            Unavailable: see `check_keys`.
+            Unavailable: the cluster is new or has just been upgraded, and it is not known yet whether all members
+                support such a long key.
         """
-        operation = command.WhichOneof("operation")
         validate.check_command(command, self.txn_ops_max)
-        if uses_reserve := operation == "txn" and command.txn.usesReserve:
-            command.txn.usesReserve = False
         size = command.ByteSize()
-        self.check_size(size)
+        if size > self.request_bytes_max:
+            raise InvalidArgument(REQUEST_TOO_LARGE)
         if size > KEY_BYTES_MAX and self.is_undecided(LONG_KEYS):
-            self.check_keys(command.put.key if operation == "put" else _longest_key_put(command.txn))
-        if CLIENT_COMMANDS[operation].adds_data(getattr(command, operation)):
-            self.check_room(uses_reserve=uses_reserve or operation in WITH_RESERVE)
-            if self.space is not None and size > SMALL_BYTES_MAX and not uses_reserve and _may_be_dropped(command):
-                self.space.admit_large(size)
-            return operation == "claim" or (uses_reserve and not _takes_lock(command.txn))
-        if self.alarms() and not _only_reads(command):
-            self.check_sound()
-        return False
+            longest = command.put.key or _longest_key_put(command.txn)
+            if len(longest) > KEY_BYTES_MAX:
+                raise Unavailable(LONG_KEYS_UNDECIDED.format(limit=KEY_BYTES_MAX), outcome=Outcome.NOT_APPLIED)
+
+    def try_admit(self, command: store_pb2.Command) -> bool:
+        """Admit a valid command and return True, or return False if it must wait.
+
+        Raises:
+            DataLoss, ResourceExhausted, Unavailable: see `admit`. Waiting would not help.
+        """
+        try:
+            self._check(command)
+        except RequestError:
+            if self.alarms() or self.is_making_room():
+                return False
+            raise
+        if self.space is not None and self.space.is_near():
+            sizes = _small_evictable_sizes(command)
+            if sizes and not self.space.try_admit_small(sum(sizes)):
+                return False
+        self._accept(command)
+        return True
+
+    async def admit(self, node: Node, command: store_pb2.Command, context: Context) -> None:
+        """Admit a valid command. A wait takes at most half of the remaining time.
+
+        Raises:
+            ResourceExhausted: the command might add data, although the database is full.
+            DataLoss: the command writes, although the data of a member differs from that of the others.
+            Unavailable: this member's data is wrong, but the others still serve.
+        """
+        if not self.try_admit(command):
+            await self._wait(node, [command], context)
+            self._check(command)
+            self._accept(command)
+
+    async def admit_later(
+        self, node: Node, commands: Sequence[store_pb2.Command], context: Context
+    ) -> list[RequestError | None]:
+        """Like `admit`, for commands that `try_admit` has not admitted. Returns the error of each; None if admitted."""
+        await self._wait(node, commands, context)
+        errors: list[RequestError | None] = []
+        for command in commands:
+            try:
+                self._check(command)
+                self._accept(command)
+                errors.append(None)
+            except RequestError as error:
+                errors.append(as_result(error))
+        return errors
+
+    async def submit_deletions(
+        self, node: Node, commands: bytes, count: int, context: Context, *, operations: int = 0
+    ) -> Sequence[Any]:
+        """Like `submit`, for admitted commands that include a range deletion. They first wait for a slot.
+
+        Raises:
+            ResourceExhausted: no slot became free in half of the remaining time.
+        """
+        with self.range_deletions.turn(context.timeout_s) as slot:
+            await slot.come()
+            return await submit(node, commands, count, context, operations=operations)
 
     def note_worker(self) -> None:
+        """Call this when a command for which `is_from_worker` holds has succeeded."""
         if self.space is not None:
             self.space.note_worker()
 
-    def admits(self, size: int) -> bool:
-        """Return whether `check` certainly accepts all plain puts of a batch that has `size` bytes."""
-        if size > SMALL_BYTES_MAX and self.is_evicting():
-            return False
-        return size <= self.request_bytes_max and not (self.is_full() or self.is_making_room() or self.alarms())
-
-    def is_evicting(self) -> bool:
-        """Return whether `check` might refuse large evictable values."""
-        return self.space is not None and self.space.is_near()
-
-    def check_size(self, size: int) -> None:
-        """Raises InvalidArgument if the command is too large."""
-        if size > self.request_bytes_max:
-            raise InvalidArgument(REQUEST_TOO_LARGE)
-
-    def check_keys(self, longest: bytes) -> None:
-        """Check whether all members support the longest key that a command writes.
-
-        Raises:
-            Unavailable: the cluster is new or has just been upgraded, and it is not known yet whether all members
-                support such long keys.
-        """
-        if len(longest) > KEY_BYTES_MAX and self.is_undecided(LONG_KEYS):
-            raise Unavailable(LONG_KEYS_UNDECIDED.format(limit=KEY_BYTES_MAX), outcome=Outcome.NOT_APPLIED)
-
-    def check_room(self, *, uses_reserve: bool = False) -> None:
-        """Check whether a write is allowed to add data to the database.
+    def _check(self, command: store_pb2.Command) -> None:
+        """Raise an error if the state of the store forbids a command.
 
         The leader refuses new data as soon as its database exceeds the limit. It also raises the alarm NOSPACE
         (`space`), which makes the others refuse. An alarm that an operator has raised leaves no reserve.
-
-        Raises:
-            DataLoss, ResourceExhausted: see `check`.
         """
         alarms = self.alarms()
-        if alarms:  # Usually, there are no alarms, and the check can be skipped.
-            self.check_sound()
-        if self.is_full() or (alarms and self._is_on(rpc_pb2.NOSPACE)):
-            is_excepted = uses_reserve and all(one.by_itself for one in alarms) and self.has_reserve()
-            if not is_excepted:
+        if not (alarms or self.is_full() or self.is_making_room()):
+            return
+        kinds = {alarm.kind for alarm in alarms}
+        if rpc_pb2.CORRUPT in kinds and not _only_reads(command):
+            raise Unavailable(CORRUPT, outcome=Outcome.NOT_APPLIED) if self.is_outvoted() else DataLoss(CORRUPT)
+        lacks_room = rpc_pb2.NOSPACE in kinds or self.is_full() or self.is_making_room()
+        if lacks_room and _adds_data(command):
+            has_reserve = all(alarm.by_itself for alarm in alarms) and self.has_reserve()
+            if not (has_reserve and _uses_reserve(command)):
                 raise ResourceExhausted(NO_SPACE)
 
-    def check_sound(self) -> None:
-        """Raises DataLoss if the data of a member differs from that of the others; Unavailable if those still serve."""
-        if self._is_on(rpc_pb2.CORRUPT):
-            raise Unavailable(CORRUPT, outcome=Outcome.NOT_APPLIED) if self.is_outvoted() else DataLoss(CORRUPT)
+    def _accept(self, command: store_pb2.Command) -> None:
+        """Take room for large evictable values, or raise ResourceExhausted. Then prepare the command for the log."""
+        if command.txn.usesReserve:
+            # A member of an earlier release would log a repetition of the command without this field.
+            command.txn.usesReserve = False
+        elif self.space is not None and self.space.is_near() and _may_be_dropped(command):
+            self.space.admit_large(command.ByteSize())
 
-    def _is_on(self, kind: int) -> bool:
-        return any(alarm.kind == kind for alarm in self.alarms())
+    async def _wait(self, node: Node, commands: Sequence[store_pb2.Command], context: Context) -> None:
+        """Wait until the commands might be accepted. Half of the time remains for applying them."""
+        timeout_s = context.timeout_s
+        waiting = context.with_timeout(timeout_s / 2)
+        if self.space is not None and self.space.is_near():
+            sizes = [size for command in commands for size in _small_evictable_sizes(command)]
+            if sizes:
+                await self.space.admit_small(len(sizes), sum(sizes), timeout_s=min(timeout_s / 4, EVICTION_WAIT_MAX_S))
+        if self.alarms():
+            # The alarm might have been cleared by an entry that this node has not applied. Without a quorum, it stays.
+            with suppress(Unavailable, DeadlineExceeded):
+                await node.read(lambda _: None, timeout_s=waiting.timeout_s)
+        if self.space is not None:
+            await self.space.wait_for_room(waiting.timeout_s)
+
+
+def is_from_worker(command: store_pb2.Command) -> bool:
+    """Return whether a worker adds data with this command. Admitting a command removes the evidence."""
+    if command.txn.usesReserve:
+        return _adds_data(command) and not _takes_lock(command.txn)
+    return command.HasField("claim")
+
+
+def _adds_data(command: store_pb2.Command) -> bool:
+    operation: str = command.WhichOneof("operation")
+    if operation in CLIENT_COMMANDS:
+        return CLIENT_COMMANDS[operation].adds_data(getattr(command, operation))
+    return operation == "lease_grant"
+
+
+def _uses_reserve(command: store_pb2.Command) -> bool:
+    if command.WhichOneof("operation") in WITH_RESERVE:
+        return True
+    return command.txn.usesReserve or command.lease_grant.usesReserve
+
+
+def _small_evictable_sizes(command: store_pb2.Command) -> list[int]:
+    puts = (put for put in _puts_of(command) if put.lease in EVICTABLE_LEASES)
+    return [put.ByteSize() for put in puts if len(put.value) <= SMALL_BYTES_MAX]
 
 
 def _puts_of(command: store_pb2.Command) -> list[rpc_pb2.PutRequest]:

@@ -48,6 +48,11 @@ class LongReadLimit:
         self._untaken_bytes = untaken_bytes
         self._places = asyncio.Semaphore(at_once)
 
+    @property
+    def is_full(self) -> bool:
+        """Whether another operation would have to wait for a slot."""
+        return self._places.locked()
+
     def turn(self, timeout_s: float) -> Turn:
         """Return a context manager for one long operation. The timeout includes the wait for its start."""
         return Turn(self._places, self._untaken_bytes, timeout_s)

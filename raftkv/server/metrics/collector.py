@@ -127,7 +127,7 @@ class NodeCollector(Collector):
         yield _gauge("etcd_server_proposals_committed_total", raft.commit_index)
         yield _gauge("etcd_server_proposals_applied_total", raft.applied_index)
         yield _gauge("etcd_server_proposals_pending", node.proposals_pending)
-        yield _counter("etcd_server_proposals_failed_total", node.proposals_failed)
+        yield _counter("etcd_server_proposals_failed_total", self._sources.services.call_counts.failed_writes)
         yield _plain_counter("etcd_server_health_success", self._health.health_successes)
         yield _plain_counter("etcd_server_health_failures", self._health.health_failures)
         yield _labelled("etcd_server_id", "server_id", f"{raft.node_id:x}")
@@ -213,7 +213,7 @@ class NodeCollector(Collector):
             started.add_metric(values, counts.started)
             received.add_metric(values, counts.received)
             sent.add_metric(values, counts.sent)
-            if counts.durations.total_s:
+            if any(counts.durations.counts):
                 took.add_metric(values, _buckets(counts.durations), counts.durations.total_s)
             for code, count in ({Code.OK: 0} | counts.handled).items():
                 handled.add_metric((CODE_NAMES[code], *values), count)

@@ -15,7 +15,7 @@ HELP = {
     "etcd_server_proposals_committed_total": "Index of the last log entry known to be committed.",
     "etcd_server_proposals_applied_total": "Index of the last log entry applied.",
     "etcd_server_proposals_pending": "Client writes on this member that are waiting for a response.",
-    "etcd_server_proposals_failed_total": "Client writes on this member that failed, or whose outcome is unknown.",
+    "etcd_server_proposals_failed_total": "Client writes that this member refused, or whose outcome is unknown.",
     "etcd_server_health_success": "Number of successful health checks.",
     "etcd_server_health_failures": "Number of failed health checks.",
     "etcd_server_id": "This member's id in hexadecimal, as a label; the value is 1.",

@@ -12,6 +12,7 @@ from raftkv.server.auth.authentication import gate_of
 from raftkv.server.auth.password_work import PasswordWork
 from raftkv.server.background.corruption import binding, outvoted
 from raftkv.server.backup_reports import BackupReports
+from raftkv.server.calls.counts import CallCounts
 from raftkv.server.calls.dispatch import Services
 from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
@@ -85,8 +86,15 @@ class AllServices:
         ttl_s = min_ttl_s(
             election_timeout_ms=config.election_timeout_ms, heartbeat_interval_ms=config.heartbeat_interval_ms
         )
+        counts = CallCounts()
         self._store = StoreService(
-            node, limits, turns, gate.audit, min_ttl_s=ttl_s, cluster_version=lambda: parts.versions.present
+            node,
+            limits,
+            turns,
+            gate.audit,
+            counts=counts,
+            min_ttl_s=ttl_s,
+            cluster_version=lambda: parts.versions.present,
         )
         timeout_s = TIMEOUT_BASE_S + 2 * max(config.election_timeout_ms / 1000, ELECTION_TIMEOUT_MIN_S)
         self._batches = BatchStreams(self._store.batch, self._store.begin_lone)
@@ -155,6 +163,7 @@ class AllServices:
             patient=frozenset({paths.LOCK, paths.CAMPAIGN}),
             timeout_s=timeout_s,
             others=HEALTH_METHODS,
+            call_counts=counts,
         )
 
     def withhold_data(self, is_wrong: bool) -> None:

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+import time
+from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import Any
 
@@ -36,11 +38,12 @@ from raftkv.pb.encode_responses import answer_head, put_answers
 from raftkv.pb.fast_parse import plain_key
 from raftkv.server.audit import AuditLog
 from raftkv.server.calls.context import Context
+from raftkv.server.calls.counts import CallCounts
 from raftkv.server.calls.dispatch import Serve
-from raftkv.server.calls.limits import Limits
-from raftkv.server.calls.long_reads import LongReadLimit, Turn
+from raftkv.server.calls.limits import Limits, is_from_worker
+from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit, Turn, let_writes_pass
 from raftkv.server.calls.ranges import SHORT_GETS_MAX, RangeReading
-from raftkv.server.calls.responses import header, header_bytes, submit_command
+from raftkv.server.calls.responses import header, header_bytes, submit, submit_command
 from raftkv.state.auth import Caller
 from raftkv.state.lease.validate import granted_ttl_s
 from raftkv.state.machine import StateMachine
@@ -62,6 +65,29 @@ QUIET_S = 0.05
 SEND_AWAY_MAX_S = 0.4
 
 
+@dataclass(slots=True)
+class _Steps:
+    """The positions of a batch's commands, by their next step."""
+
+    reads: list[int] = field(default_factory=list)
+    local_reads: list[int] = field(default_factory=list)
+    writes: list[int] = field(default_factory=list)
+    waiting_writes: list[int] = field(default_factory=list)
+    """Not admitted yet. They must not delay the other writes."""
+    waiting_deletions: list[int] = field(default_factory=list)
+    """Admitted range deletions for which no slot is free."""
+    of_workers: list[int] = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class _Part:
+    """Writes of a batch that are submitted together. `weight` is the time to apply them, in plain puts."""
+
+    positions: list[int] = field(default_factory=list)
+    weight: int = 0
+    deletes_range: bool = False
+
+
 class StoreService:
     """Processes batches, and opens sessions. `batch_stream.py` receives the batches, and sends the responses."""
 
@@ -72,6 +98,7 @@ class StoreService:
         turns: LongReadLimit,
         audit: AuditLog | None = None,
         *,
+        counts: CallCounts | None = None,
         min_ttl_s: int = 1,
         cluster_version: Callable[[], int] = lambda: 0,
     ) -> None:
@@ -79,6 +106,7 @@ class StoreService:
         self._cluster_version = cluster_version
         self._node = node
         self._audit = audit
+        self._counts = counts or CallCounts()
         self._limits = limits
         self._turns = turns
         self._asked_at = 0.0
@@ -103,9 +131,11 @@ class StoreService:
         `respond` gets the response, possibly before this call returns.
         """
         node, limits, serving = self._node, self._limits, self._node.serving
-        is_calm = self._audit is None and not (serving.is_stopping or serving.reason or limits.is_evicting())
-        if not (is_calm and len(raw) <= LONE_BYTES_MAX and limits.admits(len(raw))):
+        if self._audit is not None or serving.is_stopping or serving.reason:
             return None
+        if len(raw) > min(LONE_BYTES_MAX, limits.request_bytes_max):
+            return None
+        began = time.monotonic()
         try:
             request = _parse(raw)
         except RequestError:
@@ -115,10 +145,11 @@ class StoreService:
 
         def complete(answers: Sequence[Any] | RequestError) -> None:
             answers = [answers] if isinstance(answers, RequestError) else answers
+            self._counts.add_batch(request.commands, answers, time.monotonic() - began)
             respond([*_respond(node, request, answers, limits), _version_field(self._cluster_version())])
 
         caller, timeout_s = context.caller, context.timeout_s
-        if plain_puts(request, raw) is not None:
+        if plain_puts(request, raw) is not None and limits.admits(len(raw)):
             commands = request.SerializeToString()
             return node.submit_then(
                 commands, 1, complete, caller=caller, timeout_s=timeout_s, connection=context.address
@@ -135,64 +166,88 @@ class StoreService:
         Raises:
             InvalidArgument: the batch has more than BATCH_COMMANDS_MAX commands, and none was applied. A batch becomes
                 one log entry, and applying a larger entry would block every node for too long.
+            Unavailable: this node stops or has no leader, and nothing was applied.
         """
+        began = time.monotonic()
+        try:
+            request = _parse(raw)
+        except RequestError as error:
+            self._counts.add(None, error.code, time.monotonic() - began)
+            raise
+        known: list[Any] = [None] * len(request.commands)
+        answers: Sequence[Any] = known
+        try:
+            self._check_serving(request)
+            if self._limits.admits(len(raw)) and plain_puts(request, raw) is not None:
+                answers = await self._put_all(request, context)
+            else:
+                await self._execute(request, known, context)
+        except BaseException as error:
+            # If the client has disconnected, its writes might be applied nevertheless.
+            self._record(request, [error if answer is None else answer for answer in known], context, began)
+            raise
+        self._record(request, answers, context, began)
+        return [*_respond(self._node, request, answers, self._limits), _version_field(self._cluster_version())]
+
+    def _check_serving(self, request: store_pb2.BatchRequest) -> None:
         if self._node.serving.is_stopping:
             self._asked_at = asyncio.get_running_loop().time()
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
-        request = _parse(raw)
-        if self._limits.is_evicting():
-            await self._limits.wait_for_eviction(request.commands, timeout_s=context.timeout_s)
         # raftkv's client repeats the batch until its deadline, and then knows that nothing was applied.
         if self._node.serving.is_cut_off and not any(command.range.serializable for command in request.commands):
             raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
-        if self._audit is None and self._limits.admits(len(raw)) and plain_puts(request, raw) is not None:
-            return await self._put_all(request, context)
-        if not all(command.HasField("range") for command in request.commands):
-            await self._limits.catch_up(self._node, timeout_s=context.timeout_s)
-        answers: list[Any] = [None] * len(request.commands)
-        writes: list[int] = []
-        reads: list[int] = []
-        local_reads: list[int] = []
-        of_workers: list[int] = []
-        deadline = self._limits.room_deadline(context.timeout_s)
-        for position, command in enumerate(request.commands):
-            try:
-                if deadline and (operation := command.WhichOneof("operation")) in CLIENT_COMMANDS:
-                    await self._limits.wait_for_room(operation, getattr(command, operation), deadline)
-                if self._limits.check(command):
-                    of_workers.append(position)
-                if first_version := CLIENT_COMMANDS[command.WhichOneof("operation")].first_version:
-                    self._prepare_compound(command, first_version)
-            except RequestError as error:
-                answers[position] = as_result(error)
-                continue
-            if command.HasField("range"):
-                (local_reads if command.range.serializable else reads).append(position)
-            else:
-                writes.append(position)
-        room = Allowance(ANSWERS_BYTES_MAX)
-        work: list[Coroutine[Any, Any, None]] = []
-        if writes:
-            work.append(self._write(request, writes, answers, context))
-        if reads:
-            work.append(self._read(request, reads, answers, context, room, self._node.read))
-        if local_reads:
-            work.append(self._read(request, local_reads, answers, context, room, self._node.read_local))
-        try:
-            if len(work) == 1:
-                await work[0]  # Most batches contain only one kind of operation, and need no additional task.
-            else:
-                await asyncio.gather(*work)
-        except asyncio.CancelledError:
-            if self._audit is not None:  # The client has disconnected, but its writes might be applied nevertheless.
-                results = [asyncio.CancelledError() if answer is None else answer for answer in answers]
-                self._audit.note_commands(request.commands, results, context)
-            raise
-        if of_workers and not all(isinstance(answers[position], RequestError) for position in of_workers):
-            self._limits.note_worker()
+
+    def _record(self, request: store_pb2.BatchRequest, answers: Sequence[Any], context: Context, began: float) -> None:
+        """Count and audit each command as if it had been a call of its own."""
+        self._counts.add_batch(request.commands, answers, time.monotonic() - began)
         if self._audit is not None:
             self._audit.note_commands(request.commands, answers, context)
-        return [*_respond(self._node, request, answers, self._limits), _version_field(self._cluster_version())]
+
+    async def _execute(self, request: store_pb2.BatchRequest, answers: list[Any], context: Context) -> None:
+        """Set the answer to each command."""
+        steps = self._next_steps(request, answers)
+        room = Allowance(ANSWERS_BYTES_MAX)
+        work: list[Coroutine[Any, Any, None]] = []
+        if steps.writes:
+            work.append(self._write(request, steps.writes, answers, context))
+        if steps.waiting_writes:
+            work.append(self._write_later(request, steps.waiting_writes, answers, context))
+        if steps.waiting_deletions:
+            work.append(self._write(request, steps.waiting_deletions, answers, context))
+        if steps.reads:
+            work.append(self._read(request, steps.reads, answers, context, room, self._node.read))
+        if steps.local_reads:
+            work.append(self._read(request, steps.local_reads, answers, context, room, self._node.read_local))
+        if len(work) == 1:
+            await work[0]  # Most batches contain only one kind of operation, and need no additional task.
+        else:
+            await asyncio.gather(*work)
+        if steps.of_workers and not all(isinstance(answers[position], RequestError) for position in steps.of_workers):
+            self._limits.note_worker()
+
+    def _next_steps(self, request: store_pb2.BatchRequest, answers: list[Any]) -> _Steps:
+        """Validate and admit the commands, without waiting. Sets the answers to those that are refused."""
+        limits, steps = self._limits, _Steps()
+        for position, command in enumerate(request.commands):
+            try:
+                limits.validate(command)
+                operation = command.WhichOneof("operation")
+                if operation == "range":
+                    (steps.local_reads if command.range.serializable else steps.reads).append(position)
+                    continue
+                if first_version := CLIENT_COMMANDS[operation].first_version:
+                    self._prepare_compound(command, first_version)
+                if is_from_worker(command):
+                    steps.of_workers.append(position)
+                if not limits.try_admit(command):
+                    steps.waiting_writes.append(position)
+                elif operation == "delete_range" and command.delete_range.range_end and limits.range_deletions.is_full:
+                    steps.waiting_deletions.append(position)
+                else:
+                    steps.writes.append(position)
+            except RequestError as error:
+                answers[position] = as_result(error)
+        return steps
 
     def _prepare_compound(self, command: store_pb2.Command, first_version: int) -> None:
         """Keep a command out of the log unless all members can apply it, and settle the TTL of its lease."""
@@ -210,43 +265,40 @@ class StoreService:
         request.salt = secrets.randbits(64)
         return await submit_command(self._node, store_pb2.Command(open_session=request), context)
 
-    async def _put_all(self, request: store_pb2.BatchRequest, context: Context) -> list[bytes]:
-        """Process a batch of plain puts, which need no further checks."""
+    async def _put_all(self, request: store_pb2.BatchRequest, context: Context) -> Sequence[Any]:
+        """Return the answers to a batch of plain puts, which need no further checks."""
         count = len(request.commands)
         try:
-            answers = await self._node.submit(
-                request.SerializeToString(),
-                count,
-                caller=context.caller,
-                timeout_s=context.timeout_s,
-                connection=context.address,
-            )
+            return await submit(self._node, request.SerializeToString(), count, context)
         except RequestError as error:
-            answers = [as_result(error)] * count
-        return [*_respond(self._node, request, answers, self._limits), _version_field(self._cluster_version())]
+            return [as_result(error)] * count
+
+    async def _write_later(
+        self, request: store_pb2.BatchRequest, positions: list[int], answers: list[Any], context: Context
+    ) -> None:
+        commands = [request.commands[position] for position in positions]
+        errors = await self._limits.admit_later(self._node, commands, context)
+        for position, error in zip(positions, errors, strict=True):
+            answers[position] = error
+        admitted = [position for position in positions if answers[position] is None]
+        if admitted:
+            await self._write(request, admitted, answers, context)
 
     async def _write(
         self, request: store_pb2.BatchRequest, positions: list[int], answers: list[Any], context: Context
     ) -> None:
-        parts = list(_parts(request, positions))
+        parts = _parts(request, positions)
         if len(parts) > 1:  # One log entry with so many commands would take too long to apply.
-            await asyncio.gather(*(self._write(request, part, answers, context) for part, _ in parts))
+            await asyncio.gather(*(self._write(request, part.positions, answers, context) for part in parts))
             return
-        ((_, weight),) = parts
+        (part,) = parts
         if len(positions) == len(request.commands):
             batch = request
         else:
             batch = store_pb2.BatchRequest(commands=[request.commands[position] for position in positions])
+        send = self._limits.submit_deletions if part.deletes_range else submit
         try:
-            commands = batch.SerializeToString()
-            results = await self._node.submit(
-                commands,
-                len(positions),
-                caller=context.caller,
-                timeout_s=context.timeout_s,
-                operations=weight,
-                connection=context.address,
-            )
+            results = await send(self._node, batch.SerializeToString(), len(positions), context, operations=part.weight)
         except RequestError as error:
             results = [as_result(error)] * len(positions)
         for position, result in zip(positions, results, strict=True):
@@ -267,6 +319,8 @@ class StoreService:
         could wait for each other forever. Only the first step needs a confirmation by a quorum, because later steps
         read the same state or a newer one.
         """
+        began = time.monotonic()
+        has_large_page = False
         with self._turns.turn(context.timeout_s) as turn:
             while positions:
                 ranges = [request.commands[position].range for position in positions[:JOB_GETS_MAX]]
@@ -277,9 +331,13 @@ class StoreService:
                 except RequestError as error:
                     readings = [as_result(error)] * len(positions)
                 for position, reading in zip(positions, readings, strict=False):
-                    answers[position] = await self._finish(reading, turn)
+                    answer = answers[position] = await self._finish(reading, turn)
+                    if type(answer) is bytes and len(answer) >= PAGE_BYTES:
+                        has_large_page |= bool(request.commands[position].range.range_end)
                 positions = positions[len(readings) :]
                 read = self._node.read_local
+        if has_large_page:
+            await let_writes_pass(self._node, time.monotonic() - began)
 
     async def _finish(self, reading: RangeReading | RequestError, turn: Turn) -> bytes | RequestError:
         if isinstance(reading, RequestError):
@@ -310,20 +368,22 @@ def _not_too_many(raw: bytes) -> store_pb2.BatchRequest:
     return request
 
 
-def _parts(request: store_pb2.BatchRequest, positions: list[int]) -> Iterator[tuple[list[int], int]]:
-    """Divide the writes of a batch into parts that take about as long as BATCH_COMMANDS_MAX plain puts. Yield each with
-    its weight in plain puts.
-    """
-    start = weight = 0
-    for end, position in enumerate(positions):
+def _parts(request: store_pb2.BatchRequest, positions: list[int]) -> list[_Part]:
+    """Divide the writes of a batch into parts that take about as long as BATCH_COMMANDS_MAX plain puts."""
+    part = _Part()
+    parts = [part]
+    for position in positions:
         command = request.commands[position]
         operation = command.WhichOneof("operation")
-        more = CLIENT_COMMANDS[operation].weight(getattr(command, operation))
-        if weight and weight + more > BATCH_COMMANDS_MAX:
-            yield positions[start:end], weight
-            start, weight = end, 0
-        weight += more
-    yield positions[start:], weight
+        weight = CLIENT_COMMANDS[operation].weight(getattr(command, operation))
+        if part.weight and part.weight + weight > BATCH_COMMANDS_MAX:
+            part = _Part()
+            parts.append(part)
+        part.positions.append(position)
+        part.weight += weight
+        if operation == "delete_range" and command.delete_range.range_end:
+            part.deletes_range = True
+    return parts
 
 
 def _ranges(machine: StateMachine, requests: list[rpc_pb2.RangeRequest], caller: Caller, room: Allowance) -> list[Any]:

@@ -13,7 +13,7 @@ from raftkv.command_table import txn_weight
 from raftkv.errors import InvalidArgument, Outcome, RequestError, request_error
 from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2, store_pb2
-from raftkv.pb.encode_requests import as_batch, command_bytes, command_head
+from raftkv.pb.encode_requests import as_batch, command_head
 from raftkv.pb.fast_parse import has_only_key_and_value, plain_key
 from raftkv.server.calls.call_groups import GroupHandler
 from raftkv.server.calls.context import Context
@@ -22,15 +22,12 @@ from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit, let_writes_pass
 from raftkv.server.calls.pace import Pace
 from raftkv.server.calls.ranges import READ_WEIGHT, SHORT_GETS_MAX, RangeReading
-from raftkv.server.calls.responses import answered, header_bytes, submit_all
+from raftkv.server.calls.responses import answered, header_bytes, submit, submit_all
 from raftkv.state.machine import StateMachine
+from raftkv.state.machine.plain_puts import is_plain
 from raftkv.state.mvcc import validate
 from raftkv.state.mvcc.commands import as_compare_and_put, is_readonly, is_serializable
 
-DELETES_AT_ONCE: Final = 16
-"""Maximum number of range deletions in flight. Once a deletion is in the log, it delays all later writes, and must be
-applied even if its client has disconnected.
-"""
 COMPARE_AND_PUT_BYTES_MAX: Final = 32 * 1024
 """Like `GROUPED_TXN_BYTES_MAX`, for a transaction that is about as much work as a put."""
 GROUPED_TXN_BYTES_MAX: Final = 4096
@@ -54,7 +51,6 @@ class KvService:
         self._node = node
         self._limits = limits
         self._turns = turns
-        self._deletes = LongReadLimit(at_once=DELETES_AT_ONCE)
         self._pace = Pace(LARGE_TXNS_AT_ONCE)
 
     def methods(self) -> dict[str, Serve]:
@@ -68,18 +64,18 @@ class KvService:
 
     def grouped(self) -> dict[str, GroupHandler[Any]]:
         """Return the handlers for requests that are grouped: puts, transactions, and gets and deletions of one key."""
-        submit = partial(submit_all, self._node)
+        submit_group = partial(submit_all, self._node)
         return {
             paths.RANGE: GroupHandler(
                 prepare_plain=plain_key, prepare=_get_of_one, read=StateMachine.gets, short_reads_max=SHORT_GETS_MAX
             ),
             paths.PUT: GroupHandler(
-                prepare_plain=self._unparsed_put, prepare=self._put_command, carry_out=submit, writes=True
+                prepare_plain=self._unparsed_put, prepare=self._put_command, carry_out=submit_group, writes=True
             ),
-            paths.DELETE_RANGE: GroupHandler(prepare=self._delete_of_one, carry_out=submit, writes=True),
+            paths.DELETE_RANGE: GroupHandler(prepare=self._delete_of_one, carry_out=submit_group, writes=True),
             paths.TXN: GroupHandler(
                 prepare=self._txn_command,
-                carry_out=submit,
+                carry_out=submit_group,
                 read=StateMachine.read_txns,
                 short_reads_max=SHORT_GETS_MAX // GROUPED_READS_MAX,
                 writes=True,
@@ -112,83 +108,26 @@ class KvService:
         return reading.response + header_bytes(self._node, reading.revision)
 
     async def put(self, request: rpc_pb2.PutRequest, context: Context) -> Any:
-        await self._limits.catch_up(self._node, timeout_s=context.timeout_s)
-        if deadline := self._limits.room_deadline(context.timeout_s):
-            await self._limits.wait_for_room("put", request, deadline)
-        return await self._submit(self._checked(put=request), context)
-
-    def _put_command(self, request: rpc_pb2.PutRequest) -> bytes | None:
-        """A faster version of `_checked(put=request)`, which saves 3 µs, a tenth of the time of a put with a lease.
-        Returns None if the put might be refused, so that it is processed alone.
-        """
-        validate.check_put(request)
-        self._limits.check_keys(request.key)
-        if self._limits.must_wait() or self._limits.is_evicting():
-            return None
-        put = request.SerializeToString()
-        self._limits.check_size(command_bytes("put", len(put)))
-        self._limits.check_room()
-        return command_head("put", len(put)) + put
-
-    def _unparsed_put(self, raw: bytes) -> bytes | None:
-        """Convert a serialized put to a command, unless it has options or might be refused."""
-        if not has_only_key_and_value(raw):
-            return None
-        commands = command_head("put", len(raw)) + raw
-        return commands if self._limits.admits(len(commands)) else None
-
-    def _delete_of_one(self, request: rpc_pb2.DeleteRangeRequest) -> bytes | None:
-        return None if request.range_end or self._limits.alarms() else self._checked(delete_range=request)
-
-    def _txn_command(self, request: rpc_pb2.TxnRequest) -> bytes | rpc_pb2.TxnRequest | None:
-        """Return a command for a txn that writes, or the txn itself if it only reads; None if it might take long."""
-        # While these variables exist, protobuf reuses their objects instead of creating new ones.
-        success, failure, compares = request.success, request.failure, request.compare
-        if as_compare_and_put(request) and _only_gets(failure, 1) and not request.usesReserve:
-            # This txn is valid. Its general checks would take ten times as long as recognizing it.
-            txn = request.SerializeToString()
-            commands = command_head("txn", len(txn)) + txn
-            if self._limits.admits(len(commands)):
-                return commands
-        if (size := request.ByteSize()) > GROUPED_TXN_BYTES_MAX:
-            return None
-        if _is_short_read(compares, success[:] + failure[:], min(GROUPED_READS_MAX, self._limits.txn_ops_max)):
-            self._limits.check_size(size)
-            return request
-        if txn_weight(request) > GROUPED_WEIGHT_MAX or self._limits.must_wait():
-            return None
-        command = self._checked(txn=request)
-        return None if is_readonly(request) else command
+        return await self._write(self._valid_command(put=request), context)
 
     async def delete_range(self, request: rpc_pb2.DeleteRangeRequest, context: Context) -> Any:
-        await self._limits.catch_up(self._node, timeout_s=context.timeout_s)
-        commands = self._checked(delete_range=request)
-        if not request.range_end:
-            return await self._submit(commands, context)
-        with self._deletes.turn(context.timeout_s) as turn:
-            await turn.come()
-            return await self._submit(commands, context)
+        return await self._write(self._valid_command(delete_range=request), context)
 
     async def txn(self, request: rpc_pb2.TxnRequest, context: Context) -> Any:
         weight = txn_weight(request)
         if weight > GROUPED_WEIGHT_MAX:
             await self._pace.turn()
-        if not (only_reads := is_readonly(request)):
-            await self._limits.catch_up(self._node, timeout_s=context.timeout_s)
-            if deadline := self._limits.room_deadline(context.timeout_s):
-                await self._limits.wait_for_room("txn", request, deadline)
-        commands = self._checked(txn=request)
-        if only_reads:
+        command = self._valid_command(txn=request)
+        if is_readonly(request):
             return await self._read(request, context, is_local=is_serializable(request), weight=READ_WEIGHT)
-        return await self._submit(commands, context, operations=weight)
+        return await self._write(command, context, operations=weight)
 
     async def compact(self, request: rpc_pb2.CompactionRequest, context: Context) -> Any:
         """With the option `physical`, respond only after this node has removed the compacted versions.
 
         If the deadline passes meanwhile, the outcome is unknown: the compaction is done, but old versions might remain.
         """
-        await self._limits.catch_up(self._node, timeout_s=context.timeout_s)
-        response = await self._submit(self._checked(compaction=request), context)
+        response = await self._write(self._valid_command(compaction=request), context)
         if request.physical:
             try:
                 await self._node.compacted(timeout_s=context.timeout_s)
@@ -196,30 +135,60 @@ class KvService:
                 raise request_error(error.code, error.message, outcome=Outcome.UNKNOWN) from None
         return response
 
-    def _checked(self, **operation: Message) -> bytes:
-        """Check an operation, and return it as a serialized BatchRequest with one command.
-
-        Raises:
-            InvalidArgument: the operation is malformed, too large, or nested too deeply.
-            ResourceExhausted: the database is full.
-        """
+    def _valid_command(self, **operation: Message) -> store_pb2.Command:
+        """Convert a request to a command. Raises the errors of `Limits.validate`."""
         try:
             command = store_pb2.Command(**operation)  # type: ignore[arg-type]  # One of the fields of its oneof.
         except DecodeError:
             raise InvalidArgument(validate.NESTED_TOO_DEEPLY) from None
-        self._limits.check(command)
-        return as_batch(command.SerializeToString())
+        self._limits.validate(command)
+        return command
 
-    async def _submit(self, commands: bytes, context: Context, *, operations: int = 1) -> Any:
-        (answer,) = await self._node.submit(
-            commands,
-            1,
-            caller=context.caller,
-            timeout_s=context.timeout_s,
-            operations=operations,
-            connection=context.address,
-        )
+    async def _write(self, command: store_pb2.Command, context: Context, *, operations: int = 1) -> Any:
+        await self._limits.admit(self._node, command, context)
+        send = self._limits.submit_deletions if command.delete_range.range_end else submit
+        (answer,) = await send(self._node, as_batch(command.SerializeToString()), 1, context, operations=operations)
         return answered(self._node, answer)
+
+    # Groups -----------------------------------------------------------------------------------------------------------
+    # These methods return a serialized BatchRequest with one admitted command. None falls back to the methods above.
+
+    def _unparsed_put(self, raw: bytes) -> bytes | None:
+        return self._fast_command("put", raw) if has_only_key_and_value(raw) else None
+
+    def _put_command(self, request: rpc_pb2.PutRequest) -> bytes | None:
+        # The fast path saves 3 µs, a tenth of the time of a put with a lease.
+        command = self._fast_command("put", request.SerializeToString()) if is_plain(request) else None
+        return command or self._admitted(self._valid_command(put=request))
+
+    def _delete_of_one(self, request: rpc_pb2.DeleteRangeRequest) -> bytes | None:
+        return None if request.range_end else self._admitted(self._valid_command(delete_range=request))
+
+    def _txn_command(self, request: rpc_pb2.TxnRequest) -> bytes | rpc_pb2.TxnRequest | None:
+        """A short txn that only reads is returned as it is. A txn that might take long joins no group."""
+        # While these variables exist, protobuf reuses their objects instead of creating new ones.
+        success, failure, compares = request.success, request.failure, request.compare
+        if as_compare_and_put(request) and _only_gets(failure, 1) and not request.usesReserve:
+            # This txn is valid. Its general checks would take ten times as long as recognizing it.
+            fast = self._fast_command("txn", request.SerializeToString())
+            if fast is not None:
+                return fast
+        if request.ByteSize() > min(GROUPED_TXN_BYTES_MAX, self._limits.request_bytes_max):
+            return None
+        if _is_short_read(compares, success[:] + failure[:], min(GROUPED_READS_MAX, self._limits.txn_ops_max)):
+            return request
+        if txn_weight(request) > GROUPED_WEIGHT_MAX:
+            return None
+        command = self._valid_command(txn=request)
+        return None if is_readonly(request) else self._admitted(command)
+
+    def _fast_command(self, operation: str, request: bytes) -> bytes | None:
+        """Admit a serialized request that is known to be valid, unless the store might refuse it."""
+        commands = command_head(operation, len(request)) + request
+        return commands if self._limits.admits(len(commands)) else None
+
+    def _admitted(self, command: store_pb2.Command) -> bytes | None:
+        return as_batch(command.SerializeToString()) if self._limits.try_admit(command) else None
 
 
 def _get_of_one(request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeRequest | None:

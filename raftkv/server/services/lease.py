@@ -27,7 +27,7 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.open_streams import OpenStreams
-from raftkv.server.calls.responses import answered, submit_all, submit_command
+from raftkv.server.calls.responses import answered, submit, submit_all, submit_command
 from raftkv.server.services.renewals import Renewals
 from raftkv.state.auth import Caller
 from raftkv.state.lease.clock import wall_clock_ms
@@ -131,11 +131,7 @@ class LeaseService:
     def grouped(self) -> dict[str, GroupHandler[Any]]:
         return {
             paths.LEASE_GRANT: GroupHandler(
-                prepare=lambda request: (
-                    None if request.countsStops or self._limits.must_wait() else self._grant_command(request)
-                ),
-                carry_out=partial(submit_all, self._node),
-                writes=True,
+                prepare=self._grant_in_group, carry_out=partial(submit_all, self._node), writes=True
             ),
             paths.LEASE_KEEP_ALIVE: GroupHandler(
                 prepare=lambda request: request.ID,
@@ -145,20 +141,24 @@ class LeaseService:
         }
 
     async def grant(self, request: rpc_pb2.LeaseGrantRequest, context: Context) -> Any:
-        await self._limits.catch_up(self._node, timeout_s=context.timeout_s)
+        ttl_s = granted_ttl_s(request.TTL, min_s=self._min_ttl_s)
         if request.countsStops and self._versions is not None:
             await self._versions.wait_for_first_raise()
-        if deadline := self._limits.room_deadline(context.timeout_s):
-            await self._limits.wait_for_room("lease_grant", request, deadline)
-        command = self._grant_command(request)
-        (answer,) = await self._node.submit(command, 1, caller=context.caller, timeout_s=context.timeout_s)
+        await self._limits.admit(self._node, store_pb2.Command(lease_grant=request), context)
+        (answer,) = await submit(self._node, self._grant_command(request, ttl_s), 1, context)
         return answered(self._node, answer)
 
-    def _grant_command(self, request: rpc_pb2.LeaseGrantRequest) -> bytes:
-        """Build the grant command. The ID and the minimum TTL are settled here, so all nodes apply the same values."""
+    def _grant_in_group(self, request: rpc_pb2.LeaseGrantRequest) -> bytes | None:
+        """Return the admitted command, or None if the grant might have to wait."""
         ttl_s = granted_ttl_s(request.TTL, min_s=self._min_ttl_s)
+        if request.countsStops:
+            return None
+        is_admitted = self._limits.admits(0) or self._limits.try_admit(store_pb2.Command(lease_grant=request))
+        return self._grant_command(request, ttl_s) if is_admitted else None
+
+    def _grant_command(self, request: rpc_pb2.LeaseGrantRequest, ttl_s: int) -> bytes:
+        """Build the grant command. The ID and the time are settled here, so all nodes apply the same values."""
         lease_id = request.ID or 1 + secrets.randbelow(ID_MAX)
-        self._limits.check_room(uses_reserve=request.usesReserve)
         granted = rpc_pb2.LeaseGrantRequest(TTL=ttl_s, ID=lease_id)
         version = self._versions.present if request.countsStops and self._versions is not None else 0
         if version >= PROFILES:
@@ -168,9 +168,9 @@ class LeaseService:
         return store_pb2.BatchRequest(commands=(store_pb2.Command(lease_grant=granted),)).SerializeToString()
 
     async def revoke(self, request: rpc_pb2.LeaseRevokeRequest, context: Context) -> Any:
-        await self._limits.catch_up(self._node, timeout_s=context.timeout_s)
-        self._limits.check_sound()
-        return await submit_command(self._node, store_pb2.Command(lease_revoke=request), context)
+        command = store_pb2.Command(lease_revoke=request)
+        await self._limits.admit(self._node, command, context)
+        return await submit_command(self._node, command, context)
 
     async def time_to_live(self, request: rpc_pb2.LeaseTimeToLiveRequest, context: Context) -> Any:
         found = await self._node.read(

@@ -12,6 +12,7 @@ from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.server.calls.limits import Limits
 from raftkv.server.profiles import profile_of
 from raftkv.server.space.keeper import SpaceKeeper
+from tests.server.gates import by_nobody
 from tests.server.profiles import profiles_of
 
 
@@ -87,7 +88,13 @@ async def test_if_room_comes_too_late_only_what_a_full_store_accepts_passes(
 ):
     keeper, capacity = await measured([], None)
     capacity.is_making_room = lambda: True
-    limits = Limits(request_bytes_max=100, txn_ops_max=10, space=keeper, has_reserve=lambda: has_reserve)
+    limits = Limits(
+        request_bytes_max=100,
+        txn_ops_max=10,
+        space=keeper,
+        is_making_room=lambda: True,
+        has_reserve=lambda: has_reserve,
+    )
 
     with pytest.raises(ResourceExhausted) if is_refused else nullcontext():
-        await limits.wait_for_room(operation, message, deadline=0)
+        await limits.admit(None, store_pb2.Command(**{operation: message}), by_nobody(0.01))

@@ -1,0 +1,190 @@
+"""Only a write that cannot be accepted yet waits, and its wait counts against its deadline."""
+
+import asyncio
+import time
+from contextlib import suppress
+from types import SimpleNamespace
+
+import pytest
+
+from raftkv.errors import TOO_MANY_REQUESTS, Code, RequestError
+from raftkv.node.health.serving import Serving
+from raftkv.pb import paths, rpc_pb2, store_pb2
+from raftkv.pb.evictable import EVICTABLE_LEASES
+from raftkv.server.calls.counts import CallCounts
+from raftkv.server.calls.limits import DELETES_AT_ONCE, Limits
+from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.services.batches import StoreService
+from raftkv.server.services.kv import KvService
+from tests.server.gates import by_nobody
+from tests.support import eventually
+
+TIMEOUT_S = 60.0
+PUT = store_pb2.Command(put={"key": b"put"})
+CACHED = store_pb2.Command(put={"key": b"cached", "lease": EVICTABLE_LEASES[0]})
+DELETION = store_pb2.Command(delete_range={"key": b"deleted"})
+RANGE_DELETION = store_pb2.Command(delete_range={"key": b"a", "range_end": b"b"})
+
+
+class Store:
+    """The services, with a node that records its submissions, and a keeper whose waits end when `has_room` is set."""
+
+    def __init__(self, *, is_making_room=False, is_evicting=False):
+        self.has_room = asyncio.Event()
+        self.applies = asyncio.Event()
+        self.applies.set()
+        self.waits = 0
+        self.keys = []
+        self.deadlines = []
+        self.counts = CallCounts()
+        self.serving = Serving(timeout_s=1)
+        raft = SimpleNamespace(node_id=1, term=1)
+        node = SimpleNamespace(serving=self.serving, submit=self._submit, cluster_id=1, raft=raft)
+        space = SimpleNamespace(
+            is_near=lambda: is_evicting,
+            try_admit_small=lambda _: False,
+            admit_small=self._wait,
+            wait_for_room=self._wait,
+        )
+        limits = Limits(
+            request_bytes_max=1000,
+            txn_ops_max=10,
+            space=space,
+            is_making_room=lambda: is_making_room and not self.has_room.is_set(),
+        )
+        self.kv = KvService(node, limits, LongReadLimit())
+        self.batches = StoreService(node, limits, LongReadLimit(), counts=self.counts)
+
+    async def _wait(self, *_, **__):
+        self.waits += 1
+        await self.has_room.wait()
+
+    async def _submit(self, commands, count, *, timeout_s, **_):
+        batch = store_pb2.BatchRequest.FromString(commands).commands
+        self.keys += [one.put.key or one.delete_range.key for one in batch]
+        self.deadlines.append(time.monotonic() + timeout_s)
+        await self.applies.wait()
+        return [rpc_pb2.PutResponse() if one.put.key else rpc_pb2.DeleteRangeResponse() for one in batch]
+
+    async def batch(self, *commands, timeout_s=TIMEOUT_S):
+        """Return the text of each command's error."""
+        raw = store_pb2.BatchRequest(commands=commands).SerializeToString()
+        pieces = await self.batches.batch(raw, by_nobody(timeout_s))
+        return [answer.failure.message for answer in store_pb2.BatchResponse.FromString(b"".join(pieces)).answers]
+
+    async def unary(self, command, timeout_s=TIMEOUT_S):
+        operation = command.WhichOneof("operation")
+        try:
+            await getattr(self.kv, operation)(getattr(command, operation), by_nobody(timeout_s))
+        except RequestError as error:
+            return [error.message]
+        return [""]
+
+
+@pytest.fixture(params=["unary", "batch"])
+def route(request):
+    return getattr(Store, request.param)
+
+
+async def test_the_wait_for_room_counts_against_the_deadline(route):
+    store = Store(is_making_room=True)
+    put = asyncio.create_task(route(store, PUT))
+    await eventually(lambda: store.waits)
+    latest = time.monotonic() + TIMEOUT_S
+    await asyncio.sleep(0.2)
+    store.has_room.set()
+
+    assert await put == [""]
+    assert store.deadlines[0] < latest + 0.19
+
+
+async def test_an_invalid_put_does_not_wait_for_room(route):
+    store = Store(is_making_room=True)
+
+    (error,) = await route(store, store_pb2.Command(put={}))
+
+    assert "key is not provided" in error
+    assert store.waits == 0
+
+
+@pytest.mark.parametrize(
+    ("state", "command"), [("is_making_room", PUT), ("is_evicting", CACHED)], ids=["room", "cache"]
+)
+async def test_a_waiting_write_does_not_delay_the_others_of_its_batch(state, command):
+    store = Store(**{state: True})
+
+    batch = asyncio.create_task(store.batch(command, DELETION))
+    await eventually(lambda: store.keys == [b"deleted"] and store.waits)
+    store.has_room.set()
+
+    assert await batch == ["", ""]
+
+
+async def test_only_evictable_values_wait_for_an_eviction(route):
+    store = Store(is_evicting=True)
+
+    cached = asyncio.create_task(route(store, CACHED))
+    await eventually(lambda: store.waits)
+    await route(store, PUT)
+    store.has_room.set()
+
+    assert await cached == [""]
+    assert store.keys == [b"put", b"cached"]
+
+
+async def test_a_group_takes_no_evictable_value_that_must_wait():
+    groups = Store(is_evicting=True).kv.grouped()
+    compare = {"key": b"cached", "target": "VERSION"}
+    txn = rpc_pb2.TxnRequest(compare=[compare], success=[{"request_put": CACHED.put}])
+
+    assert groups[paths.PUT].prepare(CACHED.put) is None
+    assert groups[paths.TXN].prepare(txn) is None
+    assert groups[paths.PUT].prepare(PUT.put) is not None
+
+
+async def test_range_deletions_of_all_routes_share_one_limit(route):
+    store = Store()
+    store.applies.clear()
+    routes = [store.unary, store.batch] * (DELETES_AT_ONCE // 2)
+    in_flight = asyncio.gather(*(send(RANGE_DELETION) for send in routes))
+    await eventually(lambda: len(store.keys) == DELETES_AT_ONCE)
+
+    refused = await route(store, RANGE_DELETION, timeout_s=0.02)
+    mixed = asyncio.create_task(store.batch(RANGE_DELETION, PUT))
+    await eventually(lambda: store.keys[DELETES_AT_ONCE:] == [b"put"])
+    store.applies.set()
+
+    assert refused == [TOO_MANY_REQUESTS]
+    assert await mixed == ["", ""]
+    assert await in_flight == [[""]] * DELETES_AT_ONCE
+
+
+async def test_a_batch_that_is_refused_whole_counts_each_command():
+    store = Store()
+    store.serving.is_stopping = True
+
+    with pytest.raises(RequestError):
+        await store.batch(PUT, PUT, DELETION)
+
+    assert store.counts.by_path[paths.PUT].handled == {Code.UNAVAILABLE: 2}
+    assert store.counts.failed_writes == 3
+
+
+async def test_the_commands_of_a_client_that_has_left_count_as_cancelled():
+    store = Store()
+    store.applies.clear()
+
+    with suppress(TimeoutError):
+        await asyncio.wait_for(store.batch(PUT, DELETION), 0.01)
+
+    assert store.counts.by_path[paths.PUT].handled == {Code.CANCELLED: 1}
+    assert store.counts.failed_writes == 0
+
+
+async def test_a_malformed_batch_counts_as_a_failed_call():
+    store = Store()
+
+    with pytest.raises(RequestError):
+        await store.batches.batch(b"\xff", by_nobody(TIMEOUT_S))
+
+    assert store.counts.by_path[paths.BATCHES].handled == {Code.INTERNAL: 1}
