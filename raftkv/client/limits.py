@@ -56,7 +56,7 @@ class Limits:
             tries to connect to the next endpoint, or again to its only one. It moves if the new connection answers
             first. It waits longer on a slow link and after slow responses, and less after a move to the leader.
         connect_timeout_s: time limit of the first attempt to connect, in seconds. It doubles after each timeout, up
-            to 8 s.
+            to 8 s. Meanwhile, the client dials again every one or two seconds, in case this connection hangs.
     """
 
     flights_max: int = 4

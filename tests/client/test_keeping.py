@@ -110,6 +110,7 @@ async def test_a_client_connects_although_that_takes_longer_than_its_first_time_
 @pytest.mark.long
 async def test_a_steady_slow_link_causes_no_new_connections(store, monkeypatch):
     monkeypatch.setattr("raftkv.client.transport.silence.SLOW_MEMORY_S", 0)
+    monkeypatch.setattr(Endpoint, "waits_s", lambda *_, **__: [WAIT_S])  # Count attempts, not their dials.
     with network_to([store.address]) as network:
         network.round_trip_s = 1.1
         limits = Limits(stall_s=1, connect_timeout_s=WAIT_S)

@@ -55,7 +55,7 @@ async def test_a_connection_that_succeeds_after_the_pool_was_closed_is_closed_to
 
     monkeypatch.setattr(Access, "dial", dial)
 
-    assert await pool.connect() is None
+    assert not await pool.open(store.address).connect()
     assert channel.is_gone
 
 

@@ -7,7 +7,7 @@
 
 A doubt only starts attempts to connect, one for each endpoint. The next endpoint is tried when the previous one has
 refused, or has not answered within `STAGGER_S`. The doubted address comes last, because a load balancer can lead it to
-another member. `silence.py` decides when to doubt, and `endpoint.py` paces the attempts.
+another member. `silence.py` decides when to doubt, and `endpoint.py` paces the attempts and their dials.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
-from typing import Final
+from typing import Any, Final
 
 from raftkv.client.limits import Limits
 from raftkv.client.operation import Operation, T
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
-from raftkv.client.transport.endpoint import Endpoint
+from raftkv.client.transport.endpoint import LIMIT_MAX_S, Endpoint
 from raftkv.client.transport.outcomes import CLOSED, CallFailed, too_late
 from raftkv.client.transport.silence import Silence
 from raftkv.errors import Outcome, Unavailable
@@ -37,6 +37,11 @@ STAGGER_S: Final = 0.15
 """If an endpoint has not answered after this time, the client tries the next endpoint in parallel."""
 HOLD_S: Final = 0.25
 """Maximum time for which new calls wait for the result of a doubt. A write to a hanging server might stay unknown."""
+DIALS_MAX: Final = 3
+"""An attempt keeps its first connection and the latest two, so each has at least two seconds to answer."""
+
+_Dials = dict[asyncio.Task[bool], Connection]
+"""The connections of an attempt, oldest first, by the tasks that return whether they have answered."""
 
 
 class Pool:
@@ -59,7 +64,8 @@ class Pool:
         self.on_replaced: Callable[[Connection, bool], None] = lambda *_: None
         self._limits = limits
         self._access = access
-        self._endpoints = endpoints or {address: Endpoint(address) for address in self.addresses}
+        is_only = len(self.addresses) == 1
+        self._endpoints = endpoints or {address: Endpoint(address, is_only=is_only) for address in self.addresses}
         self._next = 0
         self._attempts: dict[str, asyncio.Task[None]] = {}
         self._has_tried = False
@@ -68,7 +74,7 @@ class Pool:
         self._hold: asyncio.TimerHandle | None = None
         self._changed = asyncio.Event()
         self._open: set[Connection] = set()
-        self._ending: set[asyncio.Task[None]] = set()
+        self._ending: set[asyncio.Task[Any]] = set()
         self._is_closed = False
 
     @property
@@ -171,7 +177,9 @@ class Pool:
         self._end_search()
         for connection in list(self._open):
             self._close_later(connection)
-        await asyncio.gather(*self._ending, return_exceptions=True)
+        while self._ending:  # A cancelled attempt adds its dials.
+            await asyncio.gather(*self._ending, return_exceptions=True)
+            self._ending = {task for task in self._ending if not task.done()}
 
     def _require_open(self) -> None:
         if self._is_closed:
@@ -205,10 +213,10 @@ class Pool:
             await asyncio.sleep(endpoint.pause_s())
             if not self._wants_another:
                 return
-            connection = self.open(endpoint.address)
-            connection.rotation = endpoint.rotation
+            dials: _Dials = {}
             try:
-                if not await self._answers(connection, endpoint):
+                connection = await self._first_to_answer(endpoint, dials)
+                if connection is None:
                     self.is_reachable = self.current is not None
                     return
                 for _ in earlier:  # If several have answered at once, the first one wins.
@@ -216,29 +224,55 @@ class Pool:
                 if self._wants_another:
                     self._replace_by(connection)
             finally:
-                if connection is not self.current:
-                    self._close_later(connection)
+                for dial in list(dials):
+                    self._hang_up(dial, dials)
 
-    async def _answers(self, connection: Connection, endpoint: Endpoint) -> bool:
-        """Connect. A replacement must also answer a call, because a proxy accepts connections without a server."""
-        is_replacement = self.current is not None
-        least_s = self._limits.connect_timeout_s
-        limit_s = endpoint.limit_s(min(least_s, 2 * self._limits.stall_s) if is_replacement else least_s)
-        try:
-            async with asyncio.timeout(limit_s):
-                has_answered = await connection.connect() and (not is_replacement or await connection.probe(limit_s))
-        except TimeoutError:
-            endpoint.timed_out(limit_s)
-            return False
-        except Exception:
-            endpoint.failed()  # Otherwise, the attempt would be repeated without a pause.
-            raise
-        if has_answered:
-            endpoint.connected(connection.connect_s)
-        else:
+    async def _first_to_answer(self, endpoint: Endpoint, dials: _Dials) -> Connection | None:
+        """Dial until a connection answers. Returns None if the first dial fails, or no connection is needed any more."""
+        least_s, stall_s = self._limits.connect_timeout_s, self._limits.stall_s
+        if self.current is None:
+            limit_s = endpoint.limit_s(least_s)
+            waits_s = endpoint.waits_s(limit_s, stall_s=stall_s)
+        else:  # All clients of a paused server get here together, so they do not hurry.
+            limit_s = endpoint.limit_s(min(least_s, 2 * stall_s))
+            waits_s = endpoint.waits_s(limit_s)
+        for wait_s in waits_s:
+            if not self._wants_another:
+                return None
+            if len(dials) == DIALS_MAX:
+                self._hang_up(list(dials)[1], dials)
+            connection = self.open(endpoint.address)
+            connection.rotation = endpoint.rotation
+            dials[asyncio.create_task(self._answers(connection, limit_s + LIMIT_MAX_S))] = connection
+            try:
+                decisive = await _decisive(dials, wait_s)
+            except Exception:
+                endpoint.failed()  # Otherwise, the attempt would be repeated without a pause.
+                raise
+            if decisive is None:
+                endpoint.rotation += 1
+                continue
+            connection = dials[decisive]
+            if decisive.result():
+                endpoint.connected(connection.connect_s, connection.rotation)
+                return connection
             endpoint.refusal = connection.refusal
             endpoint.failed()
-        return has_answered
+            return None
+        endpoint.timed_out(limit_s)
+        return None
+
+    async def _answers(self, connection: Connection, timeout: float) -> bool:
+        """Connect. A replacement must also answer a call, because a proxy accepts connections without a server."""
+        is_replacement = self.current is not None
+        return await connection.connect() and (not is_replacement or await connection.probe(timeout))
+
+    def _hang_up(self, dial: asyncio.Task[bool], dials: _Dials) -> None:
+        connection = dials.pop(dial)
+        if dial.cancel():
+            self._await_at_close(dial)
+        if connection is not self.current:
+            self._close_later(connection)
 
     def _attempt_ended(self, task: asyncio.Task[None]) -> None:
         self._attempts = {address: other for address, other in self._attempts.items() if other is not task}
@@ -296,9 +330,29 @@ class Pool:
             self._open.discard(connection)
             self._await_at_close(asyncio.create_task(connection.close()))
 
-    def _await_at_close(self, task: asyncio.Task[None]) -> None:
+    def _await_at_close(self, task: asyncio.Task[Any]) -> None:
         self._ending.add(task)
         task.add_done_callback(self._ending.discard)
+
+
+async def _decisive(dials: _Dials, wait_s: float) -> asyncio.Task[bool] | None:
+    """Wait for a dial that has succeeded, or for the failure of the first one. Returns None after `wait_s`.
+
+    The refusal of a later dial decides nothing: a server that is slow might also have no room for more connections.
+    """
+    first = next(iter(dials))
+    end = time.monotonic() + wait_s
+    while True:
+        for dial in dials:
+            if dial.done() and dial.result():
+                return dial
+        if first.done():
+            return first
+        left_s = end - time.monotonic()
+        if left_s <= 0:
+            return None
+        running = [dial for dial in dials if not dial.done()]
+        await asyncio.wait(running, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
 
 
 def cannot_connect(addresses: Sequence[str], refusals: Mapping[str, str]) -> str:
