@@ -71,6 +71,27 @@ def test_workers_of_a_release_and_of_today_share_a_queue(
         assert kv.require("sent/failed once").text == "2"
 
 
+@since("1c5800b")
+def test_workers_of_a_release_and_of_today_share_postponed_jobs(released, today, start_cluster):
+    cluster = start_cluster(today, nodes=1)
+    with connect(cluster) as kv:
+        queue = kv.queue("mails", ttl=int(DEADLINE_S))
+        ids = {"first": queue.put("first")}
+        queue.get(timeout=DEADLINE_S).postpone(0)
+
+        with released.run("postpone_jobs.py", endpoints_of(cluster)) as old:
+            wait_until_ready(old)
+            wait_for(lambda: kv.count(prefix="mails/") == 0, "the old worker's job")
+            with today.run("postpone_jobs.py", endpoints_of(cluster)) as new:
+                wait_until_ready(new)
+                ids |= {str(one): queue.put(one, id=f"mail/{one}" if one % 2 else None) for one in range(60)}
+                wait_for(lambda: kv.count(prefix="mails/") == 0, "an empty queue")
+
+        sent = list(kv.range(prefix="sent/"))
+        assert {item.name.removeprefix("sent/"): item.text for item in sent} == ids
+        assert {item.version for item in sent} == {1}
+
+
 @since("55c204a")
 def test_a_schedule_of_a_release_continues_with_its_interrupted_run_and_does_every_period_once(
     released: Version, today: Version, start_cluster: StartCluster

@@ -5,12 +5,13 @@
     NAME/jobs.notes/KEY         the `Notes` of a job that was interrupted or has failed before
     NAME/jobs.delayed/KEY       a job that must not begin yet: its notes, a newline, and its value
     NAME/jobs.due/TIME/KEY      the delayed jobs in the order of their due times; each with its size, since 0.7
-    NAME/jobs.ids/ID            the KEY of the unfinished job that has an ID of the user's choice
+    NAME/jobs.ids/ID            the KEY of an unfinished job, if that is `TIME=ID`
     NAME/failed/ID              the value of a job that was given up; under its KEY if an earlier one has this ID
     NAME/failed.notes/ID        its notes
 
 A KEY begins with a time in 16 hexadecimal digits, so jobs are sorted by age. `TIME-RANDOM` is also the ID of its job,
-and `TIME=ID` contains an ID of the user's choice.
+and `TIME=ID` contains an ID of the user's choice. A job that is delayed again gets the KEY `TIME=ID` with its new due
+time, and keeps its ID.
 
 Release 0.3 uses only `jobs/`, `taken/` and `failed/`, and its workers can run beside today's. A job without a delay
 and with the default attempts therefore stays in these keys, and changes them as that release does. An old worker leaves
@@ -46,7 +47,7 @@ of its 128 operations.
 ID_PAGE: Final = 64
 """Number of IDs that a worker checks for their jobs at a time."""
 _TIME: Final = re.compile(rb"[0-9a-f]{16}")
-_OWN_ID: Final = re.compile(rb"[0-9a-f]{16}=(.+)")
+_OWN_ID: Final = re.compile(rb"[0-9a-f]{16}=(.+)", re.DOTALL)
 _spacing_ns = itertools.count()
 """Separates the KEYs of jobs with the same due time. Among 100,000 of them, two would have the same random part."""
 
@@ -391,7 +392,16 @@ class JobStore:
         return TxnRequest(compare=_held(claim), success=[attach, _put(self.notes + job.key, bytes(notes))])
 
     def postpone(self, job: StoredJob, notes: Notes) -> TxnRequest:
-        """Move a job to the delayed jobs until `notes.due_ns`, unless another worker has claimed it since."""
+        """Move a job to the delayed jobs, unless another worker has claimed it since. Its place in the queue is then
+        that of a job which is added at `notes.due_ns`.
+        """
+        job_id = id_of(job.key)
+        key = _key_with_id(notes.due_ns, job_id)
+        puts = [*self._delay(key, job.item.value, _moved(job, notes)), _put(self.ids + job_id, key)]
+        return TxnRequest(compare=[_unchanged(job.item)], success=[*self._remove(job.key), *puts])
+
+    def take_out(self, job: StoredJob, notes: Notes) -> TxnRequest:
+        """Like `postpone`, but the job keeps its KEY, and so its place."""
         puts = self._delay(job.key, job.item.value, _moved(job, notes))
         return TxnRequest(compare=[_unchanged(job.item)], success=[*self._remove(job.key), *puts])
 
@@ -440,7 +450,11 @@ def new_key(own_id: str | None, due_ns: int) -> bytes:
         return random_key(at + next(_spacing_ns) if due_ns else at)
     if not (isinstance(own_id, str) and own_id.isprintable() and 0 < len(own_id.encode()) <= ID_BYTES_MAX):
         raise ConfigError(f"id is {own_id!r}; it must be printable text of 1 to {ID_BYTES_MAX} bytes")
-    return b"%016x=%b" % (at, own_id.encode())
+    return _key_with_id(at, own_id.encode())
+
+
+def _key_with_id(at_ns: int, job_id: bytes) -> bytes:
+    return b"%016x=%b" % (at_ns, job_id)
 
 
 def random_key(at_ns: int) -> bytes:
