@@ -77,6 +77,11 @@ def namespace_of(given: object, name: str = "namespace") -> Namespace | None:
     return Namespace(prefix)
 
 
+def possible_namespaces(name: bytes) -> list[bytes]:
+    """Return the prefixes from which a client might have created a lock or schedule: none, and each of its folders."""
+    return [b"", *(name[: at + 1] for at, byte in enumerate(name[:NAMESPACE_BYTES_MAX]) if byte == ord("/"))]
+
+
 def _with_prefix(prefix: bytes, encoded: bytes, kind: type[Message], add: Edit) -> bytes:
     try:
         request = kind.FromString(encoded)

@@ -6,7 +6,7 @@ here, too.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 JOBS: Final = b"jobs/"
@@ -30,6 +30,7 @@ _JOB: Final = re.compile(
 _AFTER_TIMES: Final = b"g"
 SCHEDULE_PREFIXES: Final = (b"raftkv-schedules/", b"schedules/")
 """The records of all schedules, and the schedules with default names: see `raftkv.client.scheduling.registry`."""
+_RECORDS: Final = b"/" + SCHEDULE_PREFIXES[0]
 
 
 def due_ns_of(name: bytes) -> int:
@@ -50,6 +51,19 @@ def queues_in(keys: Sequence[bytes]) -> tuple[list[bytes], bytes]:
     return [one.string[: one.start()] for one in found if one], following
 
 
-def schedule_of(key: bytes, lease: int) -> bytes | None:
-    """Return the schedule that a key below one of `SCHEDULE_PREFIXES` might stand for; None for a process's key."""
-    return None if lease else key.removeprefix(SCHEDULE_PREFIXES[0])
+def namespaces_in(keys: Sequence[bytes]) -> set[bytes]:
+    """Return the namespaces that have the record of a schedule among these keys."""
+    if _RECORDS not in b"".join(keys):
+        return set()
+    return {key[: at + 1] for key in keys if (at := key.find(_RECORDS)) >= 0}
+
+
+def schedule_areas(namespaces: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
+    """Return the prefixes to search for schedules, each after its namespace. In a namespace, all have a record."""
+    outside = [(b"", prefix) for prefix in SCHEDULE_PREFIXES]
+    return outside + [(namespace, namespace + SCHEDULE_PREFIXES[0]) for namespace in sorted(namespaces)]
+
+
+def schedule_of(namespace: bytes, key: bytes, lease: int) -> bytes | None:
+    """Return the schedule that a key in one of `schedule_areas` might stand for; None for a process's key."""
+    return None if lease else namespace + key.removeprefix(namespace + SCHEDULE_PREFIXES[0])

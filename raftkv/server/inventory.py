@@ -19,7 +19,7 @@ from typing import Final, Generic, TypeVar
 from raftkv.errors import RequestError
 from raftkv.node import Node
 from raftkv.pb.evictable import EVICTABLE_LEASES
-from raftkv.pb.job_keys import SCHEDULE_PREFIXES, queues_in, schedule_of
+from raftkv.pb.job_keys import namespaces_in, queues_in, schedule_areas, schedule_of
 from raftkv.pb.key_queue_requests import end_of, name_of
 from raftkv.server.calls.ranges import READ_WEIGHT
 from raftkv.state.machine import StateMachine
@@ -36,6 +36,8 @@ PAUSE_FACTOR: Final = 50
 STEP_PAUSE_FACTOR: Final = 3
 STEP_S: Final = 10.0
 LEASES_AT_ONCE: Final = 200
+NAMESPACES_WAIT_S: Final = 1.0
+"""The search for schedules waits this long for new namespaces, and then uses those that were found before."""
 MALFORMED: Final = (ValueError, TypeError, AttributeError, ArithmeticError, OSError, RecursionError)
 """Raised by the functions that read a queue or a schedule, if its keys were written by something else."""
 
@@ -86,9 +88,22 @@ class Inventory:
     """The searches of one node, which all scrapes and open pages share."""
 
     def __init__(self, node: Node) -> None:
-        self.queues, self.schedules, self.locks = (
-            Paced(partial(_search, node, steps)) for steps in (_queues, _schedules, _locks)
-        )
+        self._node = node
+        self._namespaces: set[bytes] = set()
+        """Those with schedules. The search for queues finds them, because it reads all keys anyway."""
+        self.queues = Paced(self._search_queues)
+        self.schedules = Paced(self._search_schedules)
+        self.locks = Paced(partial(_search, node, _locks))
+
+    async def _search_queues(self) -> tuple[Names, float]:
+        namespaces: set[bytes] = set()
+        found = await _search(self._node, partial(_queues, namespaces))
+        self._namespaces = namespaces
+        return found
+
+    async def _search_schedules(self) -> tuple[Names, float]:
+        await self.queues.look(NAMESPACES_WAIT_S)
+        return await _search(self._node, partial(_schedules, self._namespaces))
 
 
 async def import_client() -> None:
@@ -127,21 +142,24 @@ async def _search(node: Node, search: Callable[[Store], Steps]) -> tuple[Names, 
     return Names(sorted(names[:NAMES_MAX]), len(names) > NAMES_MAX), spent_s
 
 
-def _queues(store: Store) -> Steps:
+def _queues(namespaces: set[bytes], store: Store) -> Steps:
+    """Yield the queues, and add the namespaces with schedules to `namespaces`."""
     start: bytes | None = b""
     while start is not None:
         piece, start = select_slice(store, start, None, store.revision, SLICE_KEYS)
         names, after_backlog = queues_in(piece.keys)
+        if len(namespaces) <= NAMES_MAX:
+            namespaces.update(namespaces_in(piece.keys))
         start = start and max(start, after_backlog)
         yield names
 
 
-def _schedules(store: Store) -> Steps:
-    for prefix in SCHEDULE_PREFIXES:
+def _schedules(namespaces: set[bytes], store: Store) -> Steps:
+    for namespace, prefix in schedule_areas(namespaces):
         start: bytes | None = prefix
         while start is not None:
             piece, start = select_slice(store, start, end_of(prefix), store.revision, SLICE_KEYS)
-            yield [schedule_of(key, VERSION.unpack(packed)[4]) for key, packed in piece.found]
+            yield [schedule_of(namespace, key, VERSION.unpack(packed)[4]) for key, packed in piece.found]
 
 
 def _locks(store: Store) -> Steps:

@@ -16,6 +16,7 @@ from raftkv.client.pages import Pages
 from raftkv.client.sending import Requester, Sender
 from raftkv.client.values import KeyValue, RangeResult
 from raftkv.errors import Compacted, NotFound, PermissionDenied
+from raftkv.net.namespace import possible_namespaces
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import rpc_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES
@@ -57,9 +58,11 @@ class LockInfo:
 
 
 async def lock_names(sender: Sender, prefix: bytes = b"") -> list[bytes]:
-    """Return the names that have members. With a prefix, this reads its keys, and otherwise the keys of all leases."""
+    """Return the names that have members. With a prefix or in a namespace, this reads its keys, and otherwise the keys
+    of all leases.
+    """
     names: set[bytes | None] = set()
-    if prefix:
+    if prefix or sender.access.namespace is not None:
         pages = Pages(calls.range_request(prefix=prefix))
         while (request := pages.next_page()) is not None:
             names.update(requests.name_of(item.key, item.lease) for item in pages.got(await sender.send(request, None)))
@@ -84,7 +87,7 @@ async def read_lock(sender: Requester, name: bytes, *, members_max: int | None =
     signatures = [Signature.parse(item.value) for item in items]
     members = [_member(item, signature) for item, signature in zip(items, signatures, strict=True)]
     slots = next((one.slots for one in signatures if one is not None), 0)
-    if signatures[0] is None and (leader := await _leader(sender, items[0].lease)) is not None:
+    if signatures[0] is None and (leader := await _leader(sender, name, items[0].lease)) is not None:
         members[0] = replace(_member(items[0], leader), value=members[0].value or "")
     held = slots or 1
     return LockInfo(
@@ -101,7 +104,7 @@ async def release(sender: Requester, name: bytes, holder: MemberInfo) -> bool:
     """Delete the key of a holder. Returns False if it has left already, so that its successor is never affected.
 
     etcd's Go client does not watch its key, only its lease. The lease of a holder without a signature is therefore
-    revoked, too, unless it has other keys.
+    revoked, too, unless it has other keys. `sender` must have no namespace, which would hide some of them.
     """
     lease = int(holder.lease, 16)
     key = requests.key_of(requests.prefix_of(name), lease)
@@ -134,12 +137,12 @@ async def _members(sender: Requester, prefix: bytes, members_max: int | None) ->
     return items, len(members)
 
 
-async def _leader(sender: Requester, lease: int) -> Signature | None:
-    try:
-        item = await sender.send(calls.get(leader_key(lease)), None)
-    except PermissionDenied:
-        return None
-    return None if item is None else Signature.parse(item.value)
+async def _leader(sender: Requester, name: bytes, lease: int) -> Signature | None:
+    for namespace in possible_namespaces(name):
+        with suppress(PermissionDenied):
+            if (item := await sender.send(calls.get(namespace + leader_key(lease)), None)) is not None:
+                return Signature.parse(item.value)
+    return None
 
 
 def _member(item: KeyValue, signature: Signature | None) -> MemberInfo:

@@ -1,8 +1,9 @@
-"""Finds all job queues of a store. Queues are not registered, so this reads the keys, without their values."""
+"""Finds all job queues and namespaces of a store. Neither are registered, so this reads the keys, without values."""
 
 from __future__ import annotations
 
 import time
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from raftkv.client.pages import Pages
@@ -25,7 +26,8 @@ class QueueSummary:
 
 async def survey(sender: Requester) -> list[QueueSummary]:
     """Return the queues that have jobs, by name."""
-    return [summary for name in sorted(await _names(sender)) if (summary := await summary_of(sender, name))]
+    names = await search_keys(sender, lambda keys: queues_in(keys)[0])
+    return [summary for name in sorted(names) if (summary := await summary_of(sender, name))]
 
 
 async def summary_of(sender: Requester, name: bytes) -> QueueSummary | None:
@@ -38,12 +40,14 @@ async def summary_of(sender: Requester, name: bytes) -> QueueSummary | None:
     return QueueSummary(store.label, counts, await _oldest_waiting_s(reader, store) if counts["waiting"] else None)
 
 
-async def _names(sender: Requester) -> set[bytes]:
+async def search_keys(sender: Requester, names_in: Callable[[list[bytes]], Iterable[bytes]]) -> set[bytes]:
+    """Return the names that a function finds in the pages of all keys. Most jobs of a backlog are skipped."""
     names: set[bytes] = set()
     pages = _keys_from(b"\0")
     while (request := pages.next_page()) is not None:
-        found, after_backlog = queues_in([item.key for item in pages.got(await sender.send(request, None))])
-        names.update(found)
+        keys = [item.key for item in pages.got(await sender.send(request, None))]
+        names.update(names_in(keys))
+        _, after_backlog = queues_in(keys[-1:])
         pages.revision = 0  # A compaction must not end the search.
         if after_backlog:
             pages = _keys_from(after_backlog)

@@ -15,7 +15,7 @@ import inspect
 import json
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import asdict, dataclass, fields
 from datetime import UTC, datetime
@@ -30,7 +30,8 @@ from raftkv.client.scheduling.periods import Missed, RunState, next_run, periods
 from raftkv.client.sending import Requester, Sender
 from raftkv.client.values import KeyValue
 from raftkv.errors import ConfigError, PermissionDenied
-from raftkv.pb.job_keys import SCHEDULE_PREFIXES, schedule_of
+from raftkv.net.namespace import possible_namespaces
+from raftkv.pb.job_keys import SCHEDULE_PREFIXES, schedule_areas, schedule_of
 
 PREFIX: Final = SCHEDULE_PREFIXES[0].decode()
 DEFAULT_PREFIX: Final = SCHEDULE_PREFIXES[1].decode()
@@ -195,14 +196,14 @@ async def register(sender: Sender, name: str, own: Registration) -> None:
         )
 
 
-async def stored_schedules(sender: Requester) -> list[StoredSchedule]:
-    """Return the schedules of the store, by name. A schedule that only release 0.3 has run is found only if its
-    name begins with `schedules/`.
+async def stored_schedules(sender: Requester, namespaces: Iterable[bytes] = ()) -> list[StoredSchedule]:
+    """Return the sender's schedules and those of `namespaces`, by name. A schedule that only release 0.3 has run is
+    found only if its name begins with `schedules/`.
     """
     names: set[bytes | None] = set()
-    for prefix in SCHEDULE_PREFIXES:
+    for namespace, prefix in schedule_areas(namespaces):
         page = await sender.send(calls.range_page(calls.range_request(prefix=prefix)), None)
-        names.update(schedule_of(item.key, item.lease) for item in page.items)
+        names.update(schedule_of(namespace, item.key, item.lease) for item in page.items)
     return [found for name in sorted(filter(None, names)) if (found := await stored_schedule(sender, name))]
 
 
@@ -213,11 +214,19 @@ async def stored_schedule(sender: Requester, name: bytes) -> StoredSchedule | No
         state = RunState.parse(b"" if item is None else item.value)
     except ValueError:
         return None
-    registration = None
-    with suppress(PermissionDenied):
-        registration = Registration.parse(await sender.send(calls.get(PREFIX.encode() + name), None))
+    registration = Registration.parse(await _newest_record(sender, name))
     queue = calls.count(None, None, prefix=name + b"/", revision=0, serializable=False)
     return _described(name.decode(errors="backslashreplace"), state, registration, await sender.send(queue, None))
+
+
+async def _newest_record(sender: Requester, name: bytes) -> KeyValue | None:
+    """A schedule has several records if its program has moved into a namespace."""
+    records: list[KeyValue | None] = []
+    for namespace in possible_namespaces(name):
+        key = namespace + PREFIX.encode() + name.removeprefix(namespace)
+        with suppress(PermissionDenied):
+            records.append(await sender.send(calls.get(key), None))
+    return max(filter(None, records), key=lambda record: record.mod_revision, default=None)
 
 
 def _described(name: str, state: RunState, registration: Registration | None, processes: int) -> StoredSchedule:

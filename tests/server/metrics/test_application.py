@@ -70,6 +70,20 @@ def test_metrics_describe_each_queue_and_schedule_by_name(tmp_path: Path) -> Non
         running.done()
 
 
+def test_metrics_find_the_queues_and_schedules_of_a_namespace(tmp_path: Path) -> None:
+    with node(tmp_path, "--metrics-names") as (kv, http), raftkv.connect(kv.endpoints, namespace="a/shop/") as shop:
+        add_old_job(shop, "mails")
+        add_schedule(shop, "schedules/report", "1h", HOUR_S)
+        add_schedule(kv, "a/shop/moved", "30000d", HOUR_S)
+        add_schedule(shop, "moved", "1h", HOUR_S)
+
+        wait_for(lambda: series(http, "raftkv_schedule_overdue_seconds"))
+
+        overdue = {name for (name,), seconds in series(http, "raftkv_schedule_overdue_seconds").items() if seconds}
+        assert overdue == {"a/shop/schedules/report", "a/shop/moved"}
+        assert value(http, "raftkv_queue_jobs", queue="a/shop/mails", state="waiting") == 1
+
+
 def test_without_the_flag_metrics_have_no_names_but_show_one_unattended_queue(tmp_path: Path) -> None:
     with node(tmp_path) as (kv, http):
         add_old_job(kv, "secret-busy")

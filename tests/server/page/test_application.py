@@ -179,6 +179,25 @@ def test_a_search_continues_after_its_last_result_and_reads_an_earlier_revision(
     assert found == [key for key in keys if "7" in key]
 
 
+def test_the_page_finds_the_queues_schedules_and_leaders_of_a_namespace(kv: raftkv.Client) -> None:
+    http = Http(f"http://{kv.endpoints[0]}")
+
+    def row(what: str, name: str) -> Any:
+        return next((row for row in http.post(f"/page/{what}", {}).json["rows"] or () if row["name"] == name), {})
+
+    with raftkv.connect(kv.endpoints, namespace="tenant/", timeout=WAIT_S) as tenant, tenant.leading("master"):
+        tenant.queue("mails").put("hello")
+        add_schedule(tenant, "report")
+
+        wait_for(lambda: row("queues", "tenant/mails"))
+        wait_for(lambda: row("schedules", "tenant/report").get("function") == "app.job")
+        wait_for(
+            lambda: [one["process"] for one in row("locks", "tenant/master").get("holders", ())] == [this_process()]
+        )
+        tenant.delete(prefix="mails/")
+        tenant.delete(prefix=PREFIX)
+
+
 def test_a_user_sees_and_changes_only_what_its_roles_allow(tmp_path: Path) -> None:
     with servers_in(tmp_path) as servers:
         endpoint = servers.start().ready().endpoint
