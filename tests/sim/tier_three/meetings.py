@@ -106,7 +106,10 @@ async def the_removed_members_return_after_a_recovery(cluster: Cluster) -> None:
         await cluster.heal("--force-new-cluster")
         for host in removed:
             host.start()
-        await pause(cluster, 2 * HOMELESS_S)
+        if len(removed) > 1 and rng.random() < 0.8:
+            while not any(host.node and host.node.raft.leader for host in removed):  # noqa: ASYNC110
+                await asyncio.sleep(0.5)
+        await pause(cluster, HOMELESS_S)
         keys = {host: committed_keys(cluster.disks.copy(host.disk)) for host in removed}
 
     await asyncio.sleep(NOTICE_S)
