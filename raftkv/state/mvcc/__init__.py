@@ -46,6 +46,7 @@ uncommitted ones.
     memory_maps     advice to the kernel about the maps, such as for core dumps
     work_limit      limits the work of one log entry
     long_keys       keys that are too long for LMDB
+    change_search   finds the changes of some keys in the index
     history_share   estimates the share of old versions
     deferred_deletions  large deletions that are written in slices
     responses       responses to writes, in parts

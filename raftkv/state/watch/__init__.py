@@ -19,6 +19,9 @@ slowly, and a parked watcher needs no memory besides its queue of responses. Eac
 it has not received, so it misses no change when it becomes live, falls behind or is parked. If a compaction removes
 changes that a watcher has not received yet, the watch ends, and the client gets the compact revision.
 
+A cohort that wants few of the changes finds them in the index (`change_search` in `raftkv.state.mvcc`), so a quiet watch
+resumes at once after any amount of history. Otherwise, cohorts scan the history, and share that work.
+
 A client gets all events of one revision in a single response, unless it allows raftkv to split large responses into
 fragments. While a client reads too slowly, events of later revisions are added to the waiting response, so the client
 gets fewer and larger responses.
@@ -31,7 +34,7 @@ form a separate group, which reads the deletions from the history (`bulk_deletio
     group            finds the watchers of a key      outbox      waiting responses of one stream; limits
     watcher          one watch with its position      delivery    delivers the events of a revision to a group
     work             long work in small pieces        hub         all watches of a node
-    limits           limits of all that
+    limits           limits of all that               cohorts     watchers that wait to read the history
 
 Each call of `Hub.step` does a limited amount of work, whatever the clients do. The memory for the events of one
 revision is limited, too, to about twice the maximum size of all response queues (outboxes) together.
@@ -40,7 +43,8 @@ Source: etcd. The test tests/server/services/test_watch.py compares raftkv's wat
 live watchers and the cohorts are modelled on etcd's synced and unsynced groups.
 
 Limits: if many watchers get the same events, a response is still encoded for each watcher. A watcher that is far behind
-gets every event, not only the last event of each key.
+gets every event, not only the last event of each key. Watchers that share a scan catch up together, even if some of them
+are quiet.
 """
 
 from __future__ import annotations

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 
+from raftkv.state.mvcc.change_search import KeyRange
 from raftkv.state.watch.interval_index import IntervalIndex
 from raftkv.state.watch.watcher import Watcher
 
@@ -21,6 +22,7 @@ class WatcherGroup:
         self._all: dict[Watcher, None] = {}
         self._by_key: dict[bytes, dict[Watcher, None]] = {}
         self._by_range: IntervalIndex[Watcher] = IntervalIndex()
+        self._range_counts: dict[KeyRange, int] = {}
         self.previous_count = 0
         """Number of watchers in this group whose clients also want the previous values of changed keys."""
 
@@ -30,12 +32,18 @@ class WatcherGroup:
     def __iter__(self) -> Iterator[Watcher]:
         return iter(self._all)
 
+    @property
+    def ranges(self) -> Set[KeyRange]:
+        """The different ranges of the watchers; empty for a live group, which never searches the history."""
+        return self._range_counts.keys()
+
     def add(self, watcher: Watcher) -> None:
         """Add a watcher to this group. The watcher must not be in another group."""
         assert watcher.group is None, f"watch {watcher.watch_id} is in a group already"
         watcher.group = self
         self._all[watcher] = None
         self.previous_count += watcher.previous
+        self._count_range(watcher, 1)
         if watcher.end is None:
             self._by_key.setdefault(watcher.key, {})[watcher] = None
         elif watcher.key < watcher.end:
@@ -60,6 +68,7 @@ class WatcherGroup:
     def _forget(self, watcher: Watcher) -> None:
         watcher.group = None
         self.previous_count -= watcher.previous
+        self._count_range(watcher, -1)
         if watcher.end is None:
             same_key = self._by_key[watcher.key]
             del same_key[watcher]
@@ -67,6 +76,14 @@ class WatcherGroup:
                 del self._by_key[watcher.key]
         elif watcher.key < watcher.end:
             self._by_range.remove(watcher.key, watcher.end, watcher)
+
+    def _count_range(self, watcher: Watcher, change: int) -> None:
+        if self.is_live:
+            return
+        key_range = watcher.key_range
+        count = self._range_counts.pop(key_range, 0) + change
+        if count:
+            self._range_counts[key_range] = count
 
     def watching(self, key: bytes) -> list[Watcher]:
         """Return the watchers in this group that watch `key`."""

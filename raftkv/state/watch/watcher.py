@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from raftkv.pb import rpc_pb2
 
 if TYPE_CHECKING:
+    from raftkv.state.mvcc.change_search import KeyRange
     from raftkv.state.watch.group import WatcherGroup
     from raftkv.state.watch.outbox import Outbox
 
@@ -110,6 +111,12 @@ class Watcher:
     @property
     def wants_events(self) -> bool:
         return self.puts or self.deletes
+
+    @property
+    def key_range(self) -> KeyRange:
+        if self.end is None:
+            return self.key, self.key + b"\0"
+        return self.key, None if self.end is BEHIND_EVERYTHING else self.end
 
     def overlaps(self, spans: Sequence[tuple[bytes, bytes]]) -> bool:
         """Return whether any of `spans`, each a first and a last key, might contain a watched key."""

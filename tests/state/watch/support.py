@@ -61,6 +61,11 @@ class Driver:
         self._is_live_under_way = False
         self._arriving: deque[Callable[[], None]] = deque()
 
+    def begin(self) -> None:
+        """Deliver only later changes as live ones."""
+        self.hub.begin(self.store.revision)
+        self._read_on()
+
     def _read_on(self) -> None:
         self._live = ChangeReader(self.store.revision + 1, is_live=True)
         self.store.compactor.keep_history_for(self._live)

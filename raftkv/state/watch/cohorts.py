@@ -1,0 +1,129 @@
+"""The watchers that must read the history, and the order in which they may.
+
+Every second turn goes to the cohort that is furthest behind, and it picks up the others as it reaches them. Any number of
+watchers therefore costs at most about two passes over the history. The other turns go round, so a watcher that needs
+little does not wait for one that needs much.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from raftkv.state.mvcc.change_search import ChangeSearch
+from raftkv.state.mvcc.history import ChangeReader
+from raftkv.state.watch.delivery import Delivery
+from raftkv.state.watch.group import WatcherGroup
+
+TURN_REVISIONS: Final = 50
+"""A turn takes about as long as reading this many revisions. Cohorts that lie closer together share a plain scan."""
+SEARCHED_KEYS_MAX: Final = 200_000
+"""Limit of the keys in the searches of all waiting cohorts. Beyond it, a search begins anew in each turn."""
+
+
+class Run:
+    """A group of watchers that have missed some changes, and read them from the history together."""
+
+    def __init__(self, revision: int, group: WatcherGroup, reader: ChangeReader, delivery: Delivery) -> None:
+        self.group = group
+        self.reader = reader
+        self.revision = revision
+        """The watchers of this group have already received all changes before this revision."""
+        self.delivery = delivery
+
+
+class Cohorts:
+    """Groups of watchers that wait for their turn. A *cohort* has all that continue at the same revision."""
+
+    def __init__(self, new_delivery: Callable[[], Delivery]) -> None:
+        self._new_delivery = new_delivery
+        self._groups: dict[int, WatcherGroup] = {}
+        self._searches: dict[int, ChangeSearch] = {}
+        """The searches with which some cohorts continue."""
+        self._turns: deque[int | Run] = deque()
+        """Revisions of cohorts, some of which are gone, and the runs that must keep their readers."""
+        self._is_turn_of_oldest = False
+
+    def __contains__(self, revision: int) -> bool:
+        return revision in self._groups
+
+    def at(self, revision: int) -> WatcherGroup:
+        """Return the cohort that continues at a revision, which is created if needed."""
+        if revision not in self._groups:
+            self.add(revision, WatcherGroup())
+        return self._groups[revision]
+
+    def add(self, revision: int, group: WatcherGroup) -> None:
+        assert revision not in self._groups, f"two cohorts at revision {revision}"
+        self._groups[revision] = group
+        self._turns.append(revision)
+
+    def add_run(self, run: Run) -> None:
+        """Give a turn to a group that no watcher may join."""
+        self._turns.append(run)
+
+    def keep_search(self, revision: int, search: ChangeSearch | None) -> None:
+        """Let the cohort at `revision` continue a search, unless its ranges change."""
+        if search is None:
+            return
+        if not search.key_count or sum(one.key_count for one in self._searches.values()) < SEARCHED_KEYS_MAX:
+            self._searches[revision] = search
+
+    def served_by(self, first: int, last: int, search: ChangeSearch | None) -> list[int]:
+        """Return the revisions from `first` to `last` whose cohorts can use a slice, with the highest first.
+
+        `search` has found the slice's changes; None if it has those of all keys.
+        """
+        found = (at for at, group in self._groups.items() if first <= at <= last and _is_served(group, search))
+        return sorted(found, reverse=True)
+
+    def take(self, revision: int, search: ChangeSearch | None = None) -> WatcherGroup | None:
+        """Remove and return a cohort, if it is still there and `served_by` the search."""
+        group = self._groups.get(revision)
+        if group is None or not _is_served(group, search):
+            return None
+        self._searches.pop(revision, None)
+        return self._groups.pop(revision)
+
+    def next_run(self, present: int) -> Run | None:
+        """Return the next group that can read the history up to about `present`, with its reader prepared."""
+        self._is_turn_of_oldest = not self._is_turn_of_oldest
+        if self._is_turn_of_oldest and len(self._groups) > 1:
+            oldest = min(self._groups)
+            are_close = TURN_REVISIONS * (len(self._groups) - 1) > present - oldest
+            run = self._run_of(oldest)
+            if run is not None and are_close:
+                run.reader.search = None
+                return run
+            if run is not None:
+                return _with_search(run)
+        while self._turns:
+            turn = self._turns.popleft()
+            run = turn if isinstance(turn, Run) else self._run_of(turn)
+            if run is not None and run.group:
+                return _with_search(run)
+            if run is not None:
+                run.reader.close()
+        return None
+
+    def _run_of(self, revision: int) -> Run | None:
+        search = self._searches.get(revision)
+        group = self.take(revision)
+        if not group:
+            return None
+        reader = ChangeReader(revision)
+        reader.search = search
+        return Run(revision, group, reader, self._new_delivery())
+
+
+def _with_search(run: Run) -> Run:
+    """A live reader gets none: it reads a large deletion, which might be compacted."""
+    search, ranges = run.reader.search, run.group.ranges
+    if not run.reader.is_live and (search is None or search.ranges != ranges):
+        run.reader.search = ChangeSearch(ranges)
+    return run
+
+
+def _is_served(group: WatcherGroup, search: ChangeSearch | None) -> bool:
+    return search is None or search.ranges.issuperset(group.ranges)
