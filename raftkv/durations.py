@@ -1,11 +1,18 @@
-"""Durations: a parser of Go's format, and histograms with the buckets of etcd's metrics."""
+"""Durations: their parser, and histograms with the buckets of etcd's metrics."""
 
 from __future__ import annotations
 
+import math
 import re
 from bisect import bisect_left
 from collections.abc import Sequence
-from typing import Final
+from datetime import timedelta
+from typing import Final, SupportsFloat
+
+Duration = float | timedelta | str
+"""Seconds, a `timedelta`, or a text such as "500ms", "30s", "5m", "1h30m", "1d" or "2w"."""
+DURATION_FORMS: Final = 'seconds, a timedelta or a text such as "5m"'
+"""For error messages."""
 
 BOUNDS_S: Final = tuple(0.001 * 2**power for power in range(14))
 """Upper bounds of the buckets, from 1 ms to 8.192 s. A last bucket has no bound."""
@@ -48,6 +55,20 @@ def parse_time(text: str) -> float:
         ValueError: invalid.
     """
     return parse_duration(_LONG_TIME.sub(lambda found: f"{float(found[1]) * _DAYS[found[2]] * 24:f}h", text))
+
+
+def in_seconds(duration: object) -> float:
+    """Return the seconds of a `Duration`. Anything else is NaN, which fails the caller's check of the range."""
+    if isinstance(duration, (int, float)):
+        return duration
+    if isinstance(duration, timedelta):
+        return duration.total_seconds()
+    if isinstance(duration, str):
+        try:
+            return round(parse_time(duration), 6)  # As in a timedelta. "1.1h" must be whole seconds.
+        except ValueError:
+            return math.nan
+    return float(duration) if isinstance(duration, SupportsFloat) else math.nan
 
 
 class Durations:

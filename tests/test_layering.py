@@ -65,6 +65,7 @@ FACADE = {"__init__", "__main__", "aio"}
 
 ALLOWED_ALWAYS: dict[str, set[str]] = {
     "client": {
+        "durations",
         "errors",
         "extras",
         "pb",

@@ -6,6 +6,7 @@ from raftkv.client import calls
 from raftkv.client.maintenance import AsyncMaintenance, Target
 from raftkv.client.sending import Sender
 from raftkv.client.values import CompactResult, HashResult, Member, Status
+from raftkv.durations import Duration
 
 
 class AsyncAdministration:
@@ -13,25 +14,25 @@ class AsyncAdministration:
 
     sender: Sender
 
-    async def compact(self, revision: int, *, physical: bool = False, timeout: float | None = None) -> CompactResult:
+    async def compact(self, revision: int, *, physical: bool = False, timeout: Duration | None = None) -> CompactResult:
         """Delete the history before a revision. With `physical=True`, wait until it is gone from the member's disk."""
         return await self.sender.send(calls.compact(revision, physical=physical), timeout)
 
-    async def status(self, endpoint: str | None = None, *, timeout: float | None = None) -> Status:
+    async def status(self, endpoint: str | None = None, *, timeout: Duration | None = None) -> Status:
         """Return the status of the member at `endpoint`; by default, of the one that the client is using."""
         return await self.sender.send_to(calls.status(), endpoint, timeout)
 
-    async def members(self, *, linearizable: bool = True, timeout: float | None = None) -> tuple[Member, ...]:
+    async def members(self, *, linearizable: bool = True, timeout: Duration | None = None) -> tuple[Member, ...]:
         """Return the members. With `linearizable=False`, a member answers from its own, possibly outdated state."""
         return await self.sender.send(calls.members(linearizable=linearizable), timeout)
 
     async def hash_kv(
-        self, revision: int = 0, *, endpoint: str | None = None, timeout: float | None = None
+        self, revision: int = 0, *, endpoint: str | None = None, timeout: Duration | None = None
     ) -> HashResult:
         """Return a hash of a member's keys and revisions up to `revision` (0: all). Equal data has equal hashes."""
         return await self.sender.send_to(calls.hash_kv(revision), endpoint, timeout)
 
-    async def add_member(self, *peer_urls: str, learner: bool = False, timeout: float | None = None) -> Member:
+    async def add_member(self, *peer_urls: str, learner: bool = False, timeout: Duration | None = None) -> Member:
         """Add a member. After `add_member` has returned, start the new member with the same peer URLs, an empty data
         directory and `--initial-cluster-state existing`. The second voter of a cluster is a learner until it has caught
         up.
@@ -42,7 +43,7 @@ class AsyncAdministration:
         """
         return await self.sender.send(calls.add_member(peer_urls, learner=learner), timeout)
 
-    async def remove_member(self, member: int, *, timeout: float | None = None) -> tuple[Member, ...]:
+    async def remove_member(self, member: int, *, timeout: Duration | None = None) -> tuple[Member, ...]:
         """Remove a member from the cluster. The removed member then stops by itself. Returns the remaining members.
 
         Raises:
@@ -51,7 +52,7 @@ class AsyncAdministration:
         """
         return await self.sender.send(calls.remove_member(member), timeout)
 
-    async def update_member(self, member: int, *peer_urls: str, timeout: float | None = None) -> tuple[Member, ...]:
+    async def update_member(self, member: int, *peer_urls: str, timeout: Duration | None = None) -> tuple[Member, ...]:
         """Change the peer URLs of a member.
 
         Raises:
@@ -60,7 +61,7 @@ class AsyncAdministration:
         """
         return await self.sender.send(calls.update_member(member, peer_urls), timeout)
 
-    async def promote_member(self, member: int, *, timeout: float | None = None) -> tuple[Member, ...]:
+    async def promote_member(self, member: int, *, timeout: Duration | None = None) -> tuple[Member, ...]:
         """Make a learner a voting member.
 
         Raises:
@@ -68,7 +69,7 @@ class AsyncAdministration:
         """
         return await self.sender.send(calls.promote_member(member), timeout)
 
-    async def move_leader(self, member: int, *, endpoint: str, timeout: float | None = None) -> None:
+    async def move_leader(self, member: int, *, endpoint: str, timeout: Duration | None = None) -> None:
         """Transfer the leadership to a member, and wait until this member is the leader. `endpoint` must be an endpoint
         of the current leader.
 
@@ -82,7 +83,7 @@ class AsyncAdministration:
         """Alarms and defragmentation."""
         return AsyncMaintenance(self)
 
-    async def snapshot(self, target: Target, *, endpoint: str | None = None, timeout: float | None = None) -> int:
+    async def snapshot(self, target: Target, *, endpoint: str | None = None, timeout: Duration | None = None) -> int:
         """Save a snapshot of the cluster's data for `raftkv snapshot restore`. Returns the size of the snapshot in
         bytes.
 

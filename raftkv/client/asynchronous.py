@@ -5,7 +5,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, SupportsIndex, TypeVar, overload
 from zoneinfo import ZoneInfo
 
 from raftkv.client import bulk, calls
@@ -20,7 +20,7 @@ from raftkv.client.coordination.locking import AsyncLock
 from raftkv.client.coordination.registering import AsyncRegistration, Presence
 from raftkv.client.limits import Limits
 from raftkv.client.pages import Pages
-from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, PAUSES_S, AttemptRules, Duration
+from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, PAUSES_S, AttemptRules
 from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule, OnCrash
 from raftkv.client.scheduling.job_queue import AsyncJobQueue
 from raftkv.client.scheduling.leading import AsyncLeading
@@ -31,12 +31,12 @@ from raftkv.client.transacting import AsyncAttempt, commit, transact
 from raftkv.client.transaction import OPERATIONS, KeyReference, Operations, TxnBuilder
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.login import Login
-from raftkv.client.ttl_leases import Lifetime
 from raftkv.client.values import DeleteResult, KeyValue, PutResult, TxnResult
 from raftkv.client.watches.following import AsyncFollow, followed
 from raftkv.client.watches.mirroring import AsyncMirror, Codec, MirrorTask, OnChange, OnError
 from raftkv.client.watches.watch_cursor import Only, WatchCursor, watch_request
 from raftkv.client.watches.watching import AsyncWatch
+from raftkv.durations import Duration
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.namespace import Namespace
 
@@ -50,9 +50,9 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
     """A client for one cluster, which any number of tasks on one event loop can share. Create it with
     `raftkv.aio.connect`.
 
-    Every request has a `timeout` in seconds, and raises the exceptions of `raftkv.errors`. If a write fails, the
-    `outcome` of the exception is NOT_APPLIED or UNKNOWN. If a task is cancelled while it waits for a write, it is
-    unknown whether the write is applied.
+    Every request has a `timeout`. Like every duration, it is seconds, a `timedelta` or a text such as "5m". Requests
+    raise the exceptions of `raftkv.errors`. If a write fails, the `outcome` of the exception is NOT_APPLIED or UNKNOWN.
+    If a task is cancelled while it waits for a write, it is unknown whether the write is applied.
 
     After a fork, create a new client in the child process.
 
@@ -68,7 +68,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         self,
         endpoints: tuple[str, ...],
         *,
-        timeout: float,
+        timeout: Duration,
         limits: Limits | None = None,
         tls: ClientTls | None = None,
         login: Login | None = None,
@@ -87,8 +87,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         *,
         lease: SupportsIndex = 0,
         previous: bool = False,
-        ttl: Lifetime | None = None,
-        timeout: float | None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> PutResult:
         """Store a value.
 
@@ -111,11 +111,11 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
     @overload
     async def get(
-        self, key: Key, *, revision: int = 0, serializable: bool = False, timeout: float | None = None
+        self, key: Key, *, revision: int = 0, serializable: bool = False, timeout: Duration | None = None
     ) -> KeyValue | None: ...
     @overload
     async def get(
-        self, key: Key, *, revision: int = 0, serializable: bool = False, timeout: float | None = None, default: D
+        self, key: Key, *, revision: int = 0, serializable: bool = False, timeout: Duration | None = None, default: D
     ) -> KeyValue | D: ...
     async def get(
         self,
@@ -123,7 +123,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         *,
         revision: int = 0,
         serializable: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         default: object = None,
     ) -> object:
         """Read one key.
@@ -144,7 +144,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         return default if found is None else found
 
     async def require(
-        self, key: Key, *, revision: int = 0, serializable: bool = False, timeout: float | None = None
+        self, key: Key, *, revision: int = 0, serializable: bool = False, timeout: Duration | None = None
     ) -> KeyValue:
         """Do the same as `get`, but raise KeyError if the key does not exist."""
         found = await self.sender.send(calls.get(key, revision=revision, serializable=serializable), timeout)
@@ -158,8 +158,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         *,
         lease: SupportsIndex = 0,
         progress: Callable[[int], object] | None = None,
-        ttl: Lifetime | None = None,
-        timeout: float | None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Store many values, and return their number.
 
@@ -184,7 +184,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         return await bulk.put_many(self.sender, rows, lease=lease, progress=progress, ttl=ttl, timeout=timeout)
 
     async def get_many(
-        self, keys: Iterable[Key] | Key, *, revision: int = 0, timeout: float | None = None
+        self, keys: Iterable[Key] | Key, *, revision: int = 0, timeout: Duration | None = None
     ) -> dict[Key, KeyValue | None]:
         """Read many keys, all at the same revision. If a key does not exist, its value in the result is None.
 
@@ -195,7 +195,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         """
         return await bulk.get_many(self.sender, keys, revision=revision, timeout=timeout)
 
-    async def exists(self, key: Key, *, timeout: float | None = None) -> bool:
+    async def exists(self, key: Key, *, timeout: Duration | None = None) -> bool:
         """Return whether a key exists."""
         return await self.sender.send(calls.exists(key), timeout)
 
@@ -208,8 +208,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         value: Value,
         *,
         lease: SupportsIndex = 0,
-        ttl: Lifetime | None = None,
-        timeout: float | None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> PutResult | None:
         """Store a value if the key does not exist; otherwise return None. Arguments as for `put`."""
         return await self.sender.write(lambda of: calls.create(key, value, lease=of), lease, ttl, timeout)
@@ -221,8 +221,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         *,
         old: Old = ...,
         lease: SupportsIndex = 0,
-        ttl: Lifetime | None = None,
-        timeout: float | None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> PutResult | None:
         """Store a value if the key exists and has the expected value; otherwise return None.
 
@@ -241,7 +241,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         """
         return await self.sender.write(lambda of: calls.replace(key, value, old=old, lease=of), lease, ttl, timeout)
 
-    async def expire(self, key: Key, ttl: Lifetime | None, *, timeout: float | None = None) -> bool:
+    async def expire(self, key: Key, ttl: Duration | None, *, timeout: Duration | None = None) -> bool:
         """Give a key a new TTL in place of its TTL or lease, and keep its value. Returns False if it does not exist.
 
         Args:
@@ -251,7 +251,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         """
         return await self.sender.write(lambda of: calls.attach(key, lease=of), 0, ttl, timeout) is not None
 
-    async def time_to_live(self, key: Key, *, timeout: float | None = None) -> int | None:
+    async def time_to_live(self, key: Key, *, timeout: Duration | None = None) -> int | None:
         """Return the whole seconds until a key's TTL or lease ends; None if the key is permanent. `timeout` applies to
         each of the two requests.
 
@@ -270,8 +270,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         by: int = 1,
         *,
         lease: SupportsIndex = 0,
-        ttl: Lifetime | None = None,
-        timeout: float | None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> int: ...
     @overload
     async def increment(
@@ -281,8 +281,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         *,
         least: int,
         lease: SupportsIndex = 0,
-        ttl: Lifetime | None = None,
-        timeout: float | None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> int | None: ...
     async def increment(
         self,
@@ -291,8 +291,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         *,
         least: int | None = None,
         lease: SupportsIndex = 0,
-        ttl: Lifetime | None = None,
-        timeout: float | None = None,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> int | None:
         """Add a number to a counter, and return the counter's new value. The value of the key must be a whole number as
         text. If the key does not exist, the counter starts at 0.
@@ -316,7 +316,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         return await self.sender.increment(key, by, least, lease, ttl, timeout)
 
     async def transact(
-        self, function: Callable[[AsyncAttempt], Awaitable[D] | D], *, timeout: float | None = None
+        self, function: Callable[[AsyncAttempt], Awaitable[D] | D], *, timeout: Duration | None = None
     ) -> D:
         """Run a function that reads and writes keys as one isolated transaction, and return its result.
 
@@ -342,6 +342,50 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         result: D = await transact(self.sender, AsyncAttempt, function, timeout)
         return result
 
+    @overload
+    async def mirror(
+        self,
+        prefix: Key,
+        *,
+        codec: Literal["text"] = "text",
+        on_change: OnChange | None = None,
+        on_error: OnError | None = None,
+        allow_stale: bool = False,
+        timeout: Duration | None = None,
+    ) -> AsyncMirror[str]: ...
+    @overload
+    async def mirror(
+        self,
+        prefix: Key,
+        *,
+        codec: Literal["bytes"],
+        on_change: OnChange | None = None,
+        on_error: OnError | None = None,
+        allow_stale: bool = False,
+        timeout: Duration | None = None,
+    ) -> AsyncMirror[bytes]: ...
+    @overload
+    async def mirror(
+        self,
+        prefix: Key,
+        *,
+        codec: Callable[[bytes], D],
+        on_change: OnChange | None = None,
+        on_error: OnError | None = None,
+        allow_stale: bool = False,
+        timeout: Duration | None = None,
+    ) -> AsyncMirror[D]: ...
+    @overload
+    async def mirror(
+        self,
+        prefix: Key,
+        *,
+        codec: Codec,
+        on_change: OnChange | None = None,
+        on_error: OnError | None = None,
+        allow_stale: bool = False,
+        timeout: Duration | None = None,
+    ) -> AsyncMirror[Any]: ...
     async def mirror(
         self,
         prefix: Key,
@@ -350,7 +394,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         on_change: OnChange | None = None,
         on_error: OnError | None = None,
         allow_stale: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncMirror:
         """Return a read-only dictionary of all keys with a prefix, which the client keeps up to date.
 
@@ -386,7 +430,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         *,
         prefix: Key | None = None,
         revision: int = 0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncFollow:
         """Iterate over the current value of one key, or of all keys with a prefix, and then over all later changes.
 
@@ -419,7 +463,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         descending: bool = False,
         keys_only: bool = False,
         serializable: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncRange:
         """Iterate over the keys of a range. The client reads the range in several pages, all at the same revision.
 
@@ -465,7 +509,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         prefix: Key | None = None,
         revision: int = 0,
         serializable: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Return the number of all keys, of the keys with a prefix, or of the keys from `start` up to before `end`.
 
@@ -481,7 +525,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         prefix: Key | None = None,
         end: Key | None = None,
         previous: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> DeleteResult:
         """Delete one key, the keys from `key` up to before `end`, or all keys with a prefix (`prefix=""`: all keys).
 
@@ -499,7 +543,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         previous: bool = False,
         only: Only | None = None,
         progress: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncWatch:
         """Receive every change of one key, of the keys from `key` up to before `end`, or of all keys with a prefix.
 
@@ -537,11 +581,11 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
     def lease(
         self,
-        ttl: int,
+        ttl: Duration,
         *,
         on_lost: Callable[[AsyncLease], object] | None = None,
         renew: bool = True,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncLease:
         """Create a lease. Keys that are attached to the lease are deleted when the lease ends. The lease is renewed in
         the background until it is revoked.
@@ -569,7 +613,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         return AsyncLease(self.sender.home, ttl, timeout=self.sender.seconds(timeout), on_lost=on_lost, renew=renew)
 
     def register(
-        self, key: Key, value: Value, *, ttl: int = 10, timeout: float | None = None
+        self, key: Key, value: Value, *, ttl: Duration = 10, timeout: Duration | None = None
     ) -> AbstractAsyncContextManager[None]:
         """Keep a key present while a block runs, so that other processes can find this one.
 
@@ -591,7 +635,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         home = self.sender.home
         return AsyncRegistration(home, Presence(home, key, value, ttl, self.sender.seconds(timeout)))
 
-    async def leases(self, *, timeout: float | None = None) -> tuple[int, ...]:
+    async def leases(self, *, timeout: Duration | None = None) -> tuple[int, ...]:
         """Return the IDs of all leases of the store, also in a namespace."""
         return await self.sender.send(lease_calls.leases(), timeout)
 
@@ -599,8 +643,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         self,
         name: Key,
         *,
-        ttl: int = 10,
-        timeout: float | None = None,
+        ttl: Duration = 10,
+        timeout: Duration | None = None,
         lease: AsyncLease | None = None,
         on_lost: Callable[[AsyncLock], object] | None = None,
     ) -> AsyncLock:
@@ -637,7 +681,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         return AsyncLock(home, name, ttl, timeout=limit, wait=timeout, lease=lease, on_lost=on_lost)
 
     def election(
-        self, name: Key, *, ttl: int = 10, on_lost: Callable[[AsyncElection], object] | None = None
+        self, name: Key, *, ttl: Duration = 10, on_lost: Callable[[AsyncElection], object] | None = None
     ) -> AsyncElection:
         """An election: one of several candidates leads until it resigns or dies, and then the next candidate leads.
 
@@ -659,7 +703,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         return AsyncElection(self.sender.home, name, ttl, timeout=self.sender.timeout, on_lost=on_lost)
 
     def leading(
-        self, name: Key, *, value: Value | None = None, ttl: int = 10, timeout: float | None = None
+        self, name: Key, *, value: Value | None = None, ttl: Duration = 10, timeout: Duration | None = None
     ) -> AbstractAsyncContextManager[AsyncElection]:
         """Run a block in one process at a time, as long as this process leads.
 
@@ -695,7 +739,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         name: str | None = None,
         missed: Missed = "last",
         on_crash: OnCrash = "repeat",
-        ttl: int = 10,
+        ttl: Duration = 10,
         timezone: str | ZoneInfo | None = None,
         time_limit: Duration | None = None,
     ) -> AsyncSchedule:
@@ -749,7 +793,9 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             time_limit=time_limit,
         )
 
-    def semaphore(self, name: Key, slots: int, *, ttl: int = 10, timeout: float | None = None) -> AsyncSemaphore:
+    def semaphore(
+        self, name: Key, slots: int, *, ttl: Duration = 10, timeout: Duration | None = None
+    ) -> AsyncSemaphore:
         """A semaphore: a lock that up to `slots` callers in all processes can hold at the same time. Callers get a slot
         in the order in which they asked for it.
 
@@ -784,7 +830,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         self,
         name: Key,
         *,
-        ttl: int = 10,
+        ttl: Duration = 10,
         attempts: int = ATTEMPTS_MAX,
         pauses: Duration | Sequence[Duration] = PAUSES_S,
         time_limit: Duration | None = None,
@@ -891,7 +937,7 @@ class AsyncTxn(TxnBuilder):
         super().__init__()
         self._client = client
 
-    async def commit(self, *, timeout: float | None = None) -> TxnResult:
+    async def commit(self, *, timeout: Duration | None = None) -> TxnResult:
         """Apply the transaction atomically, at one revision. If a condition does not hold, `succeeded` is False.
 
         Raises:

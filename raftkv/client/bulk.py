@@ -17,8 +17,9 @@ from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.operation import Operation
 from raftkv.client.sending import Sender, Sent
-from raftkv.client.ttl_leases import Lifetime, checked_lifetime
+from raftkv.client.ttl_leases import checked_lifetime
 from raftkv.client.values import KeyValue, TxnResult
+from raftkv.durations import Duration
 from raftkv.errors import Compacted, RequestError
 from raftkv.pb import rpc_pb2
 
@@ -111,8 +112,8 @@ async def put_many(
     *,
     lease: SupportsIndex,
     progress: Callable[[int], object] | None,
-    ttl: Lifetime | None,
-    timeout: float | None,
+    ttl: Duration | None,
+    timeout: Duration | None,
 ) -> int:
     """Store many values; see `AsyncClient.put_many`."""
     return await store_chunks(sender, chunks(rows, lease), progress, checked_lifetime(ttl, lease), timeout)
@@ -123,7 +124,7 @@ async def store_chunks(
     parts: Iterable[Chunk],
     progress: Callable[[int], object] | None,
     lifetime: int | None,
-    timeout: float | None,
+    timeout: Duration | None,
 ) -> int:
     """Send chunks, and return the number of their rows."""
     seconds, window = sender.seconds(timeout), Window()
@@ -173,7 +174,7 @@ async def store_chunks(
 
 
 async def get_many(
-    sender: Sender, keys: Iterable[Key] | Key, *, revision: int, timeout: float | None
+    sender: Sender, keys: Iterable[Key] | Key, *, revision: int, timeout: Duration | None
 ) -> dict[Key, KeyValue | None]:
     """Read many keys; see `AsyncClient.get_many`."""
     wanted: list[Key] = [keys] if isinstance(keys, (str, bytes)) else list(keys)

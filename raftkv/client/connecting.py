@@ -11,6 +11,7 @@ from raftkv.client.synchronous import Client
 from raftkv.client.threads.check_monkeypatching import check_threads
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.login import login_of
+from raftkv.durations import Duration
 from raftkv.errors import ConfigError
 from raftkv.net.client_tls import Pem, tls_of
 from raftkv.net.endpoints import parse_endpoints
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 def connect(
     endpoints: str | Iterable[str] | None = None,
     *,
-    timeout: float = DEFAULT_TIMEOUT_S,
+    timeout: Duration = DEFAULT_TIMEOUT_S,
     limits: Limits | None = None,
     ca_cert: Pem | None = None,
     cert: Pem | None = None,
@@ -93,7 +94,7 @@ def connect(
 def connect_async(
     endpoints: str | Iterable[str] | None = None,
     *,
-    timeout: float = DEFAULT_TIMEOUT_S,
+    timeout: Duration = DEFAULT_TIMEOUT_S,
     limits: Limits | None = None,
     ca_cert: Pem | None = None,
     cert: Pem | None = None,

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final
 
+from raftkv.durations import DURATION_FORMS, Duration, in_seconds
 from raftkv.errors import ConfigError
 
 OPERATIONS_MAX: Final = 4096
@@ -16,24 +17,27 @@ DEFAULT_TIMEOUT_S = 5.0
 """Default time limit of calls."""
 
 
-def checked_timeout(timeout: float) -> float:
-    """Return `timeout`, or raise ConfigError unless it is a positive number of seconds."""
-    if not is_between(0, timeout, 1e6):
-        raise ConfigError(f"timeout is {timeout!r}; it must be a number of seconds greater than 0")
-    return timeout
+def checked_timeout(timeout: Duration) -> float:
+    """Return the seconds of a time limit, or raise ConfigError unless it is a positive duration."""
+    seconds = in_seconds(timeout)
+    if not 0 < seconds <= 1e6:
+        raise ConfigError(f"timeout is {timeout!r}; it must be {DURATION_FORMS}, greater than 0 and at most 11 days")
+    return seconds
 
 
-def checked_patience(timeout: float | None) -> float | None:
-    """Return the time limit of a wait, or raise ConfigError unless it is a number or None."""
-    if timeout is not None and not is_between(-inf, timeout, inf):
-        raise ConfigError(f"timeout is {timeout!r}; it must be a number of seconds, or None for no limit")
-    return timeout
+def checked_patience(timeout: Duration | None) -> float | None:
+    """Return the seconds of a wait, or raise ConfigError unless it is a duration or None."""
+    if timeout is None:
+        return None
+    seconds = in_seconds(timeout)
+    if not -inf < seconds <= inf:
+        raise ConfigError(f"timeout is {timeout!r}; it must be {DURATION_FORMS}, or None for no limit")
+    return seconds
 
 
-def is_between(low: float, number: object, high: float) -> bool:
-    """Return whether a value is a number greater than `low` and at most `high`."""
+def _is_positive(number: object) -> bool:
     try:
-        return bool(low < number <= high)  # type: ignore[operator]
+        return bool(number > 0)  # type: ignore[operator]
     except TypeError:
         return False
 
@@ -69,8 +73,13 @@ class Limits:
     connect_timeout_s: float = 2.0
 
     def __post_init__(self) -> None:
+        for name in ("stall_s", "connect_timeout_s"):
+            seconds = in_seconds(getattr(self, name))
+            if not seconds > 0:
+                raise ConfigError(f"{name} is {getattr(self, name)!r}; it must be {DURATION_FORMS}, greater than 0")
+            object.__setattr__(self, name, seconds)
         for name in self.__slots__:
-            if not is_between(0, getattr(self, name), inf):
+            if not _is_positive(getattr(self, name)):
                 raise ConfigError(f"{name} is {getattr(self, name)!r}; it must be a number greater than 0")
         if self.operations_max > OPERATIONS_MAX:
             raise ConfigError(f"operations_max is {self.operations_max}; a server takes {OPERATIONS_MAX} at most")

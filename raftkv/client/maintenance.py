@@ -21,6 +21,7 @@ from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.interface import GrpcCall
 from raftkv.client.transport.outcomes import CallFailed, failure_of
 from raftkv.client.transport.pool import cannot_connect
+from raftkv.durations import Duration
 from raftkv.errors import DeadlineExceeded, Outcome, RequestError, Unavailable
 from raftkv.net.grpc_status import CallEnded
 from raftkv.pb import paths, rpc_pb2
@@ -53,18 +54,18 @@ class AsyncMaintenance:
     def __repr__(self) -> str:
         return f"<raftkv maintenance of {', '.join(self._client.sender.access.endpoints)}>"
 
-    async def alarms(self, *, timeout: float | None = None) -> tuple[Alarm, ...]:
+    async def alarms(self, *, timeout: Duration | None = None) -> tuple[Alarm, ...]:
         """Return the active alarms. With CORRUPT, the cluster rejects all writes; with NOSPACE, those that add data."""
         return await self._client.sender.send(alarms(), timeout)
 
-    async def disarm(self, alarm: Alarm | None = None, *, timeout: float | None = None) -> tuple[Alarm, ...]:
+    async def disarm(self, alarm: Alarm | None = None, *, timeout: Duration | None = None) -> tuple[Alarm, ...]:
         """Clear one alarm or all, and return the cleared alarms. NOSPACE is raised again if the database still exceeds
         its quota.
         """
         active = await self._client.sender.send(alarms(), timeout) if alarm is None else (alarm,)
         return tuple([one for each in active for one in await self._client.sender.send(disarm(each), timeout)])
 
-    async def defragment(self, endpoint: str, *, timeout: float = DEFRAGMENT_TIMEOUT_S) -> None:
+    async def defragment(self, endpoint: str, *, timeout: Duration = DEFRAGMENT_TIMEOUT_S) -> None:
         """Defragment the database of a member, so that its free pages return to the file system. During the
         defragmentation, the member answers no requests. If the member leads, it first transfers its leadership.
 
@@ -73,7 +74,7 @@ class AsyncMaintenance:
         """
         await self._client.sender.send_to(defragment(), endpoint, timeout)
 
-    async def snapshot(self, target: Target, *, endpoint: str | None = None, timeout: float | None = None) -> int:
+    async def snapshot(self, target: Target, *, endpoint: str | None = None, timeout: Duration | None = None) -> int:
         """See `AsyncClient.snapshot`."""
         sender = self._client.sender
         seconds, access = sender.seconds(timeout), sender.access

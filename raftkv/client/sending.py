@@ -31,8 +31,9 @@ from raftkv.client.threads.check_monkeypatching import check_threads
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.engine import Engine, closed_error
-from raftkv.client.ttl_leases import ExpiryLeases, Lifetime, checked_lifetime
+from raftkv.client.ttl_leases import ExpiryLeases, checked_lifetime
 from raftkv.client.values import KeyValue
+from raftkv.durations import Duration
 from raftkv.errors import Cancelled, NotFound
 from raftkv.pb import rpc_pb2
 
@@ -77,7 +78,7 @@ class Sender:
 
     home: EngineProvider
 
-    def __init__(self, access: Access, timeout: float, limits: Limits | None, home: AsyncHome | Runner) -> None:
+    def __init__(self, access: Access, timeout: Duration, limits: Limits | None, home: AsyncHome | Runner) -> None:
         self.access = access
         self.timeout = checked_timeout(timeout)
         self.limits = limits or Limits()
@@ -94,15 +95,15 @@ class Sender:
         """The arguments with which another client of the same cluster can be created."""
         return self.access, self.timeout, self.limits
 
-    def seconds(self, timeout: float | None) -> float:
+    def seconds(self, timeout: Duration | None) -> float:
         """Return the time limit of a call in seconds. If `timeout` is None, return the client's default timeout."""
         return self.timeout if timeout is None else checked_timeout(timeout)
 
-    def send(self, operation: Operation[T], timeout: float | None) -> Coroutine[Any, Any, T]:
+    def send(self, operation: Operation[T], timeout: Duration | None) -> Coroutine[Any, Any, T]:
         """Return a coroutine that sends a request, and returns its result."""
         raise NotImplementedError
 
-    async def send_to(self, operation: Operation[T], endpoint: str | None, timeout: float | None) -> T:
+    async def send_to(self, operation: Operation[T], endpoint: str | None, timeout: Duration | None) -> T:
         """Send a request to `endpoint`, or to the client's current endpoint if it is None."""
         if endpoint is None:
             return await self.send(operation, timeout)
@@ -113,8 +114,8 @@ class Sender:
         self,
         make: Callable[[SupportsIndex], Operation[T]],
         lease: SupportsIndex,
-        ttl: Lifetime | None,
-        timeout: float | None,
+        ttl: Duration | None,
+        timeout: Duration | None,
     ) -> Coroutine[Any, Any, T]:
         """Write a key with a lease or a TTL. `make` creates the request from the ID of the lease."""
         lifetime = checked_lifetime(ttl, lease)
@@ -139,8 +140,8 @@ class Sender:
         by: int,
         least: int | None,
         lease: SupportsIndex,
-        ttl: Lifetime | None,
-        timeout: float | None,
+        ttl: Duration | None,
+        timeout: Duration | None,
     ) -> int | None:
         """Add a number to a counter; see `AsyncClient.increment`."""
         data, number, lease_id = calls.to_bytes(key), calls.whole("by", by), calls.whole("lease", lease)
@@ -162,7 +163,7 @@ class Sender:
         return self.has_compound_commands() and max(map(abs, numbers)) < 2**63
 
     async def change(
-        self, key: bytes, change: Change, timeout: float | None, *, lease: int = 0, reads_first: bool = False
+        self, key: bytes, change: Change, timeout: Duration | None, *, lease: int = 0, reads_first: bool = False
     ) -> KeyValue | None:
         """Change a key with compare-and-swap; see `Counters.change`."""
         end = time.monotonic() + self.seconds(timeout)
@@ -182,7 +183,7 @@ class Sender:
         """Send a request without waiting for its result."""
         raise NotImplementedError
 
-    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None = None) -> T:
+    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: Duration | None = None) -> T:
         """Run the coroutine that `work` creates on the client's event loop. For `timeout`, see `Runner.run`."""
         raise NotImplementedError
 
@@ -190,7 +191,7 @@ class Sender:
 class AsyncSender(Sender):
     """Sends requests on the event loop of the caller."""
 
-    def __init__(self, access: Access, timeout: float, limits: Limits | None) -> None:
+    def __init__(self, access: Access, timeout: Duration, limits: Limits | None) -> None:
         self._engine: Engine | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._is_closed = False
@@ -198,7 +199,7 @@ class AsyncSender(Sender):
         self.home: AsyncHome = AsyncHome(self.engine)
         super().__init__(access, timeout, limits, self.home)
 
-    def send(self, operation: Operation[T], timeout: float | None) -> Coroutine[Any, Any, T]:
+    def send(self, operation: Operation[T], timeout: Duration | None) -> Coroutine[Any, Any, T]:
         return self.engine().perform(operation, self.seconds(timeout))
 
     def caller(self) -> Caller:
@@ -212,7 +213,7 @@ class AsyncSender(Sender):
         task.add_done_callback(take_error)
         return task
 
-    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None = None) -> T:
+    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: Duration | None = None) -> T:
         return await work(self.engine())
 
     def engine(self) -> Engine:
@@ -281,12 +282,12 @@ class AsyncSender(Sender):
 class BlockingSender(Sender):
     """Sends requests through a thread with an event loop, and blocks the calling thread until there is a result."""
 
-    def __init__(self, access: Access, timeout: float, limits: Limits | None) -> None:
+    def __init__(self, access: Access, timeout: Duration, limits: Limits | None) -> None:
         self.runner: Final = Runner(access, limits or Limits())
         self.home = self.runner
         super().__init__(access, timeout, limits, self.runner)
 
-    async def send(self, operation: Operation[T], timeout: float | None) -> T:
+    async def send(self, operation: Operation[T], timeout: Duration | None) -> T:
         return self.runner.perform(operation, self.seconds(timeout))
 
     def caller(self) -> Caller:
@@ -298,7 +299,7 @@ class BlockingSender(Sender):
     def begin(self, operation: Operation[T], seconds: float) -> Sent[T]:
         return _BlockingResult(self.runner.begin(operation, seconds))
 
-    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None = None) -> T:
+    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: Duration | None = None) -> T:
         return self.runner.run(work, timeout)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
 from zoneinfo import ZoneInfo
 
 from raftkv.client import calls
@@ -19,7 +19,7 @@ from raftkv.client.coordination.registering import Presence, Registration
 from raftkv.client.limits import DEFAULT_TIMEOUT_S as DEFAULT_TIMEOUT_S
 from raftkv.client.limits import Limits
 from raftkv.client.maintenance import Maintenance
-from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, PAUSES_S, AttemptRules, Duration
+from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, PAUSES_S, AttemptRules
 from raftkv.client.scheduling.every import OnCrash, Run, Schedule
 from raftkv.client.scheduling.job_queue import JobQueue
 from raftkv.client.scheduling.leading import leading
@@ -36,6 +36,7 @@ from raftkv.client.watches.following import Follow, followed
 from raftkv.client.watches.mirroring import Codec, Mirror, OnChange, OnError, mirror_in_thread
 from raftkv.client.watches.watch_cursor import Only, WatchCursor, watch_request
 from raftkv.client.watches.watching import Watch
+from raftkv.durations import Duration
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.namespace import Namespace
 
@@ -84,9 +85,10 @@ class Attempt(AttemptBase):
 class Client(Closing):
     """A client for one cluster, which any number of threads can share. Create it with `raftkv.connect`.
 
-    Every request has a `timeout` in seconds, and raises the exceptions of `raftkv.errors`. If a write fails, the
-    `outcome` of the exception is NOT_APPLIED or UNKNOWN. After a fork, the client works in the parent and in the child
-    process. Callbacks such as `on_lost` run on separate threads.
+    Every request has a `timeout`. Like every duration, it is seconds, a `timedelta` or a text such as "5m". Requests
+    raise the exceptions of `raftkv.errors`. If a write fails, the `outcome` of the exception is NOT_APPLIED or UNKNOWN.
+    After a fork, the client works in the parent and in the child process. Callbacks such as `on_lost` run on separate
+    threads.
 
     Attributes:
         op: creates the operations of transactions, for example `kv.op.put(...)`.
@@ -101,7 +103,7 @@ class Client(Closing):
         self,
         endpoints: tuple[str, ...],
         *,
-        timeout: float,
+        timeout: Duration,
         limits: Limits | None = None,
         tls: ClientTls | None = None,
         login: Login | None = None,
@@ -144,10 +146,54 @@ class Client(Closing):
         return self.exists(key)
 
     @described_by(AsyncClient.transact)
-    def transact(self, function: Callable[[Attempt], T], *, timeout: float | None = None) -> T:
+    def transact(self, function: Callable[[Attempt], T], *, timeout: Duration | None = None) -> T:
         result: T = finished(transact(self.sender, Attempt, function, timeout))
         return result
 
+    @overload
+    def mirror(
+        self,
+        prefix: Key,
+        *,
+        codec: Literal["text"] = "text",
+        on_change: OnChange | None = None,
+        on_error: OnError | None = None,
+        allow_stale: bool = False,
+        timeout: Duration | None = None,
+    ) -> Mirror[str]: ...
+    @overload
+    def mirror(
+        self,
+        prefix: Key,
+        *,
+        codec: Literal["bytes"],
+        on_change: OnChange | None = None,
+        on_error: OnError | None = None,
+        allow_stale: bool = False,
+        timeout: Duration | None = None,
+    ) -> Mirror[bytes]: ...
+    @overload
+    def mirror(
+        self,
+        prefix: Key,
+        *,
+        codec: Callable[[bytes], T],
+        on_change: OnChange | None = None,
+        on_error: OnError | None = None,
+        allow_stale: bool = False,
+        timeout: Duration | None = None,
+    ) -> Mirror[T]: ...
+    @overload
+    def mirror(
+        self,
+        prefix: Key,
+        *,
+        codec: Codec,
+        on_change: OnChange | None = None,
+        on_error: OnError | None = None,
+        allow_stale: bool = False,
+        timeout: Duration | None = None,
+    ) -> Mirror[Any]: ...
     @described_by(AsyncClient.mirror)
     def mirror(
         self,
@@ -157,7 +203,7 @@ class Client(Closing):
         on_change: OnChange | None = None,
         on_error: OnError | None = None,
         allow_stale: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Mirror:
         seconds = self.sender.seconds(timeout)
         return self._kept(
@@ -171,7 +217,7 @@ class Client(Closing):
         *,
         prefix: Key | None = None,
         revision: int = 0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Follow:
         return Follow(self, followed(key, prefix), calls.whole("revision", revision), self.sender.seconds(timeout))
 
@@ -186,7 +232,7 @@ class Client(Closing):
         previous: bool = False,
         only: Only | None = None,
         progress: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Watch:
         request = watch_request(key, end, prefix=prefix, revision=revision, previous=previous, only=only)
         cursor = WatchCursor(request, progress=progress)
@@ -195,18 +241,18 @@ class Client(Closing):
     @described_by(AsyncClient.lease)
     def lease(
         self,
-        ttl: int,
+        ttl: Duration,
         *,
         on_lost: Callable[[Lease], object] | None = None,
         renew: bool = True,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Lease:
         seconds = self.sender.seconds(timeout)
         return self._kept(Lease(self.sender.runner, ttl, timeout=seconds, on_lost=on_lost, renew=renew))
 
     @described_by(AsyncClient.register)
     def register(
-        self, key: Key, value: Value, *, ttl: int = 10, timeout: float | None = None
+        self, key: Key, value: Value, *, ttl: Duration = 10, timeout: Duration | None = None
     ) -> AbstractContextManager[None]:
         runner = self.sender.runner
         return self._kept(Registration(runner, Presence(runner, key, value, ttl, self.sender.seconds(timeout))))
@@ -216,8 +262,8 @@ class Client(Closing):
         self,
         name: Key,
         *,
-        ttl: int = 10,
-        timeout: float | None = None,
+        ttl: Duration = 10,
+        timeout: Duration | None = None,
         lease: Lease | None = None,
         on_lost: Callable[[Lock], object] | None = None,
     ) -> Lock:
@@ -225,12 +271,14 @@ class Client(Closing):
         return self._kept(Lock(runner, name, ttl, timeout=limit, wait=timeout, lease=lease, on_lost=on_lost))
 
     @described_by(AsyncClient.election)
-    def election(self, name: Key, *, ttl: int = 10, on_lost: Callable[[Election], object] | None = None) -> Election:
+    def election(
+        self, name: Key, *, ttl: Duration = 10, on_lost: Callable[[Election], object] | None = None
+    ) -> Election:
         return self._kept(Election(self.sender.runner, name, ttl, timeout=self.sender.timeout, on_lost=on_lost))
 
     @described_by(AsyncClient.leading)
     def leading(
-        self, name: Key, *, value: Value | None = None, ttl: int = 10, timeout: float | None = None
+        self, name: Key, *, value: Value | None = None, ttl: Duration = 10, timeout: Duration | None = None
     ) -> AbstractContextManager[Election]:
         return leading(self.election(name, ttl=ttl), value, timeout)
 
@@ -243,7 +291,7 @@ class Client(Closing):
         name: str | None = None,
         missed: Missed = "last",
         on_crash: OnCrash = "repeat",
-        ttl: int = 10,
+        ttl: Duration = 10,
         timezone: str | ZoneInfo | None = None,
         time_limit: Duration | None = None,
     ) -> Schedule:
@@ -260,7 +308,7 @@ class Client(Closing):
         )
 
     @described_by(AsyncClient.semaphore)
-    def semaphore(self, name: Key, slots: int, *, ttl: int = 10, timeout: float | None = None) -> Semaphore:
+    def semaphore(self, name: Key, slots: int, *, ttl: Duration = 10, timeout: Duration | None = None) -> Semaphore:
         runner, limit, number = self.sender.runner, self.sender.timeout, checked_slots(slots)
 
         def make() -> Lock:
@@ -274,7 +322,7 @@ class Client(Closing):
         self,
         name: Key,
         *,
-        ttl: int = 10,
+        ttl: Duration = 10,
         attempts: int = ATTEMPTS_MAX,
         pauses: Duration | Sequence[Duration] = PAUSES_S,
         time_limit: Duration | None = None,

@@ -21,8 +21,9 @@ from raftkv.client.sending import Sender
 from raftkv.client.threads.forwarding import settled
 from raftkv.client.transaction import OPERATIONS, TxnBuilder
 from raftkv.client.transport.engine import Engine
-from raftkv.client.ttl_leases import Lifetime, checked_lifetime
+from raftkv.client.ttl_leases import checked_lifetime
 from raftkv.client.values import IncrementResult, KeyValue, RangeResult, TxnResult
+from raftkv.durations import Duration
 from raftkv.errors import Compacted, DeadlineExceeded, FailedPrecondition, NotFound, Outcome
 from raftkv.pb import rpc_pb2
 
@@ -59,7 +60,7 @@ class AttemptBase:
             self._read[data], self.revision = item, revision
         return self._read[data]
 
-    def put(self, key: Key, value: Value, *, lease: SupportsIndex = 0, ttl: Lifetime | None = None) -> None:
+    def put(self, key: Key, value: Value, *, lease: SupportsIndex = 0, ttl: Duration | None = None) -> None:
         """Store a value when the transaction is committed. `lease` and `ttl` are as for `AsyncClient.put`."""
         lifetime = checked_lifetime(ttl, lease)
         operation = OPERATIONS.put(key, value, lease=lease)
@@ -239,7 +240,7 @@ class _Transaction:
 
 
 async def transact(
-    sender: Sender, attempt: Callable[[_Transaction], Any], function: Callable[[Any], Any], timeout: float | None
+    sender: Sender, attempt: Callable[[_Transaction], Any], function: Callable[[Any], Any], timeout: Duration | None
 ) -> Any:
     """See `AsyncClient.transact`. `attempt` creates a new argument for each call of `function`."""
     transaction = _Transaction(sender, sender.seconds(timeout))
@@ -258,7 +259,7 @@ async def transact(
         await transaction.end()
 
 
-async def commit(sender: Sender, builder: TxnBuilder, timeout: float | None) -> TxnResult:
+async def commit(sender: Sender, builder: TxnBuilder, timeout: Duration | None) -> TxnResult:
     """Apply a transaction; see `AsyncTxn.commit`."""
     if builder.counters:
         return await _commit_with_counters(sender, builder, timeout)
@@ -270,7 +271,7 @@ def too_small(subject: object) -> FailedPrecondition:
     return FailedPrecondition(f"a counter would fall below its least value: {subject!r} has written nothing")
 
 
-async def _commit_with_counters(sender: Sender, builder: TxnBuilder, timeout: float | None) -> TxnResult:
+async def _commit_with_counters(sender: Sender, builder: TxnBuilder, timeout: Duration | None) -> TxnResult:
     """Apply a transaction that contains `op.increment`. The client reads the counters first, and repeats the
     transaction if a counter has changed in the meantime.
 

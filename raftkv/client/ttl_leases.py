@@ -17,19 +17,16 @@ import secrets
 from bisect import bisect_left, insort
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import timedelta
-from typing import Any, Final, SupportsIndex
+from typing import Final, SupportsIndex
 from weakref import WeakValueDictionary
 
 from raftkv.client.coordination.lease_validity import now
 from raftkv.client.coordination.leasing import checked_ttl, grant, new_lease_id
 from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.transport.outcomes import too_late
+from raftkv.durations import Duration
 from raftkv.errors import LEASE_NOT_FOUND, ConfigError, RequestError
 from raftkv.pb.evictable import EVICTABLE_LEASES
-
-Lifetime = float | timedelta
-"""The TTL of a key: whole seconds, as a number or a `timedelta`."""
 
 EARLY: Final = 0.01
 """A key can expire earlier than requested, by at most this fraction of its TTL."""
@@ -155,7 +152,7 @@ class ExpiryLeases:
         self._leases = leases
 
 
-def checked_lifetime(ttl: Lifetime | None, lease: SupportsIndex) -> int | None:
+def checked_lifetime(ttl: Duration | None, lease: SupportsIndex) -> int | None:
     """Return the TTL of a key in seconds.
 
     Raises:
@@ -163,10 +160,7 @@ def checked_lifetime(ttl: Lifetime | None, lease: SupportsIndex) -> int | None:
     """
     if ttl is not None and lease != 0:
         raise ConfigError("a key has either a ttl or a lease, not both")
-    if ttl is None:
-        return None
-    seconds: Any = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
-    return checked_ttl(int(seconds) if isinstance(seconds, float) and seconds.is_integer() else seconds)
+    return None if ttl is None else checked_ttl(ttl)
 
 
 def _expiry(lease: SharedLease) -> float:

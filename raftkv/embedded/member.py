@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import os
 import re
 import shlex
@@ -15,9 +16,11 @@ from typing import TYPE_CHECKING, Final
 
 from raftkv.client.asynchronous import AsyncClient
 from raftkv.client.connecting import connect, connect_async
+from raftkv.client.limits import checked_timeout
 from raftkv.client.synchronous import Client
 from raftkv.client.threads.check_monkeypatching import check_threads
 from raftkv.client.transport.login import Login, login_of
+from raftkv.durations import DURATION_FORMS, Duration, in_seconds
 from raftkv.errors import ConfigError
 from raftkv.net.endpoints import ENVIRONMENT
 from raftkv.net.namespace import Namespace, namespace_of
@@ -37,7 +40,7 @@ class MemberClient(Client):
     """A client that uses the cluster member on this host. Created by `raftkv.member`."""
 
     def __init__(
-        self, supervisor: Supervisor, *, timeout: float, login: Login | None, namespace: Namespace | None
+        self, supervisor: Supervisor, *, timeout: Duration, login: Login | None, namespace: Namespace | None
     ) -> None:
         self._supervisor = supervisor
         super().__init__(supervisor.endpoints, timeout=timeout, login=login, namespace=namespace)
@@ -60,11 +63,11 @@ def member(
     join: str | Iterable[str] = (),
     cluster: str = "raftkv",
     address: str = "",
-    linger: float = LINGER_S,
-    start_timeout: float = START_S,
+    linger: Duration = LINGER_S,
+    start_timeout: Duration = START_S,
     flags: str | Iterable[str] = (),
     backup: str | os.PathLike[str] | Sequence[str] = (),
-    timeout: float = TIMEOUT_S,
+    timeout: Duration = TIMEOUT_S,
     user: str | None = None,
     password: str | None = None,
     namespace: str | bytes | None = None,
@@ -110,9 +113,11 @@ def member(
         return connect(timeout=timeout, user=user, password=password, namespace=namespace)
     login = login_of(user, password, with_environment=False)
     checked = namespace_of(namespace)
+    start_s = _checked_start_timeout(start_timeout)
+    checked_timeout(timeout)
     supervisor = _supervisor(directory, join, cluster, address, linger, flags, login, backup)
     try:
-        supervisor.open(start_timeout)
+        supervisor.open(start_s)
         return MemberClient(supervisor, timeout=timeout, login=login, namespace=checked)
     except BaseException:
         supervisor.close()
@@ -126,11 +131,11 @@ async def member_async(
     join: str | Iterable[str] = (),
     cluster: str = "raftkv",
     address: str = "",
-    linger: float = LINGER_S,
-    start_timeout: float = START_S,
+    linger: Duration = LINGER_S,
+    start_timeout: Duration = START_S,
     flags: str | Iterable[str] = (),
     backup: str | os.PathLike[str] | Sequence[str] = (),
-    timeout: float = TIMEOUT_S,
+    timeout: Duration = TIMEOUT_S,
     user: str | None = None,
     password: str | None = None,
     namespace: str | bytes | None = None,
@@ -146,9 +151,11 @@ async def member_async(
         return
     login = login_of(user, password, with_environment=False)
     namespace_of(namespace)  # Refuse it before a member starts.
+    start_s = _checked_start_timeout(start_timeout)
+    checked_timeout(timeout)
     supervisor = _supervisor(directory, join, cluster, address, linger, flags, login, backup)
     try:
-        await asyncio.to_thread(supervisor.open, start_timeout)
+        await asyncio.to_thread(supervisor.open, start_s)
         async with connect_async(
             supervisor.endpoints, timeout=timeout, user=user, password=password, namespace=namespace
         ) as kv:
@@ -167,12 +174,19 @@ def _is_replaced(directory: str | os.PathLike[str]) -> bool:
     return bool(endpoints)
 
 
+def _checked_start_timeout(start_timeout: Duration) -> float:
+    seconds = in_seconds(start_timeout)
+    if math.isnan(seconds):
+        raise ConfigError(f"start_timeout is {start_timeout!r}; allowed: {DURATION_FORMS}")
+    return seconds
+
+
 def _supervisor(
     directory: str | os.PathLike[str],
     join: str | Iterable[str],
     cluster: str,
     address: str,
-    linger: float,
+    linger: Duration,
     flags: str | Iterable[str],
     login: Login | None,
     backup: str | os.PathLike[str] | Sequence[str],
@@ -201,14 +215,15 @@ def _supervisor(
 
     if not _CLUSTER.fullmatch(cluster):
         raise ConfigError(f"cluster is {cluster!r}; allowed: up to 64 letters, digits, '.', '_' and '-'")
-    if not 0 <= linger <= 3600:
-        raise ConfigError(f"linger is {linger!r}; allowed: 0 to 3600 seconds")
+    linger_s = in_seconds(linger)
+    if not 0 <= linger_s <= 3600:
+        raise ConfigError(f"linger is {linger!r}; allowed: 0 to 3600 {DURATION_FORMS}")
     hosts = hosts_of(join, "join")
     settings = Settings(
         cluster=cluster,
         hosts=hosts,
         address=own_address(address, hosts),
-        linger_s=linger,
+        linger_s=linger_s,
         flags=_words(flags),
         backup=_backup_arguments(backup),
     )

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from raftkv.aio import AsyncClient
 from raftkv.client import Client
+from raftkv.durations import Duration
 from raftkv.errors import ConfigError
 from raftkv.extras import how_to_install, import_server
 from raftkv.lab.errors import LabError
@@ -99,14 +100,14 @@ class Cluster:
         """Return the client address of one node."""
         return self._local.endpoint(name)
 
-    def connect(self, *names: str, timeout: float = CONNECT_S, namespace: str | bytes | None = None) -> Client:
+    def connect(self, *names: str, timeout: Duration = CONNECT_S, namespace: str | bytes | None = None) -> Client:
         """Return a client of the named nodes, by default of all. The caller closes it. For `namespace`, see
         `raftkv.connect`.
         """
         return Client(self._addresses(names), timeout=timeout, namespace=namespace_of(namespace))
 
     def connect_async(
-        self, *names: str, timeout: float = CONNECT_S, namespace: str | bytes | None = None
+        self, *names: str, timeout: Duration = CONNECT_S, namespace: str | bytes | None = None
     ) -> AsyncClient:
         """Return a client for asyncio; see `connect`."""
         return AsyncClient(self._addresses(names), timeout=timeout, namespace=namespace_of(namespace))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 
 import pytest
 
@@ -30,6 +31,18 @@ def test_an_entry_expires_at_its_time_although_its_key_still_exists(
     assert kv.count(prefix="django/cache/") == 2
     assert (cache.get("a"), "a" in cache, cache.touch("a"), cache.delete("a")) == (None, False, False, False)
     assert cache.add("b", 3)
+
+
+@pytest.mark.parametrize("hour", ["1h", timedelta(hours=1), 3600])
+def test_a_timeout_is_any_form_of_a_duration(kv, pass_time, hour):
+    cache = RaftkvCache("", {"TIMEOUT": hour, "OPTIONS": {"client": kv}})
+    cache.set("default", 1)
+    cache.set("given", 2, hour)
+
+    pass_time(3500)
+    assert len(cache.get_many(["default", "given"])) == 2
+    pass_time(101)
+    assert cache.get_many(["default", "given"]) == {}
 
 
 def test_the_keys_of_expired_entries_are_deleted(cache: RaftkvCache, kv: raftkv.Client) -> None:

@@ -314,3 +314,11 @@ def test_a_worker_with_a_hanging_task_prints_the_error_that_ends_it(
         sys.modules[module].Command().run_from_argv(["manage.py", "raftkv_worker", "--skip-checks"])
 
     assert "ZeroDivisionError" in capsys.readouterr().err
+
+
+def test_the_options_of_a_backend_take_any_form_of_a_duration(configure, kv):
+    jobs = configure(ttl="5m", pauses=timedelta(seconds=1), time_limit="1h30m", result_ttl="1w").queue("mails")
+    jobs.put("mail")
+
+    with jobs.get(timeout=WAIT_S) as job:
+        assert 200 < kv.time_to_live(job.item.key.replace(b"/jobs/", b"/taken/")) <= 300

@@ -152,10 +152,18 @@ def test_flags_that_are_not_words_are_refused(home: Path, flags: str | list[str]
         raftkv.member(home, flags=flags)
 
 
+@pytest.mark.parametrize("name", ["linger", "start_timeout", "timeout"])
+def test_a_wrong_duration_is_refused_before_a_member_starts(home, name):
+    with pytest.raises(raftkv.ConfigError, match=f"^{name} is '5 m'"):
+        raftkv.member(home, **{name: "5 m"})
+
+    assert not home.exists()
+
+
 @pytest.mark.long
 def test_a_member_with_other_settings_is_shared_with_a_warning(home: Path, caplog: pytest.LogCaptureFixture) -> None:
     with raftkv.member(home, linger=0):
-        raftkv.member(home, linger=0).close()
+        raftkv.member(home, linger="0s", start_timeout="1m", timeout="1m").close()
         assert "other settings" not in caplog.text
 
         raftkv.member(home, linger=0, cluster="shop", join="127.0.0.1,127.0.0.2", flags="--zone=secret").close()

@@ -8,6 +8,7 @@ import pickle
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from datetime import timedelta
 from functools import partial
 from itertools import islice
 from typing import Any, Final, NoReturn
@@ -22,7 +23,9 @@ from raftkv.adapters.entries import NEVER, Entry, add, entry_in, update
 from raftkv.adapters.outages import fails_fast
 from raftkv.client import Client, KeyValue
 from raftkv.client.bulk import CHUNK_ROWS
+from raftkv.client.limits import checked_patience
 from raftkv.client.ttl_leases import KEYS_MAX
+from raftkv.durations import in_seconds
 from raftkv.errors import NO_SPACE, DeadlineExceeded, RequestError, ResourceExhausted, Unavailable
 from raftkv.pb.evictable import ENDLESS_S, SMALL_BYTES_MAX
 
@@ -59,6 +62,9 @@ class RaftkvCache(BaseCache):
 
     def __init__(self, location: str | Sequence[str], params: Mapping[str, Any]) -> None:
         super().__init__(params)
+        default = params.get("TIMEOUT", params.get("timeout"))
+        if isinstance(default, str | timedelta) and in_seconds(default) >= 0:
+            self.default_timeout = in_seconds(default)  # Django has silently replaced it by 300.
         endpoints = {"endpoints": location} if location else {}
         options = {**params.get("OPTIONS", {}), **endpoints}
         self._store = Store(options, prefix=PREFIX, others=("evict",))
@@ -200,11 +206,11 @@ class RaftkvCache(BaseCache):
         return f"{self._store.prefix}{self.make_and_validate_key(key, version)}"
 
     def _expires_at(self, timeout: Any) -> float:
-        seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
+        seconds = checked_patience(self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout)
         if seconds is None:
             return NEVER
         # With a timeout of 0, the entry must also have expired for a host whose clock is behind.
-        return time.time() + float(seconds) if seconds > 0 else 0.0
+        return time.time() + seconds if seconds > 0 else 0.0
 
 
 def _may_drop(key: object, entry: Entry) -> bool:

@@ -26,6 +26,7 @@ from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.engine import Engine
 from raftkv.client.values import KeyValue
 from raftkv.client.watches.watching import AsyncWatch
+from raftkv.durations import Duration
 from raftkv.errors import Cancelled, Compacted, Outcome
 
 
@@ -38,7 +39,7 @@ class AsyncElection(AsyncQueueMember):
         self,
         home: EngineProvider,
         name: Key,
-        ttl: int,
+        ttl: Duration,
         *,
         timeout: float,
         on_lost: Callable[[AsyncElection], object] | None = None,
@@ -52,7 +53,7 @@ class AsyncElection(AsyncQueueMember):
         """Whether this candidate leads, as far as this client knows. This property sends no request."""
         return self.is_ours
 
-    async def campaign(self, value: Value, *, timeout: float | None = None) -> None:
+    async def campaign(self, value: Value, *, timeout: Duration | None = None) -> None:
         """Become a candidate, and wait until elected. If this candidate leads already, only change its value.
 
         Threads or tasks that share this object are separate candidates, and only one of them leads at a time.
@@ -75,12 +76,12 @@ class AsyncElection(AsyncQueueMember):
         """Return whether this thread or task is the leader."""
         return self.is_leader and self.is_in_hands_of(caller)
 
-    async def campaign_for(self, caller: Caller, value: Value, timeout: float | None) -> None:
+    async def campaign_for(self, caller: Caller, value: Value, timeout: Duration | None) -> None:
         """`campaign` on behalf of the thread or task `caller`, which must not lead yet."""
         data = to_bytes(value, "value")
         await self._stand(data, checked_wait(timeout), f"not elected in {self.name!r}", caller=caller)
 
-    async def proclaim(self, value: Value, *, timeout: float | None = None) -> None:
+    async def proclaim(self, value: Value, *, timeout: Duration | None = None) -> None:
         """Change this leader's value.
 
         Raises:
@@ -92,7 +93,7 @@ class AsyncElection(AsyncQueueMember):
         self.require()
         await self._queue.set_value(self.hold.place, self._lease, to_bytes(value, "value"), self.seconds(timeout))
 
-    async def resign(self, *, timeout: float | None = None) -> None:
+    async def resign(self, *, timeout: Duration | None = None) -> None:
         """Give up the leadership, so that the next candidate leads. Does nothing if this candidate does not lead.
 
         Raises:
@@ -101,7 +102,7 @@ class AsyncElection(AsyncQueueMember):
         """
         await self._release(self.seconds(timeout))
 
-    async def leader(self, *, timeout: float | None = None) -> KeyValue | None:
+    async def leader(self, *, timeout: Duration | None = None) -> KeyValue | None:
         """Return the leader's key with its value; None if there is no leader."""
         _, leader = await self._queue.owner(timeout=self.seconds(timeout))
         return leader
@@ -136,7 +137,7 @@ class AsyncObservation(AsyncFeed[KeyValue]):
     def __repr__(self) -> str:
         return f"<raftkv observation of {self._queue.prefix!r}{' (closed)' if self._closed else ''}>"
 
-    async def next(self, *, timeout: float | None = None) -> KeyValue:
+    async def next(self, *, timeout: Duration | None = None) -> KeyValue:
         """Wait for the next leader, or for a new value of the current leader. The first call of `next` returns the
         current leader. Leaders that are elected between two calls are not missed, even if a call times out.
 
@@ -230,7 +231,7 @@ class Election(QueueMember[AsyncElection]):
         self,
         runner: Runner,
         name: Key,
-        ttl: int,
+        ttl: Duration,
         *,
         timeout: float,
         on_lost: Callable[[Election], object] | None = None,
@@ -241,19 +242,19 @@ class Election(QueueMember[AsyncElection]):
     is_leader: Final[bool] = forwarded(AsyncElection.is_leader)
 
     @described_by(AsyncElection.campaign)
-    def campaign(self, value: Value, *, timeout: float | None = None) -> None:
+    def campaign(self, value: Value, *, timeout: Duration | None = None) -> None:
         caller = threading.current_thread()
         if self._inner.leads(caller):
             self.proclaim(value, timeout=checked_wait(timeout))
             return
-        self._stand(lambda: self._inner.campaign_for(caller, value, timeout), timeout)
+        self._stand(lambda: self._inner.campaign_for(caller, value, timeout), checked_wait(timeout))
 
     @described_by(AsyncElection.proclaim)
-    def proclaim(self, value: Value, *, timeout: float | None = None) -> None:
+    def proclaim(self, value: Value, *, timeout: Duration | None = None) -> None:
         self._runner.run(lambda _: self._inner.proclaim(value, timeout=timeout), self._inner.seconds(timeout))
 
     @described_by(AsyncElection.resign)
-    def resign(self, *, timeout: float | None = None) -> None:
+    def resign(self, *, timeout: Duration | None = None) -> None:
         self._runner.finish(lambda _: self._inner.resign(timeout=timeout), self._inner.seconds(timeout))
 
     leader = on_loop(AsyncElection.leader)

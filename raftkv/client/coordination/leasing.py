@@ -30,10 +30,11 @@ from raftkv.client.coordination.loop_tasks import (
     to_its_end,
 )
 from raftkv.client.coordination.unanswered import UnansweredWrites
-from raftkv.client.limits import checked_timeout, is_between
+from raftkv.client.limits import checked_patience, checked_timeout
 from raftkv.client.operation import Operation
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.transport.engine import Engine, closed_error
+from raftkv.durations import DURATION_FORMS, Duration, in_seconds
 from raftkv.errors import (
     LEASE_EXISTS,
     Cancelled,
@@ -59,15 +60,16 @@ _NOT_GRANTED: Final = "the lease was not granted yet: enter it, or await it"
 class AsyncLost(LossEvent):
     """Like an `asyncio.Event`, which the client sets when a lease, a lock or an election is lost."""
 
-    async def wait(self, timeout: float | None = None) -> bool:
+    async def wait(self, timeout: Duration | None = None) -> bool:
         """Wait until the lease, lock or election has ended. Returns False if it is valid after `timeout` seconds."""
+        seconds = checked_patience(timeout)
         validity = self._validity()
         gone = asyncio.Event()
         validity.listen(gone.set)
         try:
             if not validity.is_over:
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(timeout):
+                    async with asyncio.timeout(seconds):
                         await gone.wait()
         finally:
             validity.ignore(gone.set)
@@ -87,7 +89,7 @@ class AsyncLease:
     def __init__(
         self,
         home: EngineProvider,
-        ttl: int,
+        ttl: Duration,
         *,
         timeout: float,
         on_lost: Callable[[AsyncLease], object] | None = None,
@@ -225,12 +227,12 @@ class AsyncLease:
             await granting
             await repeated(self._home, lambda: lease_calls.revoke(lease_id), self._timeout)
 
-    async def keys(self, *, timeout: float | None = None) -> tuple[bytes, ...]:
+    async def keys(self, *, timeout: Duration | None = None) -> tuple[bytes, ...]:
         """Return the keys attached to the lease."""
         seconds = self._timeout if timeout is None else checked_timeout(timeout)
         return await self._home.usable().perform(lease_calls.keys(self.id), seconds)
 
-    async def revoke(self, *, timeout: float | None = None) -> None:
+    async def revoke(self, *, timeout: Duration | None = None) -> None:
         """End the lease, and delete its keys. Can be called several times, and does nothing in a forked child.
 
         Raises:
@@ -438,22 +440,24 @@ async def grant(home: EngineProvider, lease_id: int, ttl: int, timeout: float, *
         return await repeated(home, lambda: lease_calls.granted_ttl(lease_id), timeout)
 
 
-def checked_ttl(ttl: int) -> int:
-    """Return `ttl`, or raise ConfigError unless it is a whole number of seconds greater than 0."""
-    if not isinstance(ttl, int) or isinstance(ttl, bool) or not 0 < ttl < 2**63:
-        raise ConfigError(f"ttl is {ttl!r}; it must be a whole number of seconds greater than 0")
-    return ttl
+def checked_ttl(ttl: Duration) -> int:
+    """Return the seconds of a TTL, or raise ConfigError unless they are whole and greater than 0."""
+    seconds = in_seconds(ttl)
+    if isinstance(ttl, bool) or not 0 < seconds < 2**63 or seconds % 1:
+        raise ConfigError(f"ttl is {ttl!r}; it must be a whole number of seconds greater than 0, as {DURATION_FORMS}")
+    return int(seconds)
 
 
-def checked_wait(timeout: float | None) -> float | None:
-    """Return the time limit of a wait, or raise ConfigError unless it is positive, or None for no limit."""
-    if timeout is not None and not is_between(0, timeout, 1e9):
-        raise ConfigError(
-            f"timeout is {timeout!r}; it must be a number of seconds greater than 0, or None for no limit"
-        )
-    return timeout
+def checked_wait(timeout: Duration | None) -> float | None:
+    """Return the seconds of a wait, or raise ConfigError unless it is positive, or None for no limit."""
+    if timeout is None:
+        return None
+    seconds = in_seconds(timeout)
+    if not 0 < seconds <= 1e9:
+        raise ConfigError(f"timeout is {timeout!r}; it must be {DURATION_FORMS}, greater than 0, or None for no limit")
+    return seconds
 
 
-def not_in_time(what: str, timeout: float | None) -> DeadlineExceeded:
+def not_in_time(what: str, timeout: Duration | None) -> DeadlineExceeded:
     """Return the error for a wait that has reached the caller's time limit."""
-    return DeadlineExceeded(f"{what} within {timeout:g} s", outcome=Outcome.NOT_APPLIED)
+    return DeadlineExceeded(f"{what} within {in_seconds(timeout):g} s", outcome=Outcome.NOT_APPLIED)

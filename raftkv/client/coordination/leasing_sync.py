@@ -14,12 +14,13 @@ from typing import Any, Final, Self
 
 from raftkv.client.coordination.lease_validity import LossEvent
 from raftkv.client.coordination.leasing import AsyncLease
-from raftkv.client.limits import checked_timeout
+from raftkv.client.limits import checked_patience, checked_timeout
 from raftkv.client.operation import SIGNALS_S
 from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import described_by, forwarded, on_loop
 from raftkv.client.threads.runner import Runner
+from raftkv.durations import Duration
 
 _GRAIN_S: Final = 0.001
 
@@ -27,13 +28,14 @@ _GRAIN_S: Final = 0.001
 class LeaseLostEvent(LossEvent):
     """Like a `threading.Event`, which the client sets when a lease, a lock or an election is lost."""
 
-    def wait(self, timeout: float | None = None) -> bool:
+    def wait(self, timeout: Duration | None = None) -> bool:
         """Wait until the lease, lock or election has ended. Returns False if it is valid after `timeout` seconds."""
+        seconds = checked_patience(timeout)
         validity = self._validity()
         gone: SimpleQueue[None] = SimpleQueue()  # An `Event` could block the event loop; see `LoopCall`.
         wake = partial(gone.put, None)
         validity.listen(wake)
-        end = None if timeout is None else time.monotonic() + timeout
+        end = None if seconds is None else time.monotonic() + seconds
         try:
             # The thread of the event loop calls `wake` when the lease ends. This thread also checks the lease itself,
             # because the event loop might hang.
@@ -62,7 +64,7 @@ class Lease:
     def __init__(
         self,
         runner: Runner,
-        ttl: int,
+        ttl: Duration,
         *,
         timeout: float,
         on_lost: Callable[[Lease], object] | None = None,
@@ -110,7 +112,7 @@ class Lease:
     keys = on_loop(AsyncLease.keys)
 
     @described_by(AsyncLease.revoke)
-    def revoke(self, *, timeout: float | None = None) -> None:
+    def revoke(self, *, timeout: Duration | None = None) -> None:
         seconds = self._timeout if timeout is None else checked_timeout(timeout)
         self._runner.finish(lambda _: self._inner.revoke(timeout=seconds), seconds)
 

@@ -19,6 +19,7 @@ from raftkv.client.coordination.queue_member import AsyncQueueMember, Block, Sti
 from raftkv.client.coordination.queue_member_sync import QueueMember
 from raftkv.client.threads.forwarding import described_by, finished, forwarded
 from raftkv.client.threads.runner import Runner
+from raftkv.durations import Duration, in_seconds
 from raftkv.errors import ConfigError, DeadlineExceeded, Outcome
 
 NO_ANSWER: Final = "no server answered the request for the lock"
@@ -33,10 +34,10 @@ class AsyncLock(AsyncQueueMember):
         self,
         home: EngineProvider,
         name: Key,
-        ttl: int,
+        ttl: Duration,
         *,
         timeout: float,
-        wait: float | None,
+        wait: Duration | None,
         lease: AsyncLease | None = None,
         on_lost: Callable[[AsyncLock], object] | None = None,
         queue: KeyQueue | None = None,
@@ -50,12 +51,12 @@ class AsyncLock(AsyncQueueMember):
         """Whether the lock is held, as far as this client knows. Sends no request."""
         return self.is_ours
 
-    async def acquire(self, blocking: bool | None = None, timeout: float | None = None) -> bool:
+    async def acquire(self, blocking: bool | None = None, timeout: Duration | None = None) -> bool:
         """Wait for the lock; see `Lock.acquire`."""
         return await self.acquire_for(this_task(), blocking, timeout)
 
     async def acquire_for(
-        self, caller: Caller, blocking: bool | None, timeout: float | None, spent_s: float = 0.0
+        self, caller: Caller, blocking: bool | None, timeout: Duration | None, spent_s: float = 0.0
     ) -> bool:
         """Wait for the lock on behalf of the thread or task `caller`. See `Lock.acquire`."""
         if self.is_in_hands_of(caller):
@@ -74,7 +75,7 @@ class AsyncLock(AsyncQueueMember):
                 raise
             return False
 
-    def wait_s(self, blocking: bool | None, timeout: float | None) -> float | None:
+    def wait_s(self, blocking: bool | None, timeout: Duration | None) -> float | None:
         """Return how long `acquire` waits for the holder with these arguments."""
         if blocking is False:
             if timeout is not None:
@@ -82,7 +83,7 @@ class AsyncLock(AsyncQueueMember):
             return 0
         return self._wait if timeout is None else _checked(None if blocking and timeout == -1 else timeout)
 
-    async def release(self, *, timeout: float | None = None) -> None:
+    async def release(self, *, timeout: Duration | None = None) -> None:
         """Release the lock. Does nothing if the lock is not held.
 
         Raises:
@@ -100,9 +101,9 @@ class AsyncLock(AsyncQueueMember):
         return f"<raftkv lock {self.name!r}{' (held)' if self.is_held else ''}>"
 
 
-def _checked(wait: float | None) -> float | None:
+def _checked(wait: Duration | None) -> float | None:
     """Like `checked_wait`, but allow 0, which means not to wait at all."""
-    return wait if wait == 0 else checked_wait(wait)
+    return 0 if in_seconds(wait) == 0 else checked_wait(wait)
 
 
 class _ThreadsLock(AsyncLock):
@@ -206,7 +207,7 @@ class _ThreadsLock(AsyncLock):
         return direct
 
     async def acquire_for(
-        self, caller: Caller, blocking: bool | None, timeout: float | None, spent_s: float = 0.0
+        self, caller: Caller, blocking: bool | None, timeout: Duration | None, spent_s: float = 0.0
     ) -> bool:
         direct = self._continue(caller)
         return await super().acquire_for(caller, blocking, timeout, spent_s if direct is None else direct.spent_s)
@@ -228,7 +229,7 @@ class _ThreadsLock(AsyncLock):
         self._move_to_loop()
         await super().abandon(block)
 
-    async def release(self, *, timeout: float | None = None) -> None:
+    async def release(self, *, timeout: Duration | None = None) -> None:
         self._move_to_loop()
         await super().release(timeout=timeout)
 
@@ -244,10 +245,10 @@ class Lock(QueueMember[_ThreadsLock]):
         self,
         runner: Runner,
         name: Key,
-        ttl: int,
+        ttl: Duration,
         *,
         timeout: float,
-        wait: float | None,
+        wait: Duration | None,
         lease: Lease | None = None,
         on_lost: Callable[[Lock], object] | None = None,
         queue: KeyQueue | None = None,
@@ -259,7 +260,7 @@ class Lock(QueueMember[_ThreadsLock]):
 
     is_held: Final[bool] = forwarded(AsyncLock.is_held)
 
-    def acquire(self, blocking: bool | None = None, timeout: float | None = None) -> bool:
+    def acquire(self, blocking: bool | None = None, timeout: Duration | None = None) -> bool:
         """Wait until this thread, or with asyncio this task, holds the lock.
 
             lock.acquire(timeout=5)                # returns True, or raises DeadlineExceeded
@@ -282,7 +283,7 @@ class Lock(QueueMember[_ThreadsLock]):
         """
         return self._acquire(blocking, timeout, None)
 
-    def _acquire(self, blocking: bool | None, timeout: float | None, block: Block | None) -> bool:
+    def _acquire(self, blocking: bool | None, timeout: Duration | None, block: Block | None) -> bool:
         caller = threading.current_thread()
         if self._inner.is_in_hands_of(caller):
             raise RuntimeError(f"the lock {self.name!r} is held already: release it first")
@@ -297,7 +298,7 @@ class Lock(QueueMember[_ThreadsLock]):
         return self._stand(acquire, wait, lambda: self._inner.acquire_directly(caller, wait, block))
 
     @described_by(AsyncLock.release)
-    def release(self, *, timeout: float | None = None) -> None:
+    def release(self, *, timeout: Duration | None = None) -> None:
         seconds = self._inner.seconds(timeout)
         if not self._inner.release_directly(seconds):
             self._runner.finish(lambda _: self._inner.release(timeout=seconds), seconds)

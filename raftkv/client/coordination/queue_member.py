@@ -30,6 +30,7 @@ from raftkv.client.coordination.ownership import Ownership
 from raftkv.client.limits import checked_timeout
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.transaction import Condition
+from raftkv.durations import Duration
 from raftkv.errors import (
     Cancelled,
     DeadlineExceeded,
@@ -77,7 +78,7 @@ class AsyncQueueMember:
         self,
         home: EngineProvider,
         name: Key,
-        ttl: int,
+        ttl: Duration,
         *,
         timeout: float,
         lease: AsyncLease | None,
@@ -163,7 +164,7 @@ class AsyncQueueMember:
         if self.is_in_hands_of(caller):  # The interrupted thread had just received the lock or election.
             await self._give_up()
 
-    def seconds(self, timeout: float | None) -> float:
+    def seconds(self, timeout: Duration | None) -> float:
         """Return the time limit of a call; by default, that of the client."""
         return self._timeout if timeout is None else checked_timeout(timeout)
 

@@ -23,6 +23,7 @@ from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transaction import OPERATIONS, KeyReference, TxnBuilder
 from raftkv.client.transport.engine import Engine
+from raftkv.durations import Duration
 from raftkv.errors import Compacted, DeadlineExceeded, LeaseLost, NotFound, RequestError, Unavailable
 from raftkv.pb import rpc_pb2
 
@@ -33,7 +34,7 @@ REJECTED_S: Final = 1.0
 class Presence:
     """The `LoopTask` that keeps the key of one block present."""
 
-    def __init__(self, home: EngineProvider, key: Key, value: Value, ttl: int, timeout: float) -> None:
+    def __init__(self, home: EngineProvider, key: Key, value: Value, ttl: Duration, timeout: float) -> None:
         self.timeout = timeout
         self._home = home
         self._key = to_bytes(key)

@@ -12,11 +12,10 @@ import signal
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from datetime import timedelta
 from typing import Final, TypeVar
 
-from raftkv.client.scheduling.periods import in_seconds
 from raftkv.client.sending import Sender
+from raftkv.durations import DURATION_FORMS, Duration, in_seconds
 from raftkv.errors import (
     NO_SPACE,
     TOO_MANY_REQUESTS,
@@ -52,10 +51,6 @@ _PASSING: Final = {TOO_MANY_REQUESTS: "a busy node", NO_SPACE: "space"}
 _ORDERLY_STATUSES: Final = (None, 0, 128 + signal.SIGINT, 128 + signal.SIGTERM)
 
 
-Duration = float | timedelta | str
-"""Seconds, a `timedelta`, or a text such as "30s", "5m", "2h" or "1d"."""
-
-
 @dataclass(frozen=True, slots=True)
 class AttemptRules:
     """How often and for how long a worker tries a job; see `AsyncClient.queue`.
@@ -89,10 +84,8 @@ class AttemptRules:
 def seconds_of(name: str, duration: object) -> float:
     """Return the seconds of the argument `name`, or raise ConfigError unless it is a `Duration`."""
     seconds = in_seconds(duration)
-    if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 <= seconds <= DURATION_MAX_S:
-        raise ConfigError(
-            f'{name} is {duration!r}; it must be seconds, a timedelta or a text such as "5m", from 0 to 100 years'
-        )
+    if isinstance(duration, bool) or not 0 <= seconds <= DURATION_MAX_S:
+        raise ConfigError(f"{name} is {duration!r}; it must be {DURATION_FORMS}, from 0 to 100 years")
     return seconds
 
 

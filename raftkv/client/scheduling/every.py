@@ -44,7 +44,6 @@ from raftkv.client.scheduling import registry
 from raftkv.client.scheduling.attempts import (
     ATTEMPTS_MAX,
     REPORT_S,
-    Duration,
     checked_time_limit,
     is_orderly,
     is_outage,
@@ -69,6 +68,7 @@ from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import OPERATIONS, Condition, KeyReference, TxnBuilder, TxnOperation
 from raftkv.client.transport.engine import closed_error
 from raftkv.client.values import RangeResult, TxnResult
+from raftkv.durations import Duration
 from raftkv.errors import Cancelled, ConfigError, LeaseLost, PermissionDenied, RequestError
 from raftkv.pb import rpc_pb2
 
@@ -185,7 +185,7 @@ class PeriodicJob:
         name: str | None,
         missed: Missed,
         on_crash: OnCrash,
-        ttl: int,
+        ttl: Duration,
         timezone: str | ZoneInfo | None = None,
         time_limit: Duration | None = None,
     ) -> None:

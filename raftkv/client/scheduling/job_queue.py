@@ -14,7 +14,7 @@ from raftkv.client import calls
 from raftkv.client.bulk import CHUNK_BYTES, CHUNK_ROWS, Chunk, store_chunks
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.coordination.leasing import checked_ttl, checked_wait, not_in_time
-from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, DURATION_MAX_S, PAUSES_S, AttemptRules, Duration, seconds_of
+from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, DURATION_MAX_S, PAUSES_S, AttemptRules, seconds_of
 from raftkv.client.scheduling.claims import Ticket
 from raftkv.client.scheduling.dispatcher import Dispatcher
 from raftkv.client.scheduling.job_listing import JobInfo, JobReader, JobState
@@ -26,6 +26,7 @@ from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import blocking, described_by, finished
 from raftkv.client.transaction import TxnOperation
 from raftkv.client.transport.engine import closed_error
+from raftkv.durations import Duration
 from raftkv.errors import ConfigError
 from raftkv.pb import rpc_pb2
 
@@ -37,7 +38,7 @@ DEFAULT_RULES: Final = AttemptRules(ATTEMPTS_MAX, PAUSES_S, None)
 class Jobs:
     """The base class of job queues for threads and for asyncio."""
 
-    def __init__(self, client: SendingClient, name: Key, ttl: int, rules: AttemptRules = DEFAULT_RULES) -> None:
+    def __init__(self, client: SendingClient, name: Key, ttl: Duration, rules: AttemptRules = DEFAULT_RULES) -> None:
         self._client = client
         self._store = JobStore(name)
         self._worker = Worker(client.sender, rules, checked_ttl(ttl))
@@ -86,16 +87,16 @@ class Jobs:
         )
         return self._shared
 
-    async def _get(self, timeout: float | None) -> tuple[Any, ...]:
+    async def _get(self, timeout: Duration | None) -> tuple[Any, ...]:
         if (job := await self._take(checked_wait(timeout))) is None:
             raise not_in_time(f"no job in {self._store.label!r}", timeout)
         return job
 
-    async def _add(self, request: rpc_pb2.TxnRequest, timeout: float | None) -> bool:
-        return await _add(self._client.sender, self._store, request, timeout)
+    async def _add(self, request: rpc_pb2.TxnRequest, timeout: Duration | None) -> bool:
+        return await _add(self._client.sender, self._store, request, self._client.sender.seconds(timeout))
 
-    def _reader(self, timeout: float | None) -> JobReader:
-        return JobReader(self._client.sender, self._store, timeout)
+    def _reader(self, timeout: Duration | None) -> JobReader:
+        return JobReader(self._client.sender, self._store, self._client.sender.seconds(timeout))
 
     __reduce__ = stays_here
 
@@ -113,7 +114,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         id: str | None = None,
         delay: Duration | None = None,
         at: datetime | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> str:
         """Add a job, and return its ID. When `put` returns, the job is on the disks of a quorum.
 
@@ -140,7 +141,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         delay: Duration | None = None,
         at: datetime | None = None,
         progress: Callable[[int], object] | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Add any number of jobs in order, and return their number. They are sent in transactions, as by
         `AsyncClient.put_many`, which describes `progress` and `timeout`. `delay` and `at` apply to all jobs.
@@ -160,13 +161,13 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         id: str,
         delay: Duration | None = None,
         at: datetime | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Like `put`, but return whether the job was added: False if one with this ID is waiting, delayed or running."""
         due_ns = _due_ns(delay, at)
         return await self._add(self._store.add(new_key(id, due_ns), to_bytes(value, "value"), due_ns), timeout)
 
-    async def get(self, *, timeout: float | None = None) -> AsyncJob:
+    async def get(self, *, timeout: Duration | None = None) -> AsyncJob:
         """Wait for a job, and take it. While this process lives and renews its lease, no other worker can take the same
         job.
 
@@ -178,22 +179,24 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         """
         return _delivered(AsyncJob, await self._get(timeout))
 
-    async def count(self, *, timeout: float | None = None) -> int:
+    async def count(self, *, timeout: Duration | None = None) -> int:
         """Return the number of jobs that are waiting, delayed or running."""
         return await self._reader(timeout).count()
 
-    async def counts(self, *, timeout: float | None = None) -> dict[JobState, int]:
+    async def counts(self, *, timeout: Duration | None = None) -> dict[JobState, int]:
         """Return the number of jobs in each state: "waiting", "running", "delayed" and "failed"."""
         return await self._reader(timeout).counts()
 
-    async def find(self, job_id: str, *, state: JobState | None = None, timeout: float | None = None) -> JobInfo | None:
+    async def find(
+        self, job_id: str, *, state: JobState | None = None, timeout: Duration | None = None
+    ) -> JobInfo | None:
         """Return the job with an ID; None if it is finished, was deleted, never existed, or is not in the given `state`.
         If a new job has the ID of a failed one, only `state="failed"` returns the failed one.
         """
         found = await self._reader(timeout).find(job_id, state)
         return None if found is None else found[0]
 
-    async def jobs(self, state: JobState | None = None, *, timeout: float | None = None) -> AsyncIterator[JobInfo]:
+    async def jobs(self, state: JobState | None = None, *, timeout: Duration | None = None) -> AsyncIterator[JobInfo]:
         """Iterate over the jobs in a state, or over all jobs. They are read in pages, each within `timeout` seconds, so
         a job that changes its state meanwhile might be missed or returned twice.
         """
@@ -204,17 +207,17 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
                     if state in (None, job.state):
                         yield job
 
-    async def failed(self, *, timeout: float | None = None) -> dict[str, JobInfo]:
+    async def failed(self, *, timeout: Duration | None = None) -> dict[str, JobInfo]:
         """Return the jobs that were given up, by their IDs."""
         return {job.id: job async for job in self.jobs("failed", timeout=timeout)}
 
-    async def retry(self, job_id: str, *, timeout: float | None = None) -> bool:
+    async def retry(self, job_id: str, *, timeout: Duration | None = None) -> bool:
         """Return a failed job to the queue, with all its attempts. Returns False if no failed job has this ID, or if an
         unfinished job has it too.
         """
-        return await retry_job(self._client.sender, self._store, job_id, timeout)
+        return await retry_job(self._client.sender, self._store, job_id, self._client.sender.seconds(timeout))
 
-    async def delete(self, job_id: str, *, state: JobState | None = None, timeout: float | None = None) -> bool:
+    async def delete(self, job_id: str, *, state: JobState | None = None, timeout: Duration | None = None) -> bool:
         """Delete the job that `find` returns, and return False if there is none. If the job is running, its worker gets
         `job.lost`, and cannot finish it. With `state`, only a job in this state is deleted.
         """
@@ -244,18 +247,18 @@ class JobQueue(Jobs, Iterator[Job]):
     delete = blocking(AsyncJobQueue.delete)
 
     @described_by(AsyncJobQueue.get)
-    def get(self, *, timeout: float | None = None) -> Job:
+    def get(self, *, timeout: Duration | None = None) -> Job:
         return _delivered(Job, finished(self._get(timeout)))
 
     @described_by(AsyncJobQueue.jobs)
-    def jobs(self, state: JobState | None = None, *, timeout: float | None = None) -> Iterator[JobInfo]:
+    def jobs(self, state: JobState | None = None, *, timeout: Duration | None = None) -> Iterator[JobInfo]:
         reader = self._reader(timeout)
         for area in reader.areas(state):
             while (jobs := finished(reader.page(*area))) is not None:
                 yield from (job for job in jobs if state in (None, job.state))
 
     @described_by(AsyncJobQueue.failed)
-    def failed(self, *, timeout: float | None = None) -> dict[str, JobInfo]:
+    def failed(self, *, timeout: Duration | None = None) -> dict[str, JobInfo]:
         return {job.id: job for job in self.jobs("failed", timeout=timeout)}
 
     def __next__(self) -> Job:

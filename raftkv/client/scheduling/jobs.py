@@ -16,7 +16,6 @@ from raftkv.client.coordination.leasing import AsyncLost
 from raftkv.client.coordination.leasing_sync import LeaseLostEvent
 from raftkv.client.coordination.loop_tasks import to_its_end
 from raftkv.client.scheduling.attempts import (
-    Duration,
     is_orderly,
     is_outage,
     log,
@@ -34,6 +33,7 @@ from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import blocking, finished
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import Condition, TxnOperation
+from raftkv.durations import Duration
 from raftkv.errors import ConfigError, LeaseLost, Outcome, RequestError
 
 DONE_ATTEMPT_S: Final = 300.0
@@ -107,17 +107,18 @@ class TakenJob:
         """
         self._claim.require()
 
-    async def _finish(self, writes: tuple[TxnOperation, ...], timeout: float | None) -> None:
+    async def _finish(self, writes: tuple[TxnOperation, ...], timeout: Duration | None) -> None:
         """See `AsyncJob.done`."""
         claim = self._claim
         if claim.is_ended:
             why = "has exceeded its time limit" if claim.is_timed_out else "was already finished or returned"
             raise LeaseLost(f"{self!r} {why}: nothing was written")
+        seconds = None if timeout is None else self._client.sender.seconds(timeout)
         work_s = time.monotonic() - (claim.began_at or 0.0)
         self._worker.note_work(work_s, has_writes=bool(writes) or timeout is not None)
         try:
             claim.is_ending = True
-            is_done = await (self._commit_patiently(writes) if timeout is None else self._commit_any(writes, timeout))
+            is_done = await (self._commit_patiently(writes) if seconds is None else self._commit_any(writes, seconds))
             claim.is_ended |= is_done
             claim.is_settled |= is_done
         finally:
@@ -179,7 +180,7 @@ class TakenJob:
             raise too_small(self)
         return result.succeeded
 
-    async def _return(self, work: Callable[[], Coroutine[Any, Any, None]], timeout: float | None = None) -> None:
+    async def _return(self, work: Callable[[], Coroutine[Any, Any, None]], timeout: Duration | None = None) -> None:
         """Run `work`, which ends the attempt, unless it has ended. After the timeout, it continues in the background."""
         claim, sender = self._claim, self._client.sender
         seconds = sender.seconds(timeout)
@@ -256,7 +257,7 @@ class AsyncJob(TakenJob):
         self.lost = AsyncLost(lambda: claim)
         self._limit: asyncio.Timeout | None = None
 
-    async def _finish(self, writes: tuple[TxnOperation, ...], timeout: float | None) -> None:
+    async def _finish(self, writes: tuple[TxnOperation, ...], timeout: Duration | None) -> None:
         """Suspend the time limit meanwhile, because the work is done."""
         limit = self._limit
         if limit is None or limit.expired() or (deadline := limit.when()) is None:
@@ -268,7 +269,7 @@ class AsyncJob(TakenJob):
             if self._limit is limit:
                 limit.reschedule(deadline)
 
-    async def done(self, *writes: TxnOperation, timeout: float | None = None) -> None:
+    async def done(self, *writes: TxnOperation, timeout: Duration | None = None) -> None:
         """Remove the job from the queue, and apply writes in the same transaction.
 
         Args:
@@ -288,7 +289,7 @@ class AsyncJob(TakenJob):
         *,
         pause: Duration | None = None,
         retry: bool = True,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """End this attempt as failed. The job returns to the queue after a pause, or moves to the failed jobs if this
         was its last attempt.
@@ -305,7 +306,7 @@ class AsyncJob(TakenJob):
         reason = "the worker called fail()" if error is None else error
         await self._return(partial(self._claim.fail, reason, pause_s=pause_s, retry=retry), timeout)
 
-    async def postpone(self, delay: Duration, *, timeout: float | None = None) -> None:
+    async def postpone(self, delay: Duration, *, timeout: Duration | None = None) -> None:
         """Return the job to the queue without using an attempt, for example because a service is busy.
 
         Args:

@@ -13,10 +13,11 @@ from raftkv.client.coordination.ownership import Ownership
 from raftkv.client.coordination.signatures import this_process as this_process
 from raftkv.client.scheduling.attempts import log
 from raftkv.client.threads.forwarding import finished, settled
+from raftkv.durations import Duration
 from raftkv.errors import DeadlineExceeded, LeaseLost, Unavailable
 
 
-async def _elected(election: Election | AsyncElection, value: Value | None, timeout: float | None) -> None:
+async def _elected(election: Election | AsyncElection, value: Value | None, timeout: Duration | None) -> None:
     """Wait until elected. Without a time limit, the candidate also keeps waiting while no server can be reached."""
     is_told = False
     while True:
@@ -32,7 +33,7 @@ async def _elected(election: Election | AsyncElection, value: Value | None, time
 
 
 @contextmanager
-def leading(election: Election, value: Value | None, timeout: float | None) -> Iterator[Election]:
+def leading(election: Election, value: Value | None, timeout: Duration | None) -> Iterator[Election]:
     """Run a block as the leader; see `AsyncClient.leading`."""
     with election:
         finished(_elected(election, value, timeout))
@@ -45,7 +46,7 @@ class AsyncLeading(AsyncContextDecorator):
     It is not a generator, because asyncio would close that one and an abandoned generator around it at the same time.
     """
 
-    def __init__(self, election: AsyncElection, value: Value | None, timeout: float | None) -> None:
+    def __init__(self, election: AsyncElection, value: Value | None, timeout: Duration | None) -> None:
         self._election = election
         self._value = value
         self._timeout = timeout

@@ -7,16 +7,17 @@ cron expression, they begin at times of day in a time zone.
 from __future__ import annotations
 
 import json
-import re
+import math
 from bisect import bisect_right
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from typing import Final, Literal
 from zoneinfo import ZoneInfo
 
+from raftkv.durations import Duration, in_seconds
 from raftkv.errors import ConfigError
 
-Period = str | int | timedelta
+Period = Duration
 """The length of a period, as a text such as "5m", a number of seconds, or a `timedelta`; or a cron expression."""
 
 Missed = Literal["last", "all", "none"]
@@ -184,19 +185,12 @@ def seconds_of(period: Period) -> int:
         ConfigError: the period is not a whole number of seconds greater than 0.
     """
     seconds = in_seconds(period)
-    if isinstance(seconds, bool) or not isinstance(seconds, int | float) or seconds < 1 or seconds != int(seconds):
+    if isinstance(period, bool) or not 1 <= seconds < math.inf or seconds % 1:
         raise ConfigError(
             f'period is {period!r}; it must be whole seconds, a text such as "30s", "5m", "2h" or "1d", or a cron '
             'expression with five fields such as "0 3 * * *"'
         )
     return int(seconds)
-
-
-def in_seconds(duration: object) -> object:
-    """Convert a `timedelta` or a text such as "5m" to seconds. Anything else is returned unchanged."""
-    if isinstance(duration, str) and (found := re.fullmatch(r"(\d+)([smhd])", duration)):
-        return int(found[1]) * UNITS_S[found[2]]
-    return duration.total_seconds() if isinstance(duration, timedelta) else duration
 
 
 def next_run(last: int, now: float, periods: Interval | Cron, missed: Missed, grace_s: float) -> int:

@@ -38,6 +38,7 @@ from raftkv.client.transport.access import Access
 from raftkv.client.transport.batch_stream import Answer
 from raftkv.client.transport.engine import Engine, closed_error, unanswered_error
 from raftkv.client.transport.operation_queue import InFlightCall
+from raftkv.durations import Duration, in_seconds
 from raftkv.errors import Cancelled, FailedPrecondition, Outcome
 
 P = ParamSpec("P")
@@ -178,7 +179,7 @@ class Runner:
             raise
         return waiter, loop
 
-    def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None = None) -> T:
+    def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: Duration | None = None) -> T:
         """Run a coroutine on the event loop, and sleep until it has ended.
 
         The coroutine must keep its own time limit. `timeout` repeats this limit, in case the event loop is blocked.
@@ -191,8 +192,9 @@ class Runner:
             call.give_up()  # If the waiting thread was interrupted, no thread needs the result.
             raise
 
-    def _call(self, call: LoopCall[T], timeout: float | None) -> T:
-        deadline = time.monotonic() + (timeout if isinstance(timeout, int | float) else math.inf)
+    def _call(self, call: LoopCall[T], timeout: Duration | None) -> T:
+        seconds = math.inf if timeout is None else in_seconds(timeout)
+        deadline = math.inf if math.isnan(seconds) else time.monotonic() + seconds  # The coroutine refuses a bad one.
         loop = self._start(call)
         try:
             result: T = result_of(call.waiter, loop, deadline)

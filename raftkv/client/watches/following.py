@@ -21,6 +21,7 @@ from raftkv.client.transport.engine import Engine
 from raftkv.client.values import KeyValue
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchEvent
 from raftkv.client.watches.watching import AsyncWatch, Watch
+from raftkv.durations import Duration
 from raftkv.errors import Cancelled, Compacted, ConfigError, DeadlineExceeded, Outcome
 
 Found = tuple[int, list[KeyValue]]
@@ -58,7 +59,7 @@ class AsyncFollow(AsyncFeed[WatchBatch]):
         """Revision of the last returned batch. To continue after it later, pass it to `follow(revision=…)`."""
         return self._followed.revision
 
-    async def next(self, *, timeout: float | None = None) -> WatchBatch:
+    async def next(self, *, timeout: Duration | None = None) -> WatchBatch:
         """Wait for the next batch, at most `timeout` seconds. If a call times out, the next call continues at the same
         position, so no batch is missed.
 
@@ -67,7 +68,7 @@ class AsyncFollow(AsyncFeed[WatchBatch]):
                 passed to `follow`.
             Cancelled: this object or its client is closed.
         """
-        left_s = countdown(timeout)
+        left_s = countdown(checked_patience(timeout))
         while True:
             if self._watch is None:
                 batch = await self._read(timeout, left_s)
@@ -88,7 +89,7 @@ class AsyncFollow(AsyncFeed[WatchBatch]):
         if self._watch is not None:
             await settled(self._watch.close())
 
-    async def _read(self, timeout: float | None, left_s: Callable[[], float | None]) -> WatchBatch | None:
+    async def _read(self, timeout: Duration | None, left_s: Callable[[], float | None]) -> WatchBatch | None:
         state = self._followed
         while True:
             if self._closed:
@@ -121,7 +122,7 @@ class Follow(Closing, Iterator[WatchBatch]):
     revision: Final[int] = forwarded(AsyncFollow.revision)
 
     @described_by(AsyncFollow.next)
-    def next(self, *, timeout: float | None = None) -> WatchBatch:
+    def next(self, *, timeout: Duration | None = None) -> WatchBatch:
         return finished(self._inner.next(timeout=timeout))
 
     @described_by(AsyncFollow.close)

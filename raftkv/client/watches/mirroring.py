@@ -14,7 +14,7 @@ import logging
 import math
 import weakref
 from collections.abc import Callable, Coroutine, ItemsView, Iterator, KeysView, Mapping, ValuesView
-from typing import Any, Final, Literal, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, Literal, NoReturn, TypeVar
 
 from raftkv.client.calls import Key, range_request, to_bytes
 from raftkv.client.cancelling import take_error
@@ -33,11 +33,18 @@ from raftkv.client.watches.following import AsyncFollow, followed
 from raftkv.client.watches.freshness import Freshness
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor, watch_request
 from raftkv.client.watches.watching import AsyncWatch
+from raftkv.durations import Duration
 from raftkv.errors import Cancelled, ConfigError, DeadlineExceeded, Outcome, RequestError, Unavailable
 
 log = logging.getLogger("raftkv.client")
 
 T = TypeVar("T")
+if TYPE_CHECKING:  # With a default, a plain `Mirror` is a complete annotation. Python has defaults from 3.13 on.
+    import typing_extensions
+
+    V_co = typing_extensions.TypeVar("V_co", covariant=True, default=Any)
+else:
+    V_co = TypeVar("V_co", covariant=True)
 
 Codec = Literal["text", "json", "bytes"] | Callable[[bytes], Any]
 """How to decode stored values: as UTF-8 text, as JSON, as unchanged bytes, or with a function that gets the bytes."""
@@ -107,22 +114,21 @@ class MirrorTask:
             self.stop()
             raise
 
-    async def wait(self, revision: int | None, timeout: float | None) -> int:
+    async def wait(self, revision: int | None, timeout: Duration | None) -> int:
         """See `AsyncMirror.wait`."""
         if revision is not None and self.revision >= revision:
             return self.revision
         if self._task is None or self._task.done():
             raise Cancelled("the mirror is closed")
+        seconds = checked_patience(timeout)
         reached: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.append((revision, reached))
-        await asyncio.wait(
-            (reached, self._task), timeout=checked_patience(timeout), return_when=asyncio.FIRST_COMPLETED
-        )
+        await asyncio.wait((reached, self._task), timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
         if reached.done():
             return self.revision
         if self._task.done():
             raise Cancelled("the mirror is closed")
-        raise DeadlineExceeded(f"nothing has changed within {timeout:g} s", outcome=Outcome.NOT_APPLIED)
+        raise DeadlineExceeded(f"nothing has changed within {seconds:g} s", outcome=Outcome.NOT_APPLIED)
 
     def stop(self) -> None:
         """End the task. Call this method on the event loop."""
@@ -270,7 +276,7 @@ class MirrorTask:
         log.warning("mirror of %r: %s: %s", self.prefix, what, error)
 
 
-class _MirrorValues(Mapping[str, Any]):
+class _MirrorValues(Mapping[str, V_co], Generic[V_co]):
     """The dictionary that callers use. When it is garbage-collected, its task ends."""
 
     def __init__(self, task: MirrorTask) -> None:
@@ -306,12 +312,13 @@ class _MirrorValues(Mapping[str, Any]):
         """Why the current value of a name cannot be decoded. The mirror keeps the last valid value, if any."""
         return self._task.errors.copy()
 
-    def copy(self) -> dict[str, Any]:
+    def copy(self) -> dict[str, V_co]:
         """Return a copy of all values, which belong to the same revision."""
         return self._task.values.copy()
 
-    def __getitem__(self, name: str) -> Any:
-        return self._task.values[name]
+    def __getitem__(self, name: str) -> V_co:
+        value: V_co = self._task.values[name]
+        return value
 
     def __contains__(self, name: object) -> bool:
         return name in self._task.values
@@ -326,11 +333,11 @@ class _MirrorValues(Mapping[str, Any]):
         """Return the current keys. Later changes do not affect the result."""
         return self.copy().keys()
 
-    def values(self) -> ValuesView[Any]:
+    def values(self) -> ValuesView[V_co]:
         """Return the current values. Later changes do not affect the result."""
         return self.copy().values()
 
-    def items(self) -> ItemsView[str, Any]:
+    def items(self) -> ItemsView[str, V_co]:
         """Return the current keys with their values. Later changes do not affect the result."""
         return self.copy().items()
 
@@ -338,10 +345,10 @@ class _MirrorValues(Mapping[str, Any]):
         return f"<raftkv mirror of {self._task.prefix!r}: {len(self)} keys at revision {self.revision}>"
 
 
-class AsyncMirror(_MirrorValues, AsyncClosing):
+class AsyncMirror(_MirrorValues[V_co], AsyncClosing):
     """A read-only dictionary that the client keeps up to date. Create it with `AsyncClient.mirror`."""
 
-    async def wait(self, *, revision: int | None = None, timeout: float | None = None) -> int:
+    async def wait(self, *, revision: int | None = None, timeout: Duration | None = None) -> int:
         """Wait for the next change, and return its revision.
 
         Args:
@@ -360,7 +367,7 @@ class AsyncMirror(_MirrorValues, AsyncClosing):
         self._task.stop()
 
 
-class Mirror(_MirrorValues, Closing):
+class Mirror(_MirrorValues[V_co], Closing):
     """A dictionary that stays current. Create it with `Client.mirror`. Its callbacks run in order, on another thread."""
 
     client: object = None
@@ -376,7 +383,7 @@ class Mirror(_MirrorValues, Closing):
         return self._updating
 
     @described_by(AsyncMirror.wait)
-    def wait(self, *, revision: int | None = None, timeout: float | None = None) -> int:
+    def wait(self, *, revision: int | None = None, timeout: Duration | None = None) -> int:
         return self._runner.run(lambda _: self._task.wait(revision, timeout), timeout)
 
     def close(self) -> None:
@@ -425,7 +432,7 @@ class _OnEngine:
         self._freshness = freshness
         self.sender: Any = self
 
-    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: float | None) -> T:
+    async def run(self, work: Callable[[Engine], Coroutine[Any, Any, T]], timeout: Duration | None) -> T:
         return await work(self._engine)
 
     def watch(self, *, prefix: bytes, revision: int, timeout: float) -> AsyncWatch:

@@ -18,6 +18,7 @@ from raftkv.client.transport.engine import Engine
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor
 from raftkv.client.watches.watch_pool import WatchPool
 from raftkv.client.watches.watch_task import WatchBuffer, WatchTask
+from raftkv.durations import Duration
 from raftkv.errors import Cancelled, Compacted, DeadlineExceeded, Outcome, RequestError
 from raftkv.pb import rpc_pb2
 
@@ -89,7 +90,7 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
         if task.error is not None and not task.buffer and not is_told_later:
             raise task.error
 
-    async def next(self, *, timeout: float | None = None) -> WatchBatch:
+    async def next(self, *, timeout: Duration | None = None) -> WatchBatch:
         """Wait for the next batch, at most `timeout` seconds. If a call times out, the next call continues at the same
         position, so no batch is missed.
 
@@ -101,7 +102,8 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
             RequestError: the server rejected the watch.
         """
         task = self._task
-        limit = asyncio.timeout(checked_patience(timeout))
+        seconds = checked_patience(timeout)
+        limit = asyncio.timeout(seconds)
         is_late = False
         try:
             async with limit:
@@ -119,7 +121,7 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
         del limit
         if is_late:
             why = "" if self._cursor.is_created else f": the watch was not created ({task.why})"
-            raise DeadlineExceeded(f"no event within {timeout:g} s{why}", outcome=Outcome.NOT_APPLIED)
+            raise DeadlineExceeded(f"no event within {seconds:g} s{why}", outcome=Outcome.NOT_APPLIED)
         if task.buffer:
             return self._pop()
         assert task.error is not None
@@ -212,7 +214,7 @@ class Watch(Feed[WatchBatch]):
         return max(self._given_revision, watch.revision)
 
     @described_by(AsyncWatch.next)
-    def next(self, *, timeout: float | None = None) -> WatchBatch:
+    def next(self, *, timeout: Duration | None = None) -> WatchBatch:
         if not self._batches:
 
             async def fetch(watch: AsyncWatch) -> None:
@@ -258,7 +260,7 @@ class Watch(Feed[WatchBatch]):
     def _has_unread(self) -> bool:
         return bool(self._batches)
 
-    def _run(self, work: Callable[[AsyncWatch], Coroutine[Any, Any, T]], timeout: float | None) -> T:
+    def _run(self, work: Callable[[AsyncWatch], Coroutine[Any, Any, T]], timeout: Duration | None) -> T:
         async def with_watch(engine: Engine) -> T:
             # The method `_close` runs on the same event loop as this function, so the two never run at the same time.
             # If `_close` has already run, this function raises an error. If `_close` runs later, it also closes the
