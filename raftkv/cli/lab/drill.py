@@ -94,7 +94,7 @@ class Prefix(click.ParamType):  # type: ignore[type-arg]
     type=Duration(),
     default="2s",
     show_default=True,
-    help="Maximum time without a successful write or read; the drill fails if an outage is longer.",
+    help="Maximum time without a successful write or read, or an event of a resumed watch; the drill fails if an outage is longer.",
 )
 @click.option(
     "--load",
@@ -146,9 +146,10 @@ def drill(
     """Inject faults into the leader, and check how the cluster recovers.
 
     In each round, the command injects a fault into the leader and then ends the fault, while test clients read and
-    write keys with a separate prefix. The result shows how long clients could not read or write, whether acknowledged
-    writes were lost, whether the history of the clients is linearizable, and whether all nodes have the same data. The
-    exit code is 0 only if every round passed all checks, and no outage was longer than --max-outage.
+    write keys with a separate prefix. The result shows how long clients could not read or write, how long a watch was
+    silent that resumed from the oldest kept revision, whether a lease survived, whether acknowledged writes were lost,
+    whether the history of the clients is linearizable, and whether all nodes have the same data. The exit code is
+    0 only if every round passed all checks, and no outage was longer than --max-outage.
     """
     if report is not None and not report.absolute().parent.is_dir():
         raise Failure(f"--report: there is no directory {report.absolute().parent}", Exit.USAGE)
@@ -275,7 +276,7 @@ def _run(
     if as_json:
         click.echo(json.dumps(pages.as_json(options, target, drill.rounds, drill.planned), indent=1))
     elif drill.rounds:
-        Console(width=None if sys.stdout.isatty() else 160).print(table(drill.rounds))
+        Console(width=None if sys.stdout.isatty() else 180).print(table(drill.rounds))
     if report is not None and drill.rounds:
         report.write_text(pages.as_html(options, target, drill.rounds, drill.planned), encoding="utf-8")
     for left in drill.left_behind:

@@ -5,6 +5,7 @@
                lock.py     one drill at a time
                   │ each round
                canary.py   clients that record every operation ──┐
+               lasting.py  a lease, and a watch that resumes ────┤
                faults.py   break the leader, then heal ──────────┼─► measuring.py ─► verdict.py ─► table, JSON
                leader_tracker.py  leader and term over time ─────┘                  └─► report.py, chart.py: HTML
 

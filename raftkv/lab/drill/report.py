@@ -68,7 +68,8 @@ def as_html(options: Options, target: Target, rounds: Sequence[Round], planned: 
 {_table(rounds)}
 {"".join(map(_section, rounds))}
 <p class="soft">An outage is the longest time between two successful operations of the test clients, from the fault until
-after it was healed. Dots are the slowest operation of each 50 ms. Yellow: no write succeeded.
+after it was healed. No event: the silence of a watch that resumed from the oldest kept revision.
+Dots are the slowest operation of each 50 ms. Yellow: no write succeeded.
 <span style="color:{COLOURS["writes"]}">writes</span>, <span style="color:{COLOURS["reads"]}">reads</span>.</p>
 </body></html>
 """
@@ -77,6 +78,18 @@ after it was healed. Dots are the slowest operation of each 50 ms. Yellow: no wr
 def milliseconds(seconds: float | None) -> str:
     """Format a duration, such as ``26 ms``. Returns a dash if ``seconds`` is None."""
     return "-" if seconds is None else f"{seconds * 1000:,.0f} ms"
+
+
+def lease_in_words(found: Round) -> str:
+    return {True: "kept", False: "lost", None: "-"}[found.has_lease_survived]
+
+
+def figures_in_words(found: Round) -> str:
+    """Return what the clients of a round have seen, in one line."""
+    return (
+        f"no write for {milliseconds(found.write_outage_s)}, no read for {milliseconds(found.read_outage_s)}, "
+        f"no event for {milliseconds(found.watch_silence_s)}, lease {lease_in_words(found)}"
+    )
 
 
 def errors_in_words(found: Round) -> str:
@@ -92,6 +105,8 @@ def _table(rounds: Sequence[Round]) -> str:
             ("round", "n"),
             ("no write", "n"),
             ("no read", "n"),
+            ("no event", "n"),
+            ("lease", ""),
             ("leader known", "n"),
             ("terms", "n"),
             ("errors", "n"),
@@ -109,6 +124,8 @@ def _row(found: Round) -> str:
         ("n", str(found.number)),
         ("n", milliseconds(found.write_outage_s)),
         ("n", milliseconds(found.read_outage_s)),
+        ("n", milliseconds(found.watch_silence_s)),
+        ("", lease_in_words(found)),
         ("n", milliseconds(found.leader_known_s)),
         ("n", f"+{found.terms}"),
         ("n", str(sum(found.errors.values()))),
@@ -172,5 +189,5 @@ def _outage_s(found: Round) -> float:
 
 
 def _in_words(found: Round) -> str:
-    what = f"no write for {milliseconds(found.write_outage_s)}, no read for {milliseconds(found.read_outage_s)}"
+    what = figures_in_words(found)
     return f"{found.fault}, {found.did or 'no fault was injected'}: {'; '.join(found.problems) or what}"

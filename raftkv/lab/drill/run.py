@@ -14,6 +14,7 @@ from raftkv.lab.cluster.probe import KvHash
 from raftkv.lab.drill import measuring
 from raftkv.lab.drill.canary import Canary
 from raftkv.lab.drill.faults import Breaker
+from raftkv.lab.drill.lasting import LeaseHolder, ResumedWatch
 from raftkv.lab.drill.leader_tracker import LeaderTracker
 from raftkv.lab.drill.lock import KEY, DrillLock
 from raftkv.lab.drill.options import HALF, IDLE, DrillError, Options
@@ -159,15 +160,22 @@ class Drill:
 
     async def _round(self, found: Round) -> None:
         """Run one round, and add its problems to `found`. A cluster that does not recover ends the drill."""
-        await in_thread(self._healthy)
-        canary = Canary(self._endpoints, self._prefix_of(found), tls=self._target.tls)
-        watch = LeaderTracker(self._target.endpoints, self._target.tls)
+        leader = await in_thread(self._healthy)
+        target, prefix = self._target, self._prefix_of(found)
+        canary = Canary(self._endpoints, prefix, tls=target.tls)
+        tracker = LeaderTracker(target.endpoints, target.tls)
+        holder = LeaseHolder(target.endpoints, leader, prefix, target.tls)
+        watch = ResumedWatch(target.endpoints, leader, prefix, target.tls)
         showing = asyncio.create_task(self._show_rates(canary))
         try:
             canary.start()
             self._say(found, "reading and writing before the fault")
             await self._warm_up(canary)
-            fault_at = await self._break_and_heal(found, canary, watch)
+            await holder.start()
+            fault_at = await self._break_and_heal(found, canary, tracker, watch)
+            self._say(found, "waiting for the watch and the lease")
+            found.watch_silence_s = await watch.silence_s()
+            found.has_lease_survived = await holder.has_survived(fault_at)
             self._say(found, "comparing the nodes and checking the history")
             await canary.read_everything()
             found.lost = await canary.lost_writes()
@@ -184,13 +192,13 @@ class Drill:
             found.problems.append(f"the cluster did not answer: {error}")
         finally:
             showing.cancel()
-            await finish(_close(canary, watch))
+            await finish(_close(canary, tracker, holder, watch))
 
-    async def _break_and_heal(self, found: Round, canary: Canary, watch: LeaderTracker) -> float:
+    async def _break_and_heal(self, found: Round, canary: Canary, tracker: LeaderTracker, watch: ResumedWatch) -> float:
         """Inject a fault, heal it even after an exception, and return the time at which it began."""
         # Find the current leader again, because leadership might have moved during the warm-up.
         found.leader_before = await in_thread(require_healthy, self._target, HEALTHY_DEADLINE_S)
-        term = watch.term
+        term = tracker.term
         self._say(found, f"breaking {found.leader_before}")
         fault_at = time.monotonic()
         try:
@@ -199,6 +207,7 @@ class Drill:
             self._say(found, found.did)
             # During ``restart-all`` every node is down, so no operation can succeed.
             if found.fault != "restart-all":
+                watch.resume()
                 await self._hold(canary, fault_at)
         finally:
             self._say(found, "healing the cluster")
@@ -206,6 +215,7 @@ class Drill:
             await finish(in_thread(self._breaker.restore))
         if found.fault == "restart-all":
             found.not_before_s = time.monotonic() - fault_at
+            watch.resume()
         found.marks.append(Mark(at_s=healed_at - fault_at, kind="healed", text="healed"))
         if found.fault == "lose-disk":
             await in_thread(self._redundant)
@@ -219,12 +229,12 @@ class Drill:
         await asyncio.sleep(CALM_S)
         canary.check()
         await canary.stop()
-        for seen in watch.led_since(fault_at):
+        for seen in tracker.led_since(fault_at):
             text = f"{seen.leader} is the leader of term {seen.term}"
             found.marks.append(Mark(at_s=seen.at - fault_at, kind="leader", text=text))
             if found.leader_known_s is None:
                 found.leader_known_s = seen.at - fault_at
-        found.terms = watch.term - term
+        found.terms = tracker.term - term
         return fault_at
 
     async def _warm_up(self, canary: Canary) -> None:
@@ -287,9 +297,9 @@ async def sweep(client: aio.AsyncClient, prefix: str) -> None:
         await asyncio.sleep(SWEEP_PAUSE_S)
 
 
-async def _close(canary: Canary, watch: LeaderTracker) -> None:
-    await canary.close()
-    await watch.close()
+async def _close(*clients: Canary | LeaderTracker | LeaseHolder | ResumedWatch) -> None:
+    for client in clients:
+        await client.close()
 
 
 async def finish(work: Coroutine[Any, Any, None]) -> None:

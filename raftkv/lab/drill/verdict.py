@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from raftkv.lab.cluster import probe
+from raftkv.lab.drill.lasting import LEASE_TTL_S, SILENCE_MAX_S
 from raftkv.lab.drill.measuring import Bin
 
 
@@ -30,6 +31,9 @@ class Round:
         write_outage_s, read_outage_s: longest time without a successful write or read, from the fault to the end of the
             round, in seconds; None if not measured.
         write_gap, read_gap: start and end of these outages, in seconds after the fault.
+        watch_silence_s: seconds until a watch got a new event, after it had resumed from the oldest kept revision; None
+            if not measured.
+        has_lease_survived: whether a lease was kept through the fault; None if not checked.
         leader_known_s: seconds from the fault until a node first reported to be the leader of a later term; None if
             there was no such report.
         not_before_s: seconds after the fault that do not count as an outage, because all nodes were still starting.
@@ -52,6 +56,8 @@ class Round:
     read_outage_s: float | None = None
     write_gap: tuple[float, float] = (0.0, 0.0)
     read_gap: tuple[float, float] = (0.0, 0.0)
+    watch_silence_s: float | None = None
+    has_lease_survived: bool | None = None
     leader_known_s: float | None = None
     not_before_s: float = 0.0
     errors: dict[str, int] = field(default_factory=dict)
@@ -72,9 +78,10 @@ class Round:
     def to_json(self) -> dict[str, Any]:
         """Return the round as a JSON object, with durations in milliseconds."""
         raw = asdict(self)
-        for name in ("write_outage", "read_outage", "leader_known", "not_before"):
+        for name in ("write_outage", "read_outage", "watch_silence", "leader_known", "not_before"):
             seconds = raw.pop(f"{name}_s")
             raw[f"{name}_ms"] = None if seconds is None else round(seconds * 1000, 1)
+        raw["lease_survived"] = raw.pop("has_lease_survived")
         return raw | {"ok": self.ok}
 
 
@@ -88,6 +95,7 @@ def judge(found: Round, *, max_outage_s: float) -> list[str]:
             problems.append(
                 f"no {what} succeeded for {outage_s - found.not_before_s:.3f} s; the limit is {max_outage_s:g} s"
             )
+    problems += _lasting_problems(found, max_outage_s)
     if found.lost:
         problems.append(f"{len(found.lost)} acknowledged writes are lost, among them {found.lost[0]}")
     if found.linearizable != "linearizable":
@@ -95,6 +103,27 @@ def judge(found: Round, *, max_outage_s: float) -> list[str]:
     if len(set(found.hashes.values())) != 1:
         hashes = ", ".join(f"{name} {value}" for name, value in sorted(found.hashes.items()))
         problems.append(f"the nodes have different data: {hashes or 'no hashes'}")
+    return problems
+
+
+def _lasting_problems(found: Round, max_outage_s: float) -> list[str]:
+    problems = []
+    silence_s = found.watch_silence_s
+    if silence_s is None:
+        problems.append("the silence of the watch was not measured")
+    elif round(silence_s, 2) >= SILENCE_MAX_S:
+        problems.append(f"a watch that resumed from the oldest kept revision got no event in {SILENCE_MAX_S:g} s")
+    elif silence_s > max_outage_s:
+        problems.append(
+            f"a watch that resumed from the oldest kept revision was silent for {silence_s:.3f} s; "
+            f"the limit is {max_outage_s:g} s"
+        )
+    # No lease is safe in an outage of half its TTL. `max_outage_s` decides whether such an outage is allowed.
+    is_outage_short = (found.write_outage_s or 0.0) < LEASE_TTL_S / 2
+    if found.has_lease_survived is None:
+        problems.append("the lease was not checked")
+    elif not found.has_lease_survived and is_outage_short:
+        problems.append(f"a lease of {LEASE_TTL_S} s was lost")
     return problems
 
 

@@ -16,7 +16,7 @@ from rich.spinner import Spinner
 from rich.table import Table
 from rich.text import Text
 
-from raftkv.lab.drill.report import errors_in_words, milliseconds
+from raftkv.lab.drill.report import errors_in_words, figures_in_words, lease_in_words, milliseconds
 from raftkv.lab.drill.verdict import Round
 
 SPARKS = " ▁▂▃▄▅▆▇█"
@@ -107,8 +107,7 @@ class Progress:
 
 def in_one_line(found: Round) -> str:
     """Describe a completed round in one line: its outages if it has passed, otherwise its problems."""
-    figures = f"no write for {milliseconds(found.write_outage_s)}, no read for {milliseconds(found.read_outage_s)}"
-    what = figures if found.ok else "; ".join(found.problems)
+    what = figures_in_words(found) if found.ok else "; ".join(found.problems)
     return f"{found.fault} {found.number}: {what}"
 
 
@@ -116,7 +115,7 @@ def table(rounds: Sequence[Round]) -> Table:
     """Return the table with the results of all rounds."""
     shown = Table(box=None, pad_edge=False, header_style="bold")
     shown.add_column("FAULT")
-    for title in ("ROUND", "NO WRITE", "NO READ", "LEADER KNOWN", "TERMS", "LOST"):
+    for title in ("ROUND", "NO WRITE", "NO READ", "NO EVENT", "LEASE", "LEADER KNOWN", "TERMS", "LOST"):
         shown.add_column(title, justify="right")
     for title in ("HISTORY", "HASHES", "ERRORS", "VERDICT"):
         shown.add_column(title)
@@ -126,6 +125,8 @@ def table(rounds: Sequence[Round]) -> Table:
             str(found.number),
             milliseconds(found.write_outage_s),
             milliseconds(found.read_outage_s),
+            milliseconds(found.watch_silence_s),
+            lease_in_words(found),
             milliseconds(found.leader_known_s),
             f"+{found.terms}",
             str(len(found.lost)),

@@ -25,6 +25,8 @@ def good_round(**changes: Any) -> Round:
         write_outage_s=0.04,
         read_outage_s=0.03,
         write_gap=(0.0, 0.04),
+        watch_silence_s=0.045,
+        has_lease_survived=True,
         leader_known_s=0.02,
         operations=100,
         linearizable="linearizable",

@@ -63,6 +63,8 @@ def test_a_drill_of_a_local_cluster_passes(run: Run, cluster: LocalCluster, faul
         assert round_["linearizable"] == "linearizable"
         assert len(set(round_["hashes"].values())) == 1
         assert round_["write_outage_ms"] > 0
+        assert round_["watch_silence_ms"] > 0
+        assert round_["lease_survived"] or round_["write_outage_ms"] >= 5000
     everything_is_good(cluster)
 
 
