@@ -1,11 +1,12 @@
 """Run the pods of the Kubernetes manifest as processes, and scale them up, down and up again. The first one loses its volume.
 
-python -m tests.pods DIRECTORY, in a network and mount namespace of its own: `tests/test_cluster_files.py` starts it there.
+python -m tests.pods DIRECTORY http|https, in a network and mount namespace of its own: `tests/test_cluster_files.py` starts it there.
 """
 
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -14,16 +15,19 @@ from pathlib import Path
 import yaml
 
 import raftkv
+from tests.server.gateway.http import Http
 from tests.support import wait_for
 
 MANIFEST = Path(__file__).parent.parent / "cluster/kubernetes/raftkv.yaml"
+GUIDE = Path(__file__).parent.parent / "docs/production.md"
 PODS = 5
 
 
 class Pods:
     """The pods' containers. Each has an address, a host name and a volume of its own."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, scheme: str) -> None:
+        self._scheme = scheme
         self._directory = directory
         (self._container,) = list(yaml.safe_load_all(MANIFEST.read_text()))[-1]["spec"]["template"]["spec"][
             "containers"
@@ -43,11 +47,14 @@ class Pods:
             variables = {one["name"]: one["value"] for one in self._container["env"] if "value" in one} | {
                 "POD": f"raftkv-{number}",
                 "NAMESPACE": "shop",
+                "SCHEME": self._scheme,
+                "CERTIFICATES": str(self._directory / "certs/raftkv"),
                 "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
                 "PYTHONPATH": str(MANIFEST.parents[2]),
                 "RAFTKV_DATA_DIR": str(self.volume(number) / "data"),
                 "RAFTKV_LISTEN_CLIENT_URLS": f"http://{self.address(number)}:2379",
                 "RAFTKV_LISTEN_PEER_URLS": f"http://{self.address(number)}:2380",
+                "RAFTKV_LISTEN_METRICS_URLS": f"http://{self.address(number)}:2381",
             }
             command = [*self._container["command"], *self._container["args"]]
             self._running[number] = subprocess.Popen(command, env=variables, cwd=self._directory)
@@ -92,7 +99,24 @@ def scale(pods: Pods) -> None:
         assert client.get("k").text == "v"
 
 
-def main(directory: Path) -> None:
+def serve_with_tls(pods: Pods, directory: Path) -> None:
+    """Create the certificates as the manual does. Raises AssertionError unless three pods serve, and a fourth joins."""
+    (command,) = (line for line in GUIDE.read_text().splitlines() if line.startswith("raftkv cert create 'raftkv="))
+    subprocess.run([sys.executable, "-m", *shlex.split(command)], cwd=directory, check=True)
+    root = directory / "certs/root"
+    endpoint = "https://raftkv-0.raftkv-peers.shop.svc:2379"
+    pods.start(0, 1, 2)
+    with raftkv.connect(
+        endpoint, timeout=60.0, ca_cert=root / "ca.pem", cert=root / "client.pem", key=root / "client.key"
+    ) as client:
+        client.put("k", "v")
+        pods.start(3)
+        wait_for(lambda: len(voters(client)) == 4, timeout_s=60.0)
+        assert all(url.startswith("https://") for member in client.members() for url in member.peer_urls)
+    assert Http(f"http://{pods.address(0)}:2381").get("/livez").status == 200
+
+
+def main(directory: Path, scheme: str) -> None:
     hosts = directory / "hosts"
     names = [
         f"{Pods.address(number)} raftkv-{number}.raftkv-peers raftkv-{number}.raftkv-peers.shop.svc"
@@ -101,12 +125,15 @@ def main(directory: Path) -> None:
     hosts.write_text("\n".join(["127.0.0.1 localhost", *names, ""]))
     subprocess.run(["mount", "--bind", str(hosts), "/etc/hosts"], check=True)
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    pods = Pods(directory)
+    pods = Pods(directory, scheme)
     try:
-        scale(pods)
+        if scheme == "https":
+            serve_with_tls(pods, directory)
+        else:
+            scale(pods)
     finally:
         pods.stop_all()
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main(Path(sys.argv[1]), sys.argv[2])

@@ -16,6 +16,7 @@ import pytest
 import yaml
 
 import raftkv
+from raftkv.build_version import RELEASE, build_version
 from raftkv.cli.serve.command import serve
 from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
@@ -113,11 +114,12 @@ def test_the_example_environment_file_configures_a_member(monkeypatch: pytest.Mo
 
 
 @needs("systemd-analyze")
-def test_systemd_accepts_every_line_of_the_unit(tmp_path: Path) -> None:
-    unit = tmp_path / "raftkv.service"
-    unit.write_text((CLUSTER / "systemd/raftkv.service").read_text().replace("/opt/raftkv/bin/raftkv", "/bin/true"))
-    (tmp_path / "raftkv.service.d").mkdir()
-    shutil.copy(CLUSTER / "systemd/hardened.conf", tmp_path / "raftkv.service.d")
+@pytest.mark.parametrize("name", ["raftkv.service", "raftkv-backup.service"])
+def test_systemd_accepts_every_line_of_the_unit(tmp_path: Path, name: str) -> None:
+    unit = tmp_path / name
+    unit.write_text((CLUSTER / "systemd" / name).read_text().replace("/opt/raftkv/bin/raftkv", "/bin/true"))
+    (tmp_path / f"{name}.d").mkdir()
+    shutil.copy(CLUSTER / "systemd/hardened.conf", tmp_path / f"{name}.d")
 
     done = subprocess.run(
         ["systemd-analyze", "verify", str(unit)],
@@ -127,7 +129,7 @@ def test_systemd_accepts_every_line_of_the_unit(tmp_path: Path) -> None:
         timeout=60,
     )
 
-    assert "raftkv.service" not in done.stderr, done.stderr
+    assert name not in done.stderr, done.stderr
 
 
 def test_the_hardened_systemd_unit_leaves_proc_readable() -> None:
@@ -203,11 +205,77 @@ def require_namespaces() -> None:
 @pytest.mark.long
 def test_pods_scale_up_and_down_and_up_again_after_one_has_lost_its_volume(tmp_path: Path) -> None:
     require_namespaces()
-    command = [*NAMESPACES, sys.executable, "-m", "tests.pods", str(tmp_path)]
+    command = [*NAMESPACES, sys.executable, "-m", "tests.pods", str(tmp_path), "http"]
 
     done = subprocess.run(command, capture_output=True, text=True, timeout=300)
 
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.long
+@pytest.mark.before_release
+def test_pods_use_tls_with_the_certificates_of_the_manual(tmp_path):
+    require_namespaces()
+    command = [*NAMESPACES, sys.executable, "-m", "tests.pods", str(tmp_path), "https"]
+
+    done = subprocess.run(command, capture_output=True, text=True, timeout=300)
+
+    assert done.returncode == 0, done.stderr
+
+
+def test_only_members_reach_the_peer_port_of_a_pod():
+    (policy,) = (one["spec"] for one in MANIFEST if one["kind"] == "NetworkPolicy")
+    template = MANIFEST[-1]["spec"]["template"]
+    members = {"matchLabels": template["metadata"]["labels"]}
+    ports = {one["name"]: one["containerPort"] for one in template["spec"]["containers"][0]["ports"]}
+
+    sources = [(port["port"], rule.get("from", "anywhere")) for rule in policy["ingress"] for port in rule["ports"]]
+
+    assert policy["podSelector"] == members
+    assert sorted(sources) == [
+        (ports["clients"], "anywhere"),
+        (ports["peers"], [{"podSelector": members}]),
+        (ports["metrics"], "anywhere"),
+    ]
+
+
+@pytest.mark.parametrize(("name", "factor"), [("raftkv.yaml", 1), ("backup.yaml", 2)])
+def test_pods_request_their_memory_limit_which_is_the_smallest_of_the_manual(name, factor):
+    *_, workload = yaml.safe_load_all((CLUSTER / "kubernetes" / name).read_text())
+    resources = workload["spec"]["template"]["spec"]["containers"][0]["resources"]
+    smallest = re.search(r"plan: memory\W+(\d+) GiB", (CLUSTER.parent / "docs/production.md").read_text())
+
+    assert resources["requests"]["memory"] == resources["limits"]["memory"] == f"{factor * int(smallest[1])}Gi"
+
+
+def test_compose_builds_its_image_once_and_never_pulls_it():
+    members = COMPOSE["services"].values()
+
+    assert sum("build" in member for member in members) == 1
+    assert {(member["image"], member["pull_policy"]) for member in members} == {("raftkv", "never")}
+
+
+@needs("git")
+def test_the_image_of_a_release_has_its_plain_version(tmp_path):
+    """Copy the files that Docker would, and run the step before the wheel is built."""
+    checkout = tmp_path / "checkout"
+    (checkout / "raftkv").mkdir(parents=True)
+    for name in ("raftkv/__init__.py", "pyproject.toml", "Makefile"):
+        (checkout / name).write_text("# text\n")
+    commit = (
+        f"git init -q && git add . && git -c user.name=a -c user.email=a@example.com commit -qm a && git tag v{RELEASE}"
+    )
+    subprocess.run(["sh", "-ec", commit], cwd=checkout, check=True)
+    included = re.findall(r"^!(.+)", (CLUSTER / "container/Dockerfile.dockerignore").read_text(), re.MULTILINE)
+    shutil.copytree(
+        checkout, tmp_path / "src", ignore=lambda at, names: set(names) - set(included) if Path(at) == checkout else ()
+    )
+    (tmp_path / "src/.git/config").unlink()
+
+    (step,) = re.findall(r"^RUN (.*git update-index.*)", (CLUSTER / "container/Dockerfile").read_text(), re.MULTILINE)
+    subprocess.run(["sh", "-ec", step], cwd=tmp_path / "src", check=True)
+
+    assert build_version(tmp_path / "src/raftkv") == RELEASE
 
 
 def test_containers_drop_unneeded_privileges() -> None:

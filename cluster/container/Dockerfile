@@ -1,12 +1,20 @@
 # From the root of a checkout: docker build . -f cluster/container/Dockerfile -t raftkv
-FROM python:3.14-slim AS build
+# The wheel gets its version from git, which this stage alone contains.
+FROM python:3.14-slim AS wheel
+RUN apt-get update && apt-get install --yes --no-install-recommends git
 WORKDIR /src
-COPY pyproject.toml requirements.lock README.md LICENSE ./
-COPY raftkv raftkv
+COPY . .
+# The copies have new inodes. Until git has compared their contents, they count as changed.
+RUN if [ -d .git ]; then git update-index -q --refresh; fi
+RUN pip wheel --no-cache-dir --no-deps --wheel-dir /wheels .
+
+FROM python:3.14-slim AS build
+WORKDIR /wheels
+COPY --from=wheel /wheels /src/requirements.lock ./
 # Install the pinned versions, without the development tools.
 RUN sed -n 's/^\([a-z][a-z0-9-]*==[^ ;]*\).*/\1/p' requirements.lock > constraints.txt \
     && python -m venv /opt/raftkv \
-    && /opt/raftkv/bin/pip install --no-cache-dir --constraint constraints.txt '.[server]'
+    && /opt/raftkv/bin/pip install --no-cache-dir --constraint constraints.txt "$(echo ./raftkv-*.whl)[server]"
 
 FROM python:3.14-slim
 COPY --from=build /opt/raftkv /opt/raftkv

@@ -3,9 +3,7 @@ name: raftkv
 
 x-member: &member
   image: raftkv
-  build:
-    context: ../..
-    dockerfile: cluster/container/Dockerfile
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 30s
   read_only: true
@@ -22,6 +20,10 @@ x-cluster: &cluster
 services:
   n1:
     <<: *member
+    # Only one service builds the image, because parallel builds of one tag can fail.
+    build:
+      context: ../..
+      dockerfile: cluster/container/Dockerfile
     environment: {<<: *cluster, RAFTKV_NAME: n1}
     ports: ["127.0.0.1:2379:2379"]
     volumes: ["n1:/var/lib/raftkv"]

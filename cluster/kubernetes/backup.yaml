@@ -4,6 +4,9 @@
 #       --from-literal AWS_ACCESS_KEY_ID=... --from-literal AWS_SECRET_ACCESS_KEY=... --from-literal AWS_REGION=...
 #
 # Every entry of the secret becomes a variable, such as AWS_ENDPOINT_URL, or RAFTKV_USER with authentication.
+# With TLS, add RAFTKV_CACERT=/etc/raftkv/certs/ca.pem, and likewise RAFTKV_CERT (client.pem) and RAFTKV_KEY (client.key):
+#
+#   kubectl create secret generic raftkv-backup-tls --from-file certs/saver
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -34,11 +37,15 @@ spec:
           envFrom:
             - secretRef: {name: raftkv-backup}
           env:
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: RAFTKV_ENDPOINTS
-              value: raftkv-0.raftkv-peers:2379,raftkv-1.raftkv-peers:2379,raftkv-2.raftkv-peers:2379
+              value: raftkv-0.raftkv-peers.$(NAMESPACE).svc:2379,raftkv-1.raftkv-peers.$(NAMESPACE).svc:2379,raftkv-2.raftkv-peers.$(NAMESPACE).svc:2379
           command: [raftkv, backup, run, $(ARCHIVE), --work-dir, /var/lib/raftkv/standby]
+          # Twice the memory of a member.
           resources:
-            requests: {cpu: 500m, memory: 512Mi}
+            requests: {cpu: 500m, memory: 2Gi}
+            limits: {memory: 2Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -46,9 +53,12 @@ spec:
           volumeMounts:
             - {name: work, mountPath: /var/lib/raftkv}
             - {name: tmp, mountPath: /tmp}
+            - {name: certificates, mountPath: /etc/raftkv/certs, readOnly: true}
       volumes:
         # A new pod restores the standby from the archive. Entries that wait for the archive are lost with the pod.
         - name: work
           emptyDir: {}
         - name: tmp
           emptyDir: {}
+        - name: certificates
+          secret: {secretName: raftkv-backup-tls, optional: true, defaultMode: 0440}

@@ -1,5 +1,6 @@
 # Three members that keep their data and their names: kubectl apply -f cluster/kubernetes/raftkv.yaml
 # Only before the first installation: kubectl create configmap raftkv-token --from-literal token=A_UNIQUE_NAME
+# For TLS, add --from-literal scheme=https, and create the secret raftkv-tls as docs/production.md shows.
 # Clients: raftkv:2379. To add members, raise `replicas`. FIRST_MEMBERS stays as it is.
 apiVersion: v1
 kind: Service
@@ -34,6 +35,22 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {app: raftkv}
+---
+# Only members reach the peer port. This takes effect only with a network plugin that enforces policies.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: raftkv
+spec:
+  podSelector:
+    matchLabels: {app: raftkv}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 2379}, {port: 2381}]
+    - ports: [{port: 2380}]
+      from:
+        - podSelector:
+            matchLabels: {app: raftkv}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -80,20 +97,37 @@ spec:
             # Tells installations apart. It must never change: a pod that loses its volume finds its cluster by it.
             - name: RAFTKV_INITIAL_CLUSTER_TOKEN
               valueFrom: {configMapKeyRef: {name: raftkv-token, key: token, optional: true}}
+            # http by default, or https. It must never change either, because the members' URLs are stored.
+            - name: SCHEME
+              valueFrom: {configMapKeyRef: {name: raftkv-token, key: scheme, optional: true}}
+            - {name: CERTIFICATES, value: /etc/raftkv/certs}
             - {name: FIRST_MEMBERS, value: "3"}
             - {name: RAFTKV_DATA_DIR, value: /var/lib/raftkv/data}
             - {name: RAFTKV_LISTEN_CLIENT_URLS, value: "http://0.0.0.0:2379"}
             - {name: RAFTKV_LISTEN_PEER_URLS, value: "http://0.0.0.0:2380"}
+            # Metrics and health checks contain no keys. On this port, they need no certificate.
+            - {name: RAFTKV_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381"}
             # Keep one day of history, or less if the store is almost full.
             - {name: RAFTKV_AUTO_COMPACTION_RETENTION, value: "24"}
             - {name: RAFTKV_LIMIT_HISTORY, value: "true"}
           command: [/bin/sh, -ec]
           args:
             - |
+              scheme=${SCHEME:-http} domain=raftkv-peers
+              if [ "$scheme" = https ]; then
+                # A wildcard certificate is valid only for the long names.
+                domain=raftkv-peers.$NAMESPACE.svc
+                export RAFTKV_LISTEN_CLIENT_URLS="https:${RAFTKV_LISTEN_CLIENT_URLS#*:}"
+                export RAFTKV_LISTEN_PEER_URLS="https:${RAFTKV_LISTEN_PEER_URLS#*:}"
+                export RAFTKV_CERT_FILE="$CERTIFICATES/node.pem" RAFTKV_KEY_FILE="$CERTIFICATES/node.key"
+                export RAFTKV_TRUSTED_CA_FILE="$CERTIFICATES/ca.pem" RAFTKV_CLIENT_CERT_AUTH=true
+                export RAFTKV_PEER_CERT_FILE="$CERTIFICATES/peer.pem" RAFTKV_PEER_KEY_FILE="$CERTIFICATES/peer.key"
+                export RAFTKV_PEER_TRUSTED_CA_FILE="$CERTIFICATES/peer-ca.pem"
+              fi
               members= endpoints= one=0
               while [ "$one" -lt "$FIRST_MEMBERS" ]; do
-                members="$members${members:+,}raftkv-$one=http://raftkv-$one.raftkv-peers:2380"
-                endpoints="$endpoints${endpoints:+,}http://raftkv-$one.raftkv-peers:2379"
+                members="$members${members:+,}raftkv-$one=$scheme://raftkv-$one.$domain:2380"
+                endpoints="$endpoints${endpoints:+,}$scheme://raftkv-$one.$domain:2379"
                 one=$((one + 1))
               done
               # The first pods create the cluster, and later ones join it. Pods with data ignore both flags.
@@ -102,32 +136,36 @@ spec:
               else
                 set -- --join "$endpoints"
               fi
-              exec raftkv serve --name "$POD" --initial-advertise-peer-urls "http://$POD.raftkv-peers:2380" \
-                --advertise-client-urls "http://$POD.raftkv-peers.$NAMESPACE.svc:2379" "$@"
+              exec raftkv serve --name "$POD" --initial-advertise-peer-urls "$scheme://$POD.$domain:2380" \
+                --advertise-client-urls "$scheme://$POD.raftkv-peers.$NAMESPACE.svc:2379" "$@"
           ports:
             - {name: clients, containerPort: 2379}
             - {name: peers, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
           # Kubernetes removes a pod from the Service while it stops the pod. Accept connections until that is done.
           lifecycle:
             preStop:
               exec: {command: [sleep, "5"]}
           # A member with a large database starts slowly.
           startupProbe:
-            httpGet: {path: /livez, port: clients}
+            httpGet: {path: /livez, port: metrics}
             periodSeconds: 5
             failureThreshold: 120
           # Checks only this member, so that it is not restarted while it waits for the others.
           livenessProbe:
-            httpGet: {path: /livez, port: clients}
+            httpGet: {path: /livez, port: metrics}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: clients}
+            httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
+          # A member plans with its limit. Kubernetes evicts pods that exceed their request, and ignores the disruption
+          # budget then, so raise both alike. docs/production.md has the sizes.
           resources:
-            requests: {cpu: 500m, memory: 512Mi}
+            requests: {cpu: 500m, memory: 1Gi}
+            limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -135,9 +173,12 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/raftkv}
             - {name: tmp, mountPath: /tmp}
+            - {name: certificates, mountPath: /etc/raftkv/certs, readOnly: true}
       volumes:
         - name: tmp
           emptyDir: {}
+        - name: certificates
+          secret: {secretName: raftkv-tls, optional: true, defaultMode: 0440}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -27,7 +27,8 @@ def of_kubernetes() -> tuple[list[str], dict[str, str]]:
     (container,) = yaml.safe_load((CLUSTER / "kubernetes/backup.yaml").read_text())["spec"]["template"]["spec"][
         "containers"
     ]
-    return container["command"], {"ARCHIVE": "/archive"} | {one["name"]: one["value"] for one in container["env"]}
+    given = {one["name"]: one["value"].replace("$(NAMESPACE)", "shop") for one in container["env"] if "value" in one}
+    return container["command"], {"ARCHIVE": "/archive"} | given
 
 
 @pytest.mark.parametrize(("command", "variables"), [of_systemd(), of_kubernetes()], ids=["systemd", "Kubernetes"])

@@ -24,6 +24,7 @@ MANIFEST = Path(__file__).parents[2] / "cluster/kubernetes/raftkv.yaml"
 PLACES = {
     "Service": "/api/v1/namespaces/default/services",
     "PodDisruptionBudget": "/apis/policy/v1/namespaces/default/poddisruptionbudgets",
+    "NetworkPolicy": "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies",
     "StatefulSet": "/apis/apps/v1/namespaces/default/statefulsets",
 }
 
