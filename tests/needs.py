@@ -30,6 +30,7 @@ PACKAGES = {
     "nsenter": "Debian: util-linux",
     "openssl": "Debian: openssl",
     "pg_config": "Debian: postgresql",
+    "prometheus": "Debian: prometheus",
     "promtool": "Debian: prometheus",
     "ps": "Debian: procps",
     "strace": "Debian: strace",

@@ -85,6 +85,10 @@ HEALTHY: Series = {
     'raftkv_failures_tolerated{job="raftkv",instance="n1"}': "1x200",
     **of_all("raftkv_disk_room_bytes", f"{20 * GIB}x200"),
     **of_all("raftkv_voters", "3x200"),
+    **of_all("raftkv_serving", "1x200"),
+    **of_all("raftkv_alarms", "0x200", ',alarm="NOSPACE"'),
+    **of_all("raftkv_alarms", "0x200", ',alarm="CORRUPT"'),
+    **of_all("raftkv_other_histories", "0x200"),
     **of_all("raftkv_last_failover_seconds", "0.03x200"),
     **of_all("raftkv_last_failover_timestamp_seconds", "60x200"),
     **of_all("raftkv_last_backup_timestamp_seconds", "60x200"),
@@ -113,6 +117,18 @@ SICK: dict[str, tuple[Mapping[str, str], set[str]]] = {
         {"raftkvBackupUnproven"},
     ),
     "no leader": ({f"etcd_server_has_leader{{{N1}}}": "0x200"}, {"etcdNoLeader"}),
+    "a member refuses": ({f"raftkv_serving{{{N1}}}": "0x200"}, {"raftkvMemberNotServing"}),
+    "no space": (of_all("raftkv_alarms", "1x200", ',alarm="NOSPACE"'), {"raftkvAlarmNoSpace"}),
+    "a member that is cut off has an old alarm": (
+        {f"raftkv_serving{{{N1}}}": "0x200", f'raftkv_alarms{{{N1},alarm="NOSPACE"}}': "1x200"},
+        {"raftkvMemberNotServing"},
+    ),
+    "a corruption was just repaired": (
+        of_all("raftkv_alarms", "0x174 1 0x24", ',alarm="CORRUPT"'),
+        {"raftkvAlarmCorrupt"},
+    ),
+    "a corruption was repaired long ago": (of_all("raftkv_alarms", "0x99 1 0x99", ',alarm="CORRUPT"'), set()),
+    "two histories": ({f"raftkv_other_histories{{{N1}}}": "2x200"}, {"raftkvSplitBrain"}),
     "leaders come and go": (
         of_all("etcd_server_leader_changes_seen_total", "0+1x200"),
         {"etcdHighNumberOfLeaderChanges"},
@@ -289,6 +305,8 @@ def test_prometheus_alerts_on_queues_and_schedules_fire_for_lasting_problems_onl
         "raftkv_queue_unattended_seconds",
         "raftkv_schedule_overdue_seconds",
     )
+    oldest = "raftkv_queue_oldest_waiting_seconds"
+    running = "raftkv_queue_longest_running_seconds"
     failed, mails, report = ',state="failed"', ',queue="mails"', ',schedule="report"'
     situations: dict[str, tuple[Series, set[str]]] = {
         "a failed job": (of_all(jobs, "1x60", failed + mails), {"raftkvJobsFailed"}),
@@ -299,6 +317,20 @@ def test_prometheus_alerts_on_queues_and_schedules_fire_for_lasting_problems_onl
         "no worker": (of_all(unattended, "0+60x60", mails), {"raftkvQueueUnattended"}),
         "a worker between two old jobs": (of_all(unattended, "900 900 0 0 " * 15, mails), set()),
         "workers restart": (of_all(unattended, "0x24 60+60x35", mails), set()),
+        "a worker hangs": (of_all(running, "3000+60x60", mails), {"raftkvWorkerHung"}),
+        "a job of half an hour": (of_all(running, "0+60x60", mails), set()),
+        "an old backlog does not move": (
+            of_all(oldest, "7200+60x60") | of_all(jobs, "50x60", ',state="waiting"') | of_all(unattended, "0x60"),
+            {"raftkvQueueStalled"},
+        ),
+        "an old backlog shrinks": (
+            of_all(oldest, "7200+60x60") | of_all(jobs, "9000-10x60", ',state="waiting"'),
+            set(),
+        ),
+        "no worker for hours": (
+            of_all(oldest, "7200+60x60") | of_all(unattended, "7200+60x60"),
+            {"raftkvQueueUnattended"},
+        ),
         "a schedule has stopped": (of_all(overdue, "0+60x60", report), {"raftkvScheduleOverdue"}),
         "a run is a few minutes late": (of_all(overdue, "0x21 60+60x38", report), set()),
     }
@@ -332,6 +364,12 @@ def test_prometheus_alerts_on_old_backups_and_drills_fire_after_days(tmp_path: P
         cases.append({"name": name, "interval": "3m", "input_series": inputs, "promql_expr_test": [ringing(at, names)]})
 
     try_rules(tmp_path, cases, every="3h")
+
+
+def test_each_alert_has_a_summary_a_description_and_a_remedy() -> None:
+    rules = [rule for group in yaml.safe_load(RULES.read_text())["groups"] for rule in group["rules"]]
+
+    assert {frozenset(rule["annotations"]) for rule in rules} == {frozenset({"summary", "description", "mend"})}
 
 
 def expressions() -> list[str]:

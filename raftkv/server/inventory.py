@@ -31,6 +31,8 @@ T = TypeVar("T")
 
 NAMES_MAX: Final = 1000
 """A search ends when it has found more names."""
+KNOWN_QUEUES_MAX: Final = 100
+"""Empty queues stay listed while there are at most this many queues, so that their metrics show zeros."""
 PAUSE_FACTOR: Final = 50
 """Work is repeated only after this multiple of its processor time."""
 STEP_PAUSE_FACTOR: Final = 3
@@ -91,15 +93,22 @@ class Inventory:
         self._node = node
         self._namespaces: set[bytes] = set()
         """Those with schedules. The search for queues finds them, because it reads all keys anyway."""
+        self._known_queues: list[bytes] = []
+        """Also those without jobs, most recently used first."""
         self.queues = Paced(self._search_queues)
         self.schedules = Paced(self._search_schedules)
         self.locks = Paced(partial(_search, node, _locks))
 
     async def _search_queues(self) -> tuple[Names, float]:
         namespaces: set[bytes] = set()
-        found = await _search(self._node, partial(_queues, namespaces))
+        found, spent_s = await _search(self._node, partial(_queues, namespaces))
         self._namespaces = namespaces
-        return found
+        # A search can miss a queue whose jobs are short every time, but not its workers.
+        take_claimed = partial(StateMachine.inspect, read=lambda store: store.free_jobs.take_claimed_queues())
+        claimed = await self._node.read_local(take_claimed, timeout_s=STEP_S)
+        known = list(dict.fromkeys([*found.names, *claimed, *self._known_queues]))
+        self._known_queues = known[: max(KNOWN_QUEUES_MAX, len(found.names))]
+        return Names(sorted(self._known_queues), found.is_cut), spent_s
 
     async def _search_schedules(self) -> tuple[Names, float]:
         await self.queues.look(NAMESPACES_WAIT_S)

@@ -464,6 +464,7 @@ class Server:
             capacity=parts.capacity,
             disk=parts.space,
             voters=parts.voters.watch,
+            guard=parts.guard,
             watches=self._services.watches,
             backups=self._services.backups,
             transport=parts.transport,

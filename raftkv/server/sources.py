@@ -14,6 +14,7 @@ from raftkv.node.health.watchdogs import DiskSpace
 from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.raft.types import NodeId
 from raftkv.server.calls.dispatch import Services
+from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.services.backup import BackupService
 from raftkv.server.services.watch import WatchService
 from raftkv.server.space.capacity import Capacity
@@ -31,6 +32,7 @@ class Sources:
         services: every method that clients can call, with its counters.
         request_bytes_max: maximum size of a request to etcd's services.
         voters: plans changes of the voters.
+        guard: knows the nodes that have another history.
         client_traffic: bytes on the HTTP/2 connections of clients.
         stopping: set when the node begins to stop, so that endless responses end.
     """
@@ -44,6 +46,7 @@ class Sources:
     capacity: Capacity
     disk: DiskSpace
     voters: VoterWatch
+    guard: LineageGuard
     watches: WatchService
     backups: BackupService
     transport: PeerTransport

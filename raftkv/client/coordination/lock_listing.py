@@ -100,6 +100,14 @@ async def read_lock(sender: Requester, name: bytes, *, members_max: int | None =
     )
 
 
+async def count_members(sender: Requester, name: bytes) -> int:
+    """Return the number of holders and waiters of a lock. Other keys below its name do not count."""
+    while True:
+        with suppress(Compacted):
+            _, count = await _members(sender, requests.prefix_of(name), 0)
+            return count
+
+
 async def release(sender: Requester, name: bytes, holder: MemberInfo) -> bool:
     """Delete the key of a holder. Returns False if it has left already, so that its successor is never affected.
 

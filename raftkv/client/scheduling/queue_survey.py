@@ -27,16 +27,15 @@ class QueueSummary:
 async def survey(sender: Requester) -> list[QueueSummary]:
     """Return the queues that have jobs, by name."""
     names = await search_keys(sender, lambda keys: queues_in(keys)[0])
-    return [summary for name in sorted(names) if (summary := await summary_of(sender, name))]
+    summaries = [await summary_of(sender, name) for name in sorted(names)]
+    return [summary for summary in summaries if any(summary.counts.values())]
 
 
-async def summary_of(sender: Requester, name: bytes) -> QueueSummary | None:
-    """Describe one queue; None if it has no jobs."""
+async def summary_of(sender: Requester, name: bytes) -> QueueSummary:
+    """Describe one queue, which may be empty."""
     store = JobStore(name)
     reader = JobReader(sender, store, None)
     counts = await reader.counts()
-    if not any(counts.values()):
-        return None
     return QueueSummary(store.label, counts, await _oldest_waiting_s(reader, store) if counts["waiting"] else None)
 
 

@@ -25,6 +25,7 @@ from zlib import crc32
 
 from raftkv.client import calls
 from raftkv.client.coordination import lease_calls
+from raftkv.client.coordination.lock_listing import count_members
 from raftkv.client.scheduling.attempts import log
 from raftkv.client.scheduling.periods import Missed, RunState, next_run, periods_of
 from raftkv.client.sending import Requester, Sender
@@ -215,8 +216,8 @@ async def stored_schedule(sender: Requester, name: bytes) -> StoredSchedule | No
     except ValueError:
         return None
     registration = Registration.parse(await _newest_record(sender, name))
-    queue = calls.count(None, None, prefix=name + b"/", revision=0, serializable=False)
-    return _described(name.decode(errors="backslashreplace"), state, registration, await sender.send(queue, None))
+    processes = await count_members(sender, name)
+    return _described(name.decode(errors="backslashreplace"), state, registration, processes)
 
 
 async def _newest_record(sender: Requester, name: bytes) -> KeyValue | None:

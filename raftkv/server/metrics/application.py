@@ -18,6 +18,9 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from raftkv.errors import Outcome, Unavailable
+from raftkv.pb.job_keys import TAKEN
+from raftkv.pb.key_queue_requests import end_of
+from raftkv.pb.rpc_pb2 import RangeRequest, RangeResponse
 from raftkv.server import Sources
 from raftkv.server.inventory import MALFORMED, Inventory, Paced, import_client
 from raftkv.server.metrics.names import OUR_HELP
@@ -47,7 +50,35 @@ class Survey:
     cut: dict[str, bool]
     queues: list[QueueSummary] = field(default_factory=list)
     schedules: list[StoredSchedule] = field(default_factory=list)
+    longest_running_s: dict[str, float] = field(default_factory=dict)
+    """By the name of each queue in which a job runs."""
     at: float = field(default_factory=time.monotonic)
+
+
+class RunningTimes:
+    """Measures how long jobs run. A claim contains no time, so the measurement begins when a survey first finds it."""
+
+    def __init__(self, reads: OwnReads) -> None:
+        self._reads = reads
+        self._found_at: dict[tuple[bytes, int], float] = {}
+        """By the key and the revision of each claim."""
+
+    async def measure(self, names: Sequence[bytes]) -> list[float]:
+        """Return the seconds of the longest job in each of these queues. The claims of other queues are dropped."""
+        found_at = {}
+        longest_s = []
+        for name in names:
+            prefix = name + b"/" + TAKEN
+            response = await self._reads.read(RangeRequest(key=prefix, range_end=end_of(prefix)))
+            now = earliest = time.monotonic()
+            for claim in RangeResponse.FromString(response).kvs:
+                if claim.value:  # An empty claim is a pause between two attempts.
+                    identity = (claim.key, claim.mod_revision)
+                    found_at[identity] = self._found_at.get(identity, now)
+                    earliest = min(earliest, found_at[identity])
+            longest_s.append(now - earliest)
+        self._found_at = found_at
+        return longest_s
 
 
 class ApplicationCollector(Collector):
@@ -58,6 +89,7 @@ class ApplicationCollector(Collector):
         self._inventory = inventory
         self._reads = OwnReads(sources.node)
         self._named_max = NAMED_MAX if sources.config.metrics_names else 0
+        self._running_times = RunningTimes(self._reads)
         self._paced = Paced(self._read)
         self._survey: Survey | None = None
 
@@ -78,9 +110,14 @@ class ApplicationCollector(Collector):
         from raftkv.client.scheduling.registry import stored_schedule
 
         began = time.process_time()
+        busy: dict[str, bytes] = {}
         for name in queues.names:
             with suppress(*MALFORMED):
-                survey.queues += filter(None, [await summary_of(self._reads, name)])
+                summary = await summary_of(self._reads, name)
+                survey.queues.append(summary)
+                if summary.counts["running"]:
+                    busy[summary.name] = name
+        survey.longest_running_s = dict(zip(busy, await self._running_times.measure(list(busy.values())), strict=True))
         for name in schedules.names:
             with suppress(*MALFORMED):
                 survey.schedules += filter(None, [await stored_schedule(self._reads, name)])
@@ -92,7 +129,7 @@ class ApplicationCollector(Collector):
     def collect(self) -> Iterator[Metric]:
         survey = self._survey or Survey({})
         queues = _by_label(survey.queues, self._named_max) if self._survey else {}
-        yield from _of_queues(queues)
+        yield from _of_queues(queues, survey.longest_running_s)
         yield from _of_schedules(_by_label(survey.schedules, self._named_max))
         cut = _family("application_truncated", "kind")
         for kind, is_cut in survey.cut.items():
@@ -107,16 +144,18 @@ def _by_label(found: Sequence[T], named_max: int) -> dict[str, list[T]]:
     return groups
 
 
-def _of_queues(groups: dict[str, list[QueueSummary]]) -> Iterator[Metric]:
+def _of_queues(groups: dict[str, list[QueueSummary]], running_s: dict[str, float]) -> Iterator[Metric]:
     jobs = _family("queue_jobs", "queue", "state")
     oldest, unattended = _family("queue_oldest_waiting_seconds", "queue"), _family("queue_unattended_seconds", "queue")
+    running = _family("queue_longest_running_seconds", "queue")
     for label, queues in groups.items():
         for state in STATES:
             jobs.add_metric((label, state), sum(one.counts[state] for one in queues))
         oldest.add_metric((label,), max((one.oldest_waiting_s or 0 for one in queues), default=0))
         idle = (one for one in queues if not one.counts["running"])
         unattended.add_metric((label,), max((one.oldest_waiting_s or 0 for one in idle), default=0))
-    yield from (jobs, oldest, unattended)
+        running.add_metric((label,), max((running_s.get(one.name, 0) for one in queues), default=0))
+    yield from (jobs, oldest, unattended, running)
 
 
 def _of_schedules(groups: dict[str, list[StoredSchedule]]) -> Iterator[Metric]:

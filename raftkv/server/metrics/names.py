@@ -60,7 +60,7 @@ HELP = {
 }
 
 OUR_HELP = {
-    "grpc_server_handling_seconds": "Duration of unary RPCs, by method.",
+    "grpc_server_handling_seconds": "Duration of unary RPCs and of the commands of batches, by method.",
     "raftkv_build_info": "This member's version of raftkv, as a label; the value is 1.",
     "raftkv_clock_timestamp_seconds": "Current time on this member's clock.",
     "raftkv_disk_room_bytes": "Free space on the disk of the data directory, above the limit of the watchdog.",
@@ -68,6 +68,8 @@ OUR_HELP = {
     "raftkv_learners": "Number of non-voting members.",
     "raftkv_spares": "Learners that could replace a lost voter now. Reported only by the leader, if the cluster keeps a number of voters.",
     "raftkv_serving": "1 while this member accepts requests, as its gRPC health service reports; otherwise 0.",
+    "raftkv_alarms": "Number of members that have the alarm NOSPACE or CORRUPT, according to this member.",
+    "raftkv_other_histories": "Number of nodes whose log has diverged from that of this member; 0 in a healthy cluster.",
     "raftkv_failures_tolerated": "Voters that can still fail without stopping writes. Reported only by the leader.",
     "raftkv_tie_breaker_readable": "1 if this member can read the tie-breaker record, 0 if not; absent without one.",
     "raftkv_tie_breaker_term": "Term in the tie-breaker record when this member last read it.",
@@ -88,6 +90,7 @@ OUR_HELP = {
     "raftkv_certificate_end_timestamp_seconds": "Expiry time of this member's certificates, by flag and file.",
     "raftkv_queue_jobs": "Jobs by state. Queues without their own label (see --metrics-names) are added up.",
     "raftkv_queue_oldest_waiting_seconds": "Age of the oldest waiting job; 0 if none waits.",
+    "raftkv_queue_longest_running_seconds": "Time for which this member has seen the same job run; 0 if none runs.",
     "raftkv_queue_unattended_seconds": "Age of the oldest waiting job of a queue in which no job runs; otherwise 0.",
     "raftkv_schedule_last_success_timestamp_seconds": "Period of a schedule's last successful run; 0 if there was none.",
     "raftkv_schedule_overdue_seconds": "Time since a schedule should have had another successful run, or 0.",

@@ -1,4 +1,4 @@
-"""Metrics that etcd does not have: failure tolerance, the last failover, overload, and the last drill."""
+"""Metrics that etcd does not have: alarms, failure tolerance, the last failover, overload, and the last drill."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from prometheus_client.registry import Collector
 from raftkv.diagnosis.doctor.backups import RECENT_S
 from raftkv.diagnosis.doctor.cluster import spare_of
 from raftkv.diagnosis.drill_result import DrillResult
+from raftkv.pb import rpc_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.lag import Lag, has_caught_up
 from raftkv.raft.status import RaftStatus
@@ -42,6 +43,8 @@ class OwnCollector(Collector):
         yield _gauge("build_info", 1, version=__version__)
         yield _gauge("clock_timestamp_seconds", time.time())
         yield _gauge("serving", self._sources.node.serving.is_serving)
+        yield self._alarms()
+        yield _gauge("other_histories", len(self._diverged_nodes()))
         free_bytes, limit_bytes = self._sources.disk.free_bytes, self._sources.config.watchdog_disk_free_bytes
         yield _gauge("disk_room_bytes", math.inf if free_bytes is None else max(0, free_bytes - limit_bytes))
         yield _gauge("voters", len(raft.membership.voters))
@@ -63,6 +66,19 @@ class OwnCollector(Collector):
         yield from self._pacing()
         yield self._round_trips()
         yield self._certificate_ends()
+
+    def _alarms(self) -> Metric:
+        family = _family("alarms", "alarm")
+        kinds = [alarm.kind for alarm in self._sources.machine.records.alarms]
+        for kind in (rpc_pb2.NOSPACE, rpc_pb2.CORRUPT):
+            family.add_metric((rpc_pb2.AlarmType.Name(kind),), kinds.count(kind))
+        return family
+
+    def _diverged_nodes(self) -> set[NodeId]:
+        """Return the members that are refused for their history, and the other nodes that serve another one."""
+        guard = self._sources.guard
+        refused = {one.member for one in guard.refusals() if one.has_diverged}
+        return refused | {one.member for one in guard.other_histories()}
 
     def _backups(self) -> Iterator[Metric]:
         """Yield the metrics about each archive, which have no values until a backup process has reported."""

@@ -35,6 +35,7 @@ RANGE_KEYS_MIN: Final = 100
 """Fewer deleted keys are followed one by one, because a range clears the cache of all queues."""
 HEADS_MAX: Final = 1024
 HEAD_KEYS_MAX: Final = 128
+CLAIMED_QUEUES_MAX: Final = 100
 
 _PART: Final = re.compile(b"/(?=(%b))" % b"|".join(map(re.escape, (JOBS, TAKEN, DUE))))
 _PART_END_MAX: Final = QUEUE_PREFIX_BYTES_MAX + len(DUE)
@@ -60,6 +61,18 @@ class FreeJobs:
         """Long keys have an index of their own, and form no runs. All that exist are listed, even with a claim."""
         self._heads: dict[bytes, list[bytes]] = {}
         """Cache of the first free short keys of some areas, because consecutive claims count mostly the same jobs."""
+        self._claimed_prefixes: set[bytes] = set()
+
+    def note_claim(self, prefix: bytes) -> None:
+        """Record for the metrics that a worker uses this queue. Further queues are ignored while the record is full."""
+        if len(self._claimed_prefixes) < CLAIMED_QUEUES_MAX:
+            self._claimed_prefixes.add(prefix)
+
+    def take_claimed_queues(self) -> list[bytes]:
+        """Return the names of the queues that workers have used since the last call."""
+        names = [prefix.removesuffix(b"/") for prefix in self._claimed_prefixes]
+        self._claimed_prefixes.clear()
+        return names
 
     def begin(self, index: VersionIndex, long_keys: LongKeys | None) -> None:
         """Use the cursors of a new transaction. Every other method moves them."""

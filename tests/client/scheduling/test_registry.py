@@ -212,3 +212,17 @@ def test_a_stored_state_tells_the_last_success_and_when_the_next_is_due(
     stored = RunState.parse(bytes(state))
 
     assert (stored.last_success, stored.due(Interval(60), has_process=has_process)) == (last_success, due)
+
+
+@pytest.mark.long
+def test_keys_below_the_name_of_a_schedule_are_not_its_processes(kv, name):
+    kv.put(name, bytes(LONG_AGO))
+
+    with kv.lease(600) as lease:
+        kv.put(f"{name}/result", "")
+        kv.put(f"{name}/abc", "", lease=lease)
+        with kv.every("0 3 1 1 *", report, name=name):
+            wait_for(lambda: RunState.parse(kv.require(name).value).at > LONG_AGO.at, "run", timeout_s=WAIT_S)
+            assert listed(kv, name).processes == 1
+
+        assert listed(kv, name).processes == 0

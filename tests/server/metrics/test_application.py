@@ -114,3 +114,47 @@ def test_the_number_of_series_is_bounded_and_a_truncation_is_reported(tmp_path: 
         failed = {queue: count for (queue, state), count in series(http, "raftkv_queue_jobs").items() if count}
         assert (len(failed), sum(failed.values())) == (NAMED_MAX + 1, NAMES_MAX)
         assert series(http, "raftkv_application_truncated") == {("queues",): 1, ("schedules",): 0}
+
+
+def test_an_empty_queue_keeps_its_series_even_if_no_scrape_has_seen_a_job(tmp_path):
+    with node(tmp_path, "--metrics-names") as (kv, http):
+        kv.queue("quick").put("hello")
+        kv.queue("quick").get(timeout=WAIT_S).done()
+        add_old_job(kv, "emptied")
+        wait_for(lambda: series(http, "raftkv_queue_jobs").get(("emptied", "waiting")) == 1)
+
+        kv.delete(prefix="emptied/")
+        add_old_job(kv, "later")
+        wait_for(lambda: ("later",) in series(http, "raftkv_queue_oldest_waiting_seconds"))
+
+        jobs = series(http, "raftkv_queue_jobs")
+        assert [jobs["quick", "waiting"], jobs["emptied", "waiting"]] == [0, 0]
+
+
+def test_empty_queues_give_their_labels_to_queues_with_jobs(tmp_path):
+    with node(tmp_path, "--metrics-names") as (kv, http):
+        kv.put_many({f"old{number}/failed/a": "" for number in range(NAMED_MAX)})
+        kv.put_many({f"old{number}/failed.notes/a": "{}" for number in range(NAMED_MAX)})
+        wait_for(lambda: len(series(http, "raftkv_queue_oldest_waiting_seconds")) == NAMED_MAX + 1)
+
+        kv.delete(prefix="old")
+        add_old_job(kv, "urgent")
+
+        wait_for(lambda: ("urgent",) in series(http, "raftkv_queue_oldest_waiting_seconds"), timeout_s=3 * WAIT_S)
+        assert len(series(http, "raftkv_queue_oldest_waiting_seconds")) == NAMED_MAX + 1
+
+
+def test_the_running_time_of_a_job_grows_until_it_is_done(tmp_path):
+    with node(tmp_path) as (kv, http):
+        queue = kv.queue("mails")
+        queue.put_many(["first", "second"])
+        first = queue.get(timeout=WAIT_S)
+
+        def running_s():
+            return series(http, "raftkv_queue_longest_running_seconds").get(("",), 0)
+
+        wait_for(lambda: running_s() > 0.5)
+        first.done()
+        queue.get(timeout=WAIT_S).done()
+
+        wait_for(lambda: running_s() == 0)
