@@ -121,11 +121,13 @@ class AuthService:
         if user is not None and user.is_without_password:
             raise RequestError(NO_PASSWORD_USER, code=Code.UNKNOWN)
         timeout_s = context.timeout_s
-        if not await self._passwords.is_right(request.password, NOBODYS if user is None else user.password):
+        kept = NOBODYS if user is None else user.password
+        if not await self._passwords.is_right(request.name, request.password, kept):
             raise InvalidArgument(AUTH_FAILED)
         context = context.with_timeout(timeout_s)  # Do not discard a password check that has waited for its turn.
         if self._gate.jwt is not None:
-            token = await self._passwords.run(partial(self._gate.jwt.sign, request.name, users.revision))
+            claims = request.name, users.revision
+            token = await self._passwords.run(claims, partial(self._gate.jwt.sign, *claims))
             return rpc_pb2.AuthenticateResponse(header=await self._header(context), token=token)
         if not is_confirmed:
             token = self._gate.issue_local_token(Caller(request.name, users.revision))
