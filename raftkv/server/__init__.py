@@ -24,6 +24,7 @@ answered in any order (`services/batch_stream.py`).
 | `profiles.py` | the flags and the limits that a quorum of the voters supports |
 | `space/` | what happens when the store fills up |
 | `gateway/`, `metrics/`, `page/` | plain HTTP, with an interface to the server in `sources.py` |
+| `handover.py` | moves the clients of a stopping member |
 | `server.py` | starts and stops a whole node: directories, log, state machine, core, transport and the above |
 
 An RPC method sees its caller only through `raftkv.net.listeners.call`, so the same method serves gRPC and JSON.

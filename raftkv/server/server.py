@@ -2,7 +2,7 @@
 
     data dir ─► log ─► state machine ─► Raft core ─► node ─► port for peers ─► port for clients
 
-A stopping node first transfers leadership, and then closes its parts in reverse order.
+A stopping node first transfers leadership and its clients, and then closes its parts in reverse order.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from raftkv.node.events import Failed
 from raftkv.node.health import flight_record
 from raftkv.node.health.health import Watchdogs
 from raftkv.node.health.watchdogs import DiskSpace, HealthMonitor
-from raftkv.node.membership.transfer import step_down
+from raftkv.node.membership.transfer import hand_over, step_down
 from raftkv.node.membership.voter_keeper import VoterKeeper
 from raftkv.node.snapshots import empty_directory
 from raftkv.pb import paths, peer_pb2, store_pb2
@@ -42,6 +42,7 @@ from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.certificates import open_peer_tls, open_tls
 from raftkv.server.drill_faults import DrillFaults, free_space, from_peers, log_files, to_peers
+from raftkv.server.handover import FEW_CONNECTIONS, HANDOVER_MAX_S, hand_over_clients
 from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.membership import (
     connected_peers,
@@ -402,12 +403,18 @@ class Server:
         await asyncio.shield(self.node.stopped)
 
     async def stop(self) -> None:
-        """Transfer leadership, complete the running calls, and close everything, within about STOP_S. Idempotent."""
+        """Transfer leadership, complete the running calls, and close everything. Idempotent.
+
+        This takes up to about STOP_S, and with many clients up to HANDOVER_MAX_S more.
+        """
         if self._is_stopping:
             return
         self._is_stopping = True
         self._stopping.set()
         self.node.flight.stopping()
+        clients = self._listeners[0]
+        if len(clients.goaways()) > FEW_CONNECTIONS and self._can_hand_over():
+            await self._hand_over_clients(clients)
         loop = asyncio.get_running_loop()
         stop_at = loop.time() + STOP_S
         for task in self._background:
@@ -426,6 +433,26 @@ class Server:
         await draining
         self.node.flight.stopped()
         await self._opened.aclose()
+
+    def _can_hand_over(self) -> bool:
+        """Return whether this member serves its clients, and the other voters can do so without it."""
+        node = self.node
+        voters = node.raft.membership.voters
+        others = voters & connected_peers(self._transport)
+        return len(others) > len(voters) / 2 and not (node.stopped.done() or node.serving.refusal)
+
+    async def _hand_over_clients(self, clients: Listener) -> None:
+        now = asyncio.get_running_loop().time
+        end = now() + HANDOVER_MAX_S
+        await hand_over(self.node, timeout_s=STOP_S)
+        self.node.serving.is_handing_over = True
+        clients.stop_accepting()
+        await hand_over_clients(
+            clients.goaways(),
+            self._services.stream_endings,
+            is_useful=lambda: clients.has_connections and self._can_hand_over(),
+            within_s=end - now(),
+        )
 
     async def _close_ports(self, grace_s: float) -> None:
         """Refuse new connections, and close those that are still open after `grace_s`."""

@@ -19,6 +19,7 @@ from raftkv.net.listeners.closing import close
 from raftkv.net.listeners.exchange import Answer, Exchange, Identity
 from raftkv.net.listeners.grpc_call import UNREAD_BYTES_MAX, CallHeaders, GrpcCall, RefusedCall
 from raftkv.net.listeners.http2_exchange import CONTINUE, Http2Exchange, awaits_continue
+from raftkv.net.listeners.pacer import Pacer
 from raftkv.net.listeners.rpc import Rpc
 from raftkv.net.listeners.served import Served
 
@@ -47,6 +48,7 @@ class Http2Protocol(asyncio.Protocol):
         message_bytes_max: maximum size of a gRPC message, unless its method accepts larger ones.
         identity: identity in the client's certificate.
         traffic: counters to which the bytes of this connection are added.
+        pacer: shared by all connections of a port. After many new streams, it delays what they receive.
 
     Attributes:
         name: unique name of this connection.
@@ -62,6 +64,7 @@ class Http2Protocol(asyncio.Protocol):
         message_bytes_max: int,
         identity: Identity | None = None,
         traffic: Traffic | None = None,
+        pacer: Pacer | None = None,
     ) -> None:
         self.loop = asyncio.get_running_loop()
         self._message_bytes_max = message_bytes_max
@@ -71,6 +74,9 @@ class Http2Protocol(asyncio.Protocol):
         self._rpcs = rpcs
         self._answer = answer
         self._traffic = traffic or Traffic()
+        self.pacer = pacer or Pacer()
+        self._delayed: list[bytes] = []
+        """Received data that waits for the pacer. After the second piece, nothing more is read."""
         self._waiting: OrderedDict[GrpcCall, None] = OrderedDict()
         self._streams_first = 0
         """Number of requests on streams that later calls must not overtake."""
@@ -95,6 +101,32 @@ class Http2Protocol(asyncio.Protocol):
         self.carrier.greet()
 
     def data_received(self, data: bytes) -> None:
+        if self._delayed or self.pacer.is_behind:
+            self._delay(data)
+        else:
+            self._receive(data)
+
+    def _delay(self, data: bytes) -> None:
+        """Delay the whole connection instead of its new streams, so that its requests keep their order."""
+        self._delayed.append(data)
+        if len(self._delayed) == 1:
+            self.pacer.run(self._receive_delayed)
+        else:
+            self._transport.pause_reading()
+
+    def _receive_delayed(self) -> None:
+        pieces, self._delayed = self._delayed, []
+        if not pieces or self._transport.is_closing():
+            return
+        try:
+            self._receive(b"".join(pieces))
+        except Exception:
+            self.abort()  # As the event loop does after a bug in `data_received`.
+            raise
+        if len(pieces) > 1 and not self._transport.is_closing():
+            self._transport.resume_reading()
+
+    def _receive(self, data: bytes) -> None:
         self._traffic.received_bytes += len(data)
         try:
             self.carrier.receive(data)
@@ -109,6 +141,7 @@ class Http2Protocol(asyncio.Protocol):
         self.carrier.resume()
 
     def connection_lost(self, _error: Exception | None) -> None:
+        self._delayed.clear()
         self._waiting.clear()
         tasks = [stream.task for stream in self.carrier.streams.values() if isinstance(stream, Served)]
         self.carrier.lost()

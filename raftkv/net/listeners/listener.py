@@ -14,7 +14,7 @@ import logging
 import resource
 import socket
 import ssl
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Final, cast
 
@@ -23,6 +23,7 @@ from raftkv.net.http2.frames import PREFACE
 from raftkv.net.listeners.exchange import Answer, Exchange, Identity
 from raftkv.net.listeners.http1 import LAST_REQUEST_S, Http1Protocol
 from raftkv.net.listeners.http2_protocol import Http2Protocol, Traffic, connection_name
+from raftkv.net.listeners.pacer import Pacer
 from raftkv.net.listeners.ports import BACKLOG, bound_sockets
 from raftkv.net.listeners.rpc import Rpc
 from raftkv.net.listeners.tls import CertificateRefused, Tls
@@ -89,10 +90,12 @@ class Listener:
         self._flag = flag
         self._tls = tls
         self.traffic = traffic
+        self.pacer = Pacer()
         self._sockets: list[tuple[socket.socket, ssl.SSLContext | None]] = []
         self._servers: list[asyncio.Server | TlsServer] = []
         self._connections: dict[_UnidentifiedConnection, asyncio.Transport] = {}
         self._connections_max = 0
+        self._is_accepting = False
         self._is_closed = False
         self.log_once = LogOnce()
         self._all_gone = asyncio.Event()
@@ -113,6 +116,7 @@ class Listener:
     async def open(self) -> None:
         """Accept connections."""
         self._connections_max, self._is_closed = _connections_max(), False
+        self._is_accepting = True
         loop = asyncio.get_running_loop()
         while self._sockets:
             bound, context = self._sockets.pop()
@@ -124,13 +128,23 @@ class Listener:
                 who = "member" if "peer" in self._flag else "client"
                 self._servers.append(TlsServer(bound, context, lambda: _UnidentifiedConnection(self), who))
 
-    async def close(self, grace_s: float) -> None:
-        """Stop accepting, and end the calls that remain after `grace_s`. May be called twice, or without `open`."""
+    def stop_accepting(self) -> None:
+        """Refuse new connections, and continue to serve the others. `close` must follow."""
         while self._sockets:
             self._sockets.pop()[0].close()
+        if self._is_accepting:
+            self._is_accepting = False
+            for server in self._servers:
+                server.close()
+
+    def goaways(self) -> list[Callable[[], None]]:
+        """Return a function for each client that might have another member to use, which asks it to connect again."""
+        return [newcomer.stop for newcomer in self._connections if newcomer.is_network_client]
+
+    async def close(self, grace_s: float) -> None:
+        """Stop accepting, and end the calls that remain after `grace_s`. May be called twice, or without `open`."""
+        self.stop_accepting()
         servers, self._servers = self._servers, []
-        for server in servers:
-            server.close()
         for newcomer in list(self._connections):
             newcomer.stop()
         now = asyncio.get_running_loop().time
@@ -158,6 +172,10 @@ class Listener:
         return True
 
     @property
+    def has_connections(self) -> bool:
+        return bool(self._connections)
+
+    @property
     def untaken_bytes(self) -> int:
         """Total size, in bytes, of responses on all connections that clients have not read yet."""
         return sum(newcomer.untaken_bytes for newcomer in self._connections)
@@ -178,7 +196,7 @@ class Listener:
             )
             return False
         self._connections[newcomer] = transport
-        if not self._servers:
+        if not self._is_accepting:
             newcomer.stop()
         return True
 
@@ -226,6 +244,7 @@ class _UnidentifiedConnection(asyncio.Protocol):
                 message_bytes_max=listener.message_bytes_max,
                 identity=self._identity,
                 traffic=listener.traffic,
+                pacer=listener.pacer,
             )
         else:
             protocol = Http1Protocol(listener.answer, identity=self._identity)
@@ -246,7 +265,14 @@ class _UnidentifiedConnection(asyncio.Protocol):
     def untaken_bytes(self) -> int:
         return 0 if self._served is None else self._served.untaken_bytes
 
+    @property
+    def is_network_client(self) -> bool:
+        """Whether the client has sent something, and does not use a Unix socket."""
+        return self._served is not None and isinstance(self._transport.get_extra_info("sockname"), tuple)
+
     def stop(self) -> None:
+        if self._is_stopping or self._transport.is_closing():
+            return
         self._is_stopping = True
         if self._served is None:
             self._silence.cancel()

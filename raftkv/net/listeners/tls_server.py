@@ -1,6 +1,8 @@
 """Accepts connections on one socket, and waits for their TLS handshakes.
 
-`loop.create_server` would also accept connections, but does not report which client's handshake failed.
+`loop.create_server` would also accept connections, but does not report which client's handshake failed. It would
+also run the handshakes of all clients in one turn of the event loop. Each port has its own `Pacer`, so members never wait
+behind clients.
 """
 
 from __future__ import annotations
@@ -15,6 +17,8 @@ from typing import Final
 
 from raftkv.net.addresses import peer_name
 from raftkv.net.listeners.handshakes import failures
+from raftkv.net.listeners.paced_handshake import shake_hands
+from raftkv.net.listeners.pacer import Pacer
 from raftkv.net.listeners.ports import BACKLOG
 from raftkv.system.log_once import LogOnce
 
@@ -22,6 +26,8 @@ log = logging.getLogger("raftkv.server")
 
 HANDSHAKE_S: Final = 10.0
 """Time limit of a TLS handshake, in seconds, so that clients that send nothing cannot accumulate."""
+ACCEPTS_PER_TURN: Final = 16
+"""With fewer, a busy member would hardly accept any client. Other connections wait in the kernel's queue."""
 NO_FILES_PAUSE_S: Final = 1.0
 """Pause after an error of `accept`, such as too many open files, in seconds."""
 
@@ -46,6 +52,7 @@ class TlsServer:
         self._make_protocol = make_protocol
         self._who = who
         self._log_once = LogOnce()
+        self._pacer = Pacer()
         self._handshakes: set[asyncio.Task[None]] = set()
         self._accepting = asyncio.create_task(self._accept())
 
@@ -67,14 +74,20 @@ class TlsServer:
         loop = asyncio.get_running_loop()
         while True:
             try:
-                connection, address = await loop.sock_accept(self._socket)
+                self._begin(*await loop.sock_accept(self._socket))
+                with suppress(BlockingIOError):
+                    for _ in range(ACCEPTS_PER_TURN - 1):
+                        self._begin(*self._socket.accept())
             except OSError as error:
                 self._log_once(log, "cannot accept a connection", str(error))
                 await asyncio.sleep(NO_FILES_PAUSE_S)
-                continue
-            task = loop.create_task(self._shake_hands(connection, address))
-            self._handshakes.add(task)
-            task.add_done_callback(self._handshakes.discard)
+            await self._pacer.wait()
+
+    def _begin(self, connection: socket.socket, address: tuple[str, int]) -> None:
+        connection.setblocking(False)
+        task = asyncio.create_task(self._shake_hands(connection, address))
+        self._handshakes.add(task)
+        task.add_done_callback(self._handshakes.discard)
 
     async def _shake_hands(self, connection: socket.socket, address: tuple[str, int]) -> None:
         found: list[ssl.SSLError] = []
@@ -82,9 +95,7 @@ class TlsServer:
         with suppress(OSError):  # Unix sockets do not have the option TCP_NODELAY.
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         try:
-            await asyncio.get_running_loop().connect_accepted_socket(
-                self._make_protocol, connection, ssl=self._context, ssl_handshake_timeout=HANDSHAKE_S
-            )
+            await shake_hands(connection, self._context, self._make_protocol, self._pacer, timeout_s=HANDSHAKE_S)
         except OSError as error:
             name = peer_name(address) if isinstance(address, tuple) else "a Unix socket"
             reason = _reason(found[0] if found else error)

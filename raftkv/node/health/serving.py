@@ -51,6 +51,7 @@ class Serving:
         is_leaderless: whether there has been no leader for so long that calls which require one fail.
         is_defragmenting: set during a defragmentation, for which requests wait until their own deadlines.
         is_data_wrong: set while this member's data differs from that of a quorum. It then serves no keys.
+        is_handing_over: set when the server accepts no more connections, but still serves those that it has.
         is_stopping: set when the server begins to stop.
     """
 
@@ -61,11 +62,12 @@ class Serving:
         self._listeners: list[Callable[[], None]] = []
         self.reason = self.refusal = ""
         self.is_leaderless = self.is_defragmenting = self.is_data_wrong = self.is_stopping = False
+        self.is_handing_over = False
 
     @property
     def is_serving(self) -> bool:
         """The answer for balancers. It stays True in a short stall, or they might have no member left."""
-        is_withdrawn = self.is_leaderless or self.is_data_wrong or self.is_stopping
+        is_withdrawn = self.is_leaderless or self.is_data_wrong or self.is_handing_over or self.is_stopping
         is_withdrawn |= self.is_defragmenting and self._defragmenting_s >= DEFRAGMENTING_S
         return self._has_had_leader and not self.refusal and not is_withdrawn
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Generic, Protocol, TypeVar
 
 from raftkv.errors import STOPPED, Outcome, RequestError, ResourceExhausted, Unavailable
@@ -102,6 +103,14 @@ class OpenStreams(Generic[S]):
         for stream, call in list(self._streams.items()):
             if self._resumes(call):
                 stream.end(Unavailable(message, outcome=self._outcome))
+
+    def endings(self) -> list[Callable[[], None]]:
+        """Return a function for each stream, which ends it as `stop` does, unless it has ended meanwhile."""
+        return [partial(self._end_for_stop, stream) for stream in self._streams]
+
+    def _end_for_stop(self, stream: S) -> None:
+        if stream in self._streams:
+            stream.end(Unavailable(STOPPED, outcome=self._outcome))
 
     def stop(self) -> None:
         """End all streams, and accept no new ones, because the node stops. Their clients continue at another node."""

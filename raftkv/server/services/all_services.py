@@ -172,6 +172,10 @@ class AllServices:
         if is_wrong:
             self.watches.end_all(CORRUPT)
 
+    def stream_endings(self) -> list[Callable[[], None]]:
+        """Return a function for each stream, which ends it. Renewals are last, for clients that find no other member."""
+        return [*self._batches.endings(), *self.watches.endings(), *self.leases.endings()]
+
     async def end_streams(self) -> None:
         """Send clients to other members, and end the streams that clients would otherwise keep open forever."""
         await self._store.send_away()

@@ -78,6 +78,10 @@ class BatchStreams:
         """Total size in bytes of the responses that wait to be sent."""
         return sum(stream.untaken_bytes for stream in self._streams)
 
+    def endings(self) -> list[Callable[[], None]]:
+        """See `OpenStreams.endings`."""
+        return self._streams.endings()
+
     def stop(self) -> None:
         """Accept no more batches, and end every stream after its batches were answered."""
         self._streams.stop()

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections import deque
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -215,6 +215,10 @@ class LeaseService:
             await asyncio.wait([reading])
             if not reading.cancelled():
                 reading.result()
+
+    def endings(self) -> list[Callable[[], None]]:
+        """See `OpenStreams.endings`."""
+        return self._streams.endings()
 
     def stop(self) -> None:
         """End all streams, and accept no new ones."""

@@ -1,0 +1,70 @@
+"""Limits the time that new connections or new streams take in one turn of the event loop.
+
+After a failover, all clients of a member arrive together. One turn would serve all whose sockets are readable, and the
+same event loop must send Raft's heartbeats.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+TURN_S: Final = 0.01
+"""Time for the steps of one turn: a fifth of the default heartbeat interval."""
+
+
+class Pacer:
+    """Runs steps in the order of their arrival, for about `TURN_S` in each turn of the event loop.
+
+    Attributes:
+        is_behind: whether a new step would have to wait for a later turn.
+    """
+
+    def __init__(self) -> None:
+        self._waiting: deque[Callable[[], object]] = deque()
+        """Each connection has at most one step here, so the limit of connections bounds this queue."""
+        self._spent_s = 0.0
+        self._is_scheduled = False
+        self.is_behind = False
+
+    def run(self, step: Callable[[], object]) -> None:
+        """Run `step` at once if this turn has time left, and otherwise after the steps that already wait."""
+        if self.is_behind:
+            self._waiting.append(step)
+        else:
+            self._run_timed(step)
+
+    def charge(self, seconds: float) -> None:
+        """Count time against this turn, such as the estimate for a task that was just created."""
+        self._spent_s += seconds
+        self.is_behind |= self._spent_s >= TURN_S
+        self._schedule()
+
+    async def wait(self) -> None:
+        """Wait for a later turn, and for the steps that already wait."""
+        reached = asyncio.Event()
+        self._waiting.append(reached.set)
+        self._schedule()
+        await reached.wait()
+
+    def _run_timed(self, step: Callable[[], object]) -> None:
+        began = time.perf_counter()
+        try:
+            step()
+        finally:
+            self.charge(time.perf_counter() - began)
+
+    def _schedule(self) -> None:
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._begin_turn)
+
+    def _begin_turn(self) -> None:
+        self._is_scheduled = False
+        self._spent_s = 0.0
+        while self._waiting and self._spent_s < TURN_S:
+            self._run_timed(self._waiting.popleft())
+        self.is_behind = self._spent_s >= TURN_S
