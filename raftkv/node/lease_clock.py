@@ -6,6 +6,7 @@ because the next leader measures the time with its own clock.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Mapping
 
 from raftkv.node.store_time import StoreTime, uptime_ms
@@ -30,12 +31,16 @@ class LeaseClock:
         self._advance_index = 0
         self._advance_term = 0
         self._reports_late_until_ms = 0
+        self._next_advance_at = 0.0
         self._time = StoreTime(raft.node_id)
         self.peer_clocks_ms: Callable[[], Mapping[NodeId, int]] = dict
         """Returns the time of each peer's wall clock."""
 
     def applied(self, view: ClockView) -> None:
         """Record the value that the replicated clock has after the last applied entry."""
+        step_ms = view.clock_ms - self._view.clock_ms
+        if step_ms > 0:  # Steps are shorter while leases expire.
+            self._next_advance_at = time.monotonic() + min(step_ms, ADVANCE_EVERY_MS) / 1000
         self._view = view
         if view.next_expiry_ms is None:
             return
@@ -46,6 +51,11 @@ class LeaseClock:
         if is_current and raft.role is RoleName.LEADER and (view.has_pending or view.is_behind(view.wall_ms)):
             # Many grants leave no room for the advances of `tick`, so this one takes their place.
             self._propose(self._clock.passed(0, view, term=raft.term) or Advance(view.clock_ms))
+
+    @property
+    def next_advance_s(self) -> float:
+        """Time until this member expects to apply the next advance of the clock; negative if that is overdue."""
+        return self._next_advance_at - time.monotonic()
 
     def ticks_missed(self, count: int) -> None:
         """A late report makes a clock seem behind. With that offset, the next leader would end keys early."""

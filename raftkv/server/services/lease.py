@@ -28,7 +28,7 @@ from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.open_streams import OpenStreams
 from raftkv.server.calls.responses import answered, submit, submit_all, submit_command
-from raftkv.server.services.renewals import Renewals
+from raftkv.server.services.renewals import Renewals, Routine
 from raftkv.state.auth import Caller
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.lease.validate import granted_ttl_s
@@ -54,6 +54,9 @@ class _Stream:
         """Whether the client may send more renewals."""
         self.error: RequestError | None = None
         """The error with which the server ends the stream."""
+        self.routine = Routine()
+        self.is_held = False
+        """Whether the renewals in progress were held for a shared log entry."""
         self._task = asyncio.current_task()
         self._waiting: deque[int] = deque()
         self._news = asyncio.Event()
@@ -192,7 +195,7 @@ class LeaseService:
                 first = await anext(requests, None)
                 if first is None:
                     return
-                await self._answer([_lease_of(first)], call, context.caller)
+                await self._answer(stream, [_lease_of(first)], call, context.caller)
                 second = await anext(requests, None)
                 if second is not None:
                     await self._answer_all(stream, _lease_of(second), requests, call, context.caller)
@@ -209,7 +212,7 @@ class LeaseService:
         reading = asyncio.create_task(self._read(stream, requests), name="raftkv-lease-reader")
         try:
             while leases := await stream.take():
-                await self._answer(leases, call, caller)
+                await self._answer(stream, leases, call, caller)
         finally:
             reading.cancel()
             await asyncio.wait([reading])
@@ -227,6 +230,8 @@ class LeaseService:
     async def _read(self, stream: _Stream, requests: AsyncIterator[bytes]) -> None:
         try:
             async for raw in requests:
+                if stream.is_held:  # Responses keep their order, and this renewal might be urgent.
+                    self._renewals.release()
                 await stream.add(_lease_of(raw))
             stream.close()
         except RequestError as error:
@@ -235,12 +240,17 @@ class LeaseService:
             stream.end(RequestError(f"etcdserver: lease stream failed: {bug}", code=Code.INTERNAL))
             raise
 
-    async def _answer(self, leases: list[int], call: Call, caller: Caller) -> None:
+    async def _answer(self, stream: _Stream, leases: list[int], call: Call, caller: Caller) -> None:
         """Renew leases, and send the responses in the order of the requests."""
-        for renewed in [self._renewals.renew(lease_id, caller) for lease_id in leases]:
+        now = asyncio.get_running_loop().time
+        asked_at = now()
+        stream.is_held = stream.routine.covers(leases, asked_at) and self._renewals.hold()
+        for renewed in [self._renewals.renew(lease_id, caller, is_held=stream.is_held) for lease_id in leases]:
             answer = await renewed
             if isinstance(answer, RequestError):
                 raise answer
+            stream.is_held = False
+            stream.routine.record(answer, asked_at=asked_at, now=now())
             await call.write(answer)
 
 

@@ -6,6 +6,13 @@
 
 The log entry that renews a lease is always proposed after the renewal has arrived. A renewed lease therefore lasts at
 least for its whole TTL, counted from the arrival of the renewal.
+
+A fleet's renewals arrive evenly, so nearly each would still get a synced entry of its own. *Routine* renewals (`Routine`)
+are therefore held until just before the next advance of the replicated clock. A lease's deadline depends only on that
+clock, so it is the same as without the wait.
+
+    clock      ──┬─────────────────────┬─────────────────────┬──►   an advance every 250 ms
+    renewals      r   r  r    r   r  ▲    r    r  r   r    ▲        ▲ one entry for all that are held
 """
 
 from __future__ import annotations
@@ -19,11 +26,12 @@ from typing import Any, Final
 from raftkv.errors import RequestError, as_result
 from raftkv.node import Node
 from raftkv.node.health.waits import PATIENCE_S
-from raftkv.pb import store_pb2
+from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NO_NODE
 from raftkv.server.calls.responses import serialized
 from raftkv.state.auth import Caller
+from raftkv.state.lease.clock import ADVANCE_EVERY_MS
 
 RENEWALS_MAX: Final = 1024
 """Maximum number of renewals per log entry, because every member applies an entry in one step."""
@@ -32,9 +40,38 @@ LEFT_OUT_S: Final = 2.0
 """A follower that reaches a quorum, but knows no leader for this long, has probably missed the end of an election. During
 a slow election, it would campaign. Its clients must then stay, because etcd's client loses half a second by leaving.
 """
+ROUTINE_PAUSE_S: Final = 1.0
+"""A stream that renews more often is never held. Its client might wait for each response before its next renewal."""
+ROUTINE_LEFT_S: Final = 5.0
+"""A lease with less time left, or less than half of its TTL, needs that time to survive a failure of this member."""
+ROUTINE_LEASES_MAX: Final = 16
+"""Maximum number of leases that are tracked for one stream. The renewals of more leases share entries anyway."""
+ADVANCE_MARGIN_S: Final = 0.015
+"""Held renewals leave this long before the next advance, plus the time that the last entry has taken."""
 
 Respond = Callable[[list[bytes | RequestError]], None]
 """Gets a serialized LeaseKeepAliveResponse, or an error, for each requested lease."""
+
+
+class Routine:
+    """Decides which renewals of one stream can wait. Each `now` is the time of the event loop."""
+
+    def __init__(self) -> None:
+        self._answered_at = 0.0
+        self._late_at: dict[int, float] = {}
+        """For each lease that the stream has renewed, the time from which its next renewal is late."""
+
+    def covers(self, leases: Sequence[int], now: float) -> bool:
+        is_in_time = all(now < self._late_at.get(lease_id, -math.inf) for lease_id in leases)
+        return is_in_time and now - self._answered_at >= ROUTINE_PAUSE_S
+
+    def record(self, response: bytes, *, asked_at: float, now: float) -> None:
+        """Record a serialized LeaseKeepAliveResponse."""
+        self._answered_at = now
+        if len(self._late_at) > ROUTINE_LEASES_MAX:
+            self._late_at.clear()
+        renewed = rpc_pb2.LeaseKeepAliveResponse.FromString(response)
+        self._late_at[renewed.ID] = asked_at + renewed.TTL - max(ROUTINE_LEFT_S, renewed.TTL / 2)
 
 
 class Renewals:
@@ -53,12 +90,45 @@ class Renewals:
         self._waiting: dict[Caller, deque[tuple[Sequence[int], Respond]]] = {}
         """The renewals for the next entry of each caller that has one in progress. Their streams bound their number."""
         self._timers: dict[Caller, asyncio.TimerHandle] = {}
+        self._held: list[tuple[int, Caller, Respond]] = []
+        """Routine renewals. Their streams bound their number."""
+        self._release_timer: asyncio.TimerHandle | None = None
+        self._last_routine_at = -math.inf
+        self._last_entry_s = 0.0
 
-    def renew(self, lease_id: int, caller: Caller) -> asyncio.Future[bytes | RequestError]:
-        """Like `renew_all`, for one lease."""
+    def renew(self, lease_id: int, caller: Caller, *, is_held: bool = False) -> asyncio.Future[bytes | RequestError]:
+        """Like `renew_all`, for one lease. `is_held` is the result of `hold`."""
         answer: asyncio.Future[bytes | RequestError] = self._loop.create_future()
-        self.renew_all((lease_id,), caller, lambda found: None if answer.done() else answer.set_result(found[0]))
+
+        def respond(found: list[bytes | RequestError]) -> None:
+            if not answer.done():
+                answer.set_result(found[0])
+
+        if is_held:
+            self._held.append((lease_id, caller, respond))
+        else:
+            self.renew_all((lease_id,), caller, respond)
         return answer
+
+    def hold(self) -> bool:
+        """Return whether the routine renewals that a stream has just received should wait for those of others."""
+        now = self._loop.time()
+        is_alone = now - self._last_routine_at > ADVANCE_EVERY_MS / 1000
+        self._last_routine_at = now
+        if self._release_timer is None and not is_alone:
+            wait_s = self._node.lease_clock.next_advance_s - self._last_entry_s - ADVANCE_MARGIN_S
+            if wait_s > 0:
+                self._release_timer = self._loop.call_later(wait_s, self.release)
+        return self._release_timer is not None
+
+    def release(self) -> None:
+        """Renew the leases that are held."""
+        if self._release_timer is not None:
+            self._release_timer.cancel()
+            self._release_timer = None
+        held, self._held = self._held, []
+        for lease_id, caller, respond in held:
+            self.renew_all((lease_id,), caller, respond)
 
     def renew_all(self, leases: Sequence[int], caller: Caller, respond: Respond) -> None:
         assert len(leases) <= RENEWALS_MAX, f"{len(leases)} renewals at once"
@@ -73,9 +143,11 @@ class Renewals:
         while waiting and len(leases) + len(waiting[0][0]) <= RENEWALS_MAX:
             leases |= dict.fromkeys(waiting[0][0])
             taken.append(waiting.popleft())
+        began = self._loop.time()
 
         def complete(answers: Sequence[Any] | RequestError) -> None:
             self._timers.pop(caller).cancel()
+            self._last_entry_s = self._loop.time() - began
             if waiting:
                 self._loop.call_soon(self._submit, caller)
             else:
@@ -89,7 +161,7 @@ class Renewals:
         batch = store_pb2.BatchRequest()
         for lease_id in leases:
             batch.commands.add().lease_renew.ID = lease_id
-        self._timers[caller] = self._loop.call_later(LOOK_S, self._look, caller, self._loop.time(), LOOK_S)
+        self._timers[caller] = self._loop.call_later(LOOK_S, self._look, caller, began, LOOK_S)
         raw = batch.SerializeToString()
         self._node.submit_then(raw, len(leases), complete, caller=caller, timeout_s=self._timeout_s, is_urgent=True)
 
