@@ -243,14 +243,13 @@ class LeaseService:
     async def _answer(self, stream: _Stream, leases: list[int], call: Call, caller: Caller) -> None:
         """Renew leases, and send the responses in the order of the requests."""
         now = asyncio.get_running_loop().time
-        asked_at = now()
-        stream.is_held = stream.routine.covers(leases, asked_at) and self._renewals.hold()
+        stream.is_held = stream.routine.begin(leases, now()) and self._renewals.hold()
         for renewed in [self._renewals.renew(lease_id, caller, is_held=stream.is_held) for lease_id in leases]:
             answer = await renewed
             if isinstance(answer, RequestError):
                 raise answer
             stream.is_held = False
-            stream.routine.record(answer, asked_at=asked_at, now=now())
+            stream.routine.record(answer, now())
             await call.write(answer)
 
 

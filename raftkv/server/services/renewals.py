@@ -54,24 +54,29 @@ Respond = Callable[[list[bytes | RequestError]], None]
 
 
 class Routine:
-    """Decides which renewals of one stream can wait. Each `now` is the time of the event loop."""
+    """Decides which renewals of one stream can wait. All times are those of the event loop."""
 
     def __init__(self) -> None:
-        self._answered_at = 0.0
+        self._asked_at = self._answered_at = -math.inf
+        self._has_paused = False
         self._late_at: dict[int, float] = {}
         """For each lease that the stream has renewed, the time from which its next renewal is late."""
 
-    def covers(self, leases: Sequence[int], now: float) -> bool:
-        is_in_time = all(now < self._late_at.get(lease_id, -math.inf) for lease_id in leases)
-        return is_in_time and now - self._answered_at >= ROUTINE_PAUSE_S
+    def begin(self, leases: Sequence[int], now: float) -> bool:
+        """Record that renewals have arrived, and return whether all of them are routine."""
+        self._asked_at = now
+        self._has_paused = now - self._answered_at >= ROUTINE_PAUSE_S
+        return self._has_paused and all(now < self._late_at.get(lease_id, -math.inf) for lease_id in leases)
 
-    def record(self, response: bytes, *, asked_at: float, now: float) -> None:
-        """Record a serialized LeaseKeepAliveResponse."""
+    def record(self, response: bytes, now: float) -> None:
+        """Record a serialized LeaseKeepAliveResponse to one of these renewals."""
         self._answered_at = now
+        if not self._has_paused:
+            return  # A busy stream is never held, so its responses need not be parsed.
         if len(self._late_at) > ROUTINE_LEASES_MAX:
             self._late_at.clear()
         renewed = rpc_pb2.LeaseKeepAliveResponse.FromString(response)
-        self._late_at[renewed.ID] = asked_at + renewed.TTL - max(ROUTINE_LEFT_S, renewed.TTL / 2)
+        self._late_at[renewed.ID] = self._asked_at + renewed.TTL - max(ROUTINE_LEFT_S, renewed.TTL / 2)
 
 
 class Renewals:

@@ -20,9 +20,13 @@ from tests.support import PROGRAM_S, eventually
 HOUR_S = 3600
 
 
-def record(routine, lease_id, ttl_s, now=100.0):
-    response = rpc_pb2.LeaseKeepAliveResponse(ID=lease_id, TTL=ttl_s)
-    routine.record(response.SerializeToString(), asked_at=now, now=now)
+def after_renewals(ttls_s):
+    """A stream that has renewed these leases at the time 100."""
+    routine = Routine()
+    assert not routine.begin(list(ttls_s), 100.0)
+    for lease_id, ttl_s in ttls_s.items():
+        routine.record(rpc_pb2.LeaseKeepAliveResponse(ID=lease_id, TTL=ttl_s).SerializeToString(), 100.0)
+    return routine
 
 
 @pytest.mark.parametrize(
@@ -39,26 +43,21 @@ def record(routine, lease_id, ttl_s, now=100.0):
     ],
 )
 def test_a_renewal_is_routine_only_after_a_pause_and_with_time_to_spare(ttl_s, after_s, is_routine):
-    routine = Routine()
-    record(routine, 1, ttl_s)
+    routine = after_renewals({1: ttl_s})
 
-    assert routine.covers([1], 100 + after_s) == is_routine
+    assert routine.begin([1], 100 + after_s) == is_routine
 
 
 def test_renewals_are_not_routine_beside_one_of_a_short_or_unknown_lease():
-    routine = Routine()
-    record(routine, 1, 60)
-    record(routine, 2, 3)
+    routine = after_renewals({1: 60, 2: 3})
 
-    assert [routine.covers(leases, 102) for leases in ([1], [1, 2], [1, 3])] == [True, False, False]
+    assert [routine.begin(leases, 102) for leases in ([1], [1, 2], [1, 3])] == [True, False, False]
 
 
 def test_a_stream_tracks_a_limited_number_of_leases():
-    routine = Routine()
-    for lease_id in range(1000):
-        record(routine, lease_id, 60)
+    routine = after_renewals(dict.fromkeys(range(1000), 60))
 
-    assert sum(routine.covers([lease_id], 102) for lease_id in range(1000)) <= ROUTINE_LEASES_MAX + 1
+    assert sum(routine.begin([lease_id], 102) for lease_id in range(1000)) <= ROUTINE_LEASES_MAX + 1
 
 
 @pytest.mark.parametrize(("step_ms", "expected_s"), [(250, 0.25), (500, 0.25), (20, 0.02)])
