@@ -29,7 +29,6 @@ def claim(store: Store, request: store_pb2.ClaimRequest) -> store_pb2.ClaimRespo
         return response
     if not store.leases.exists(request.lease):
         raise NotFound(LEASE_NOT_FOUND)
-    store.free_jobs.note_claim(prefix)
     counted = min(COUNTED_MAX, count + AHEAD_SHARE * (request.ahead + 1))
     free, response.due_ns = first_jobs(store, prefix, counted)
     for name in request.finishes:

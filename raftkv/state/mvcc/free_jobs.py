@@ -23,7 +23,7 @@ from heapq import merge
 from itertools import compress, islice
 from typing import Final
 
-from raftkv.pb.job_keys import DUE, JOBS, QUEUE_PREFIX_BYTES_MAX, TAKEN
+from raftkv.pb.job_keys import DUE, JOBS, QUEUE_PREFIX_BYTES_MAX, TAKEN, queues_in
 from raftkv.state.mvcc.deferred_deletions import DeferredDeletions
 from raftkv.state.mvcc.long_keys import LongKeys, VersionIndex, digest_of
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, TOMBSTONE, VERSION_COUNT
@@ -35,7 +35,7 @@ RANGE_KEYS_MIN: Final = 100
 """Fewer deleted keys are followed one by one, because a range clears the cache of all queues."""
 HEADS_MAX: Final = 1024
 HEAD_KEYS_MAX: Final = 128
-CLAIMED_QUEUES_MAX: Final = 100
+CHANGED_AREAS_MAX: Final = 100
 
 _PART: Final = re.compile(b"/(?=(%b))" % b"|".join(map(re.escape, (JOBS, TAKEN, DUE))))
 _PART_END_MAX: Final = QUEUE_PREFIX_BYTES_MAX + len(DUE)
@@ -61,17 +61,13 @@ class FreeJobs:
         """Long keys have an index of their own, and form no runs. All that exist are listed, even with a claim."""
         self._heads: dict[bytes, list[bytes]] = {}
         """Cache of the first free short keys of some areas, because consecutive claims count mostly the same jobs."""
-        self._claimed_prefixes: set[bytes] = set()
+        self._changed: dict[bytes, bytes] = {}
+        """A recently changed key of each of some areas, for the metrics. Further areas are ignored while it is full."""
 
-    def note_claim(self, prefix: bytes) -> None:
-        """Record for the metrics that a worker uses this queue. Further queues are ignored while the record is full."""
-        if len(self._claimed_prefixes) < CLAIMED_QUEUES_MAX:
-            self._claimed_prefixes.add(prefix)
-
-    def take_claimed_queues(self) -> list[bytes]:
-        """Return the names of the queues that workers have used since the last call."""
-        names = [prefix.removesuffix(b"/") for prefix in self._claimed_prefixes]
-        self._claimed_prefixes.clear()
+    def take_used_queues(self) -> list[bytes]:
+        """Return the names of the queues in which jobs have changed since the last call."""
+        names, _ = queues_in(sorted(self._changed.values()))
+        self._changed.clear()
         return names
 
     def begin(self, index: VersionIndex, long_keys: LongKeys | None) -> None:
@@ -164,6 +160,8 @@ class FreeJobs:
     def _update(self, key: bytes, size: int) -> None:
         """Restore the invariants for a short key, whose first `size` bytes are its area, and for the next key."""
         area, starts, is_free = key[:size], self._starts[size], self._is_free(key, size)
+        if len(self._changed) < CHANGED_AREAS_MAX:
+            self._changed[area] = key
         head = self._heads.get(area, [])
         position = bisect_left(head, key)
         is_known = position < len(head)
