@@ -24,7 +24,7 @@ from raftkv.client.threads.runner import Runner
 from raftkv.client.transaction import OPERATIONS, KeyReference, TxnBuilder
 from raftkv.client.transport.engine import Engine
 from raftkv.durations import Duration
-from raftkv.errors import Compacted, DeadlineExceeded, LeaseLost, NotFound, RequestError, Unavailable
+from raftkv.errors import Compacted, DeadlineExceeded, LeaseLost, NotFound, PermissionDenied, RequestError, Unavailable
 from raftkv.pb import rpc_pb2
 
 REJECTED_S: Final = 1.0
@@ -62,7 +62,9 @@ class Presence:
             put = partial(calls.put, self._key, self._value, lease=lease.id)
             await repeated(self._home, put, end - time.monotonic())
             self._home.add(self)
-        except BaseException:
+        except BaseException as error:
+            if isinstance(error, PermissionDenied):
+                self._report_refusal(error)
             await self.abandon()
             raise
 
@@ -103,6 +105,9 @@ class Presence:
                 self._lease = self._new_lease()
             except (Unavailable, DeadlineExceeded, Compacted):
                 await asyncio.sleep(PAUSE_S)
+            except PermissionDenied as error:
+                self._report_refusal(error)
+                await asyncio.sleep(REJECTED_S)
             except RequestError as error:
                 if not engine.is_closed:
                     self._report(error.message)
@@ -134,6 +139,11 @@ class Presence:
         if trouble != self._trouble:
             log.warning("the registration of %r is lost: %s", self._key, trouble)
             self._trouble = trouble
+
+    def _report_refusal(self, error: PermissionDenied) -> None:
+        if error.message != self._trouble:
+            log.error("the registration of %r is refused: %s", self._key, error)
+            self._trouble = error.message
 
 
 class AsyncRegistration:

@@ -19,6 +19,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import islice
 
+from raftkv.client.scheduling.attempts import log
 from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests, Ticket
 from raftkv.client.scheduling.finisher import Finisher
 from raftkv.client.scheduling.held_jobs import HeldJobs, is_recent
@@ -28,7 +29,8 @@ from raftkv.client.scheduling.job_store import NO_NOTES, JobStore, StoredJob
 from raftkv.client.scheduling.worker import TICK_S, Worker, bid_for, runs_alone
 from raftkv.client.sending import Sender
 from raftkv.client.transport.engine import closed_error
-from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, RequestError, Unavailable
+from raftkv.client.transport.rights import prefix_text
+from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, PermissionDenied, RequestError, Unavailable
 from raftkv.pb.job_keys import AHEAD_SHARE, CLAIMED_BYTES, CLAIMS_MAX
 
 
@@ -56,6 +58,7 @@ class Dispatcher:
         self._requests = QueueRequests(sender, store)
         self._home = sender.home
         self._timeout = sender.timeout
+        self._access = sender.access
         self._all = sender.dispatchers
         self.waits_to_be_alone = False
         """Whether the next job must run alone. The client's other queues then begin only such jobs."""
@@ -188,7 +191,13 @@ class Dispatcher:
                 self._fail_calls(error)
 
     def _fail_calls(self, error: BaseException) -> None:
-        for call in self._waiting():
+        waiting, store = self._waiting(), self._requests.store
+        if waiting and isinstance(error, PermissionDenied):  # The exception might only end a thread or a task.
+            log.error(
+                "a worker of %r is refused: its user needs read and write access to %s (%s)",
+                *(store.label, prefix_text(store.prefix, self._access), error.message),
+            )
+        for call in waiting:
             call.result.set_exception(error)
 
     def _on_tick(self) -> None:

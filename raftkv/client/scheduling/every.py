@@ -67,6 +67,7 @@ from raftkv.client.threads.forwarding import blocking, described_by, finished, s
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import OPERATIONS, Condition, KeyReference, TxnBuilder, TxnOperation
 from raftkv.client.transport.engine import closed_error
+from raftkv.client.transport.rights import prefix_text
 from raftkv.client.values import RangeResult, TxnResult
 from raftkv.durations import Duration
 from raftkv.errors import Cancelled, ConfigError, LeaseLost, PermissionDenied, RequestError
@@ -214,6 +215,7 @@ class PeriodicJob:
             process=this_process(),
         )
         self._may_register = True
+        self._is_refused = False
         self._lease: Any = None
         self._pause_s = PAUSE_MIN_S
         self._finishing: set[object] = set()
@@ -315,8 +317,20 @@ class PeriodicJob:
                     await self._pause(self._pause_s)
                 except Cancelled:  # The client is closed.
                     return
-                log.warning("%r continues after an error: %s", self, error)
+                self._report(error)
                 self._pause_s = min(2 * self._pause_s, PAUSE_MAX_S)
+
+    def _report(self, error: RequestError) -> None:
+        """Log a failed request. A refusal is logged once, because only an operator can end it."""
+        if not isinstance(error, PermissionDenied):
+            log.warning("%r continues after an error: %s", self, error)
+        elif not self._is_refused:
+            self._is_refused = True
+            log.error(
+                "%r does not run: its user needs read and write access to %s. Grant it, pass another name=, or connect "
+                "with the user's prefix as namespace= (%s)",
+                *(self, prefix_text(self.name.encode(), self._client.sender.access), error.message),
+            )
 
     async def _lead(self) -> None:
         lease = self._lease = await settled(self._new_lease())
@@ -340,6 +354,7 @@ class PeriodicJob:
                 self._pause_s = PAUSE_MIN_S
                 while not self.is_closed():
                     await self._next(term)
+                    self._is_refused = False
         finally:
             with contextlib.suppress(RequestError):
                 while self._finishing and not self.is_closed():
@@ -361,11 +376,12 @@ class PeriodicJob:
                 put = OPERATIONS.put(registry.PREFIX + self.name, bytes(own))
                 await sender.send(calls.txn(TxnBuilder().when(term.fence).then(put).request), None)
         except PermissionDenied:
+            await sender.send(calls.get(self.name), None)  # If the schedule itself is refused, report that instead.
             self._may_register = False
             log.warning(
                 "%r is not compared with the schedules of other processes: this user may not read and write %s",
                 self,
-                registry.PREFIX,
+                prefix_text(registry.PREFIX.encode(), sender.access),
             )
 
     async def _wait_for_report(self, end: float) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import math
 import time
 from collections.abc import Awaitable, Callable
@@ -22,7 +23,7 @@ from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests
 from raftkv.client.scheduling.job_orders import JobOrders, Order
 from raftkv.client.scheduling.worker import TICK_S
 from raftkv.client.transport.engine import Engine
-from raftkv.errors import Cancelled, RequestError
+from raftkv.errors import Cancelled, PermissionDenied, RequestError
 from raftkv.pb import rpc_pb2
 
 UNDO_MAX: Final = 90
@@ -162,7 +163,8 @@ class HeldJobs:
             return  # The client is closed.
         except RequestError as error:
             job = f"job {subject.job.id}" if isinstance(subject, Claim) else "a job"
-            log.warning("a request for %s of %r has failed: %s", job, self._requests.store.label, error)
+            level = logging.ERROR if isinstance(error, PermissionDenied) else logging.WARNING
+            log.log(level, "a request for %s of %r has failed: %s", job, self._requests.store.label, error)
         if isinstance(subject, Claim):
             self._claims.pop(subject, None)
         else:

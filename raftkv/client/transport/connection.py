@@ -44,6 +44,7 @@ class Connection:
 
     Attributes:
         address: "HOST:PORT", or "https://HOST:PORT" for TLS.
+        access: how the client reaches its cluster.
         silence: decides when to leave the server; shared by the connections of a pool.
         loop: the event loop to which the connection belongs.
         refusal: why the attempt to connect failed; empty if unknown.
@@ -73,7 +74,7 @@ class Connection:
         self.write_count = 0
         self.retired = False
         self._is_closed = False
-        self._access = access
+        self.access = access
         self._channels: list[GrpcChannel] = []
         """All channels to the server. The connection counts as open as long as the first one is."""
         self._growing = asyncio.Lock()
@@ -116,7 +117,7 @@ class Connection:
 
     async def _dial(self) -> GrpcChannel:
         """Open a channel, or raise NotConnected. Another task might close this connection meanwhile."""
-        channel = await self._access.dial(self.address, self.rotation)
+        channel = await self.access.dial(self.address, self.rotation)
         if self._is_closed:
             await channel.close()
             raise NotConnected(CLOSED.message)

@@ -33,6 +33,7 @@ from raftkv.client.transport.leader_search import LeaderSearch
 from raftkv.client.transport.operation_queue import NEVER, InFlightCall, OperationQueue
 from raftkv.client.transport.outcomes import CallFailed, Failure, failure_in_answer, is_unserved, too_late
 from raftkv.client.transport.pool import Pool, ask_one
+from raftkv.client.transport.rights import name_rights_of
 from raftkv.client.transport.session import Session
 from raftkv.client.transport.silence import RECHECK_S
 from raftkv.client.watches.watch_pool import WatchPool
@@ -533,7 +534,9 @@ class Engine:
             operation.in_doubt = True
         if failure.may_resend(operation):
             return True
-        operation.fail(failure.error(operation))
+        error = failure.error(operation)
+        name_rights_of(operation, error, call.connection.access)
+        operation.fail(error)
         return False
 
     # Deadlines.

@@ -26,6 +26,7 @@ from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.endpoint import LIMIT_MAX_S, Endpoint
 from raftkv.client.transport.outcomes import CLOSED, CallFailed, too_late
+from raftkv.client.transport.rights import name_rights_of
 from raftkv.client.transport.silence import Silence
 from raftkv.errors import Outcome, Unavailable
 
@@ -384,7 +385,9 @@ async def ask_one(pool: Pool, operation: Operation[T], address: str, timeout: fl
             raise
         raise too_late(f"no answer from {address}", operation.outcome_unsent) from None
     except CallFailed as failed:
-        raise failed.failure.error(operation) from failed
+        error = failed.failure.error(operation)
+        name_rights_of(operation, error, connection.access)
+        raise error from failed
     finally:
         connection.unary_calls_in_flight -= 1
         pool.landed(connection)

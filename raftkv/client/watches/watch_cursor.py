@@ -178,6 +178,11 @@ class WatchCursor:
         return self._request.key
 
     @property
+    def end(self) -> bytes:
+        """The end of the watched range; empty for a single key."""
+        return self._request.range_end
+
+    @property
     def resumes_at(self) -> int:
         """The revision that another server must still have to continue the watch; 0: none."""
         return max(self._first, self.revision)

@@ -12,6 +12,7 @@ from collections.abc import Awaitable
 from typing import Final
 
 from raftkv.client.transport.outcomes import failure_of
+from raftkv.client.transport.rights import Right, name_right
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor, WatchEvent
 from raftkv.client.watches.watch_pool import FINAL, WatchPool
 from raftkv.client.watches.watch_stream import ALL_WATCHES, Place, Sharing, WatchStream
@@ -205,6 +206,7 @@ class WatchTask:
             error = why if isinstance(why, RequestError) else failure_of(why).error_of(Outcome.NOT_APPLIED)
             is_final = isinstance(why, RequestError) or why.code in FINAL
             if is_final and not stream.connection.wants_another_login(error.message, stream.began):
+                name_right(Right("read", self.cursor.key, self.cursor.end), error, stream.connection.access)
                 raise error
             self.trouble = f"{stream.connection.address}: {error.message}"
         return place.watch_id is not None
