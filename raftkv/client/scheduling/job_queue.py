@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from datetime import datetime
@@ -19,11 +20,12 @@ from raftkv.client.scheduling.claims import Ticket
 from raftkv.client.scheduling.dispatcher import Dispatcher
 from raftkv.client.scheduling.job_listing import JobInfo, JobReader, JobState
 from raftkv.client.scheduling.job_store import JobStore, id_of, new_key, random_key, ranges_in
-from raftkv.client.scheduling.jobs import AsyncJob, Job
+from raftkv.client.scheduling.jobs import AsyncJob, Job, run_in_block
+from raftkv.client.scheduling.running import check_function
 from raftkv.client.scheduling.worker import Worker
 from raftkv.client.sending import Requester, SendingClient
 from raftkv.client.threads.check_monkeypatching import stays_here
-from raftkv.client.threads.forwarding import blocking, described_by, finished
+from raftkv.client.threads.forwarding import blocking, described_by, finished, settled
 from raftkv.client.transaction import TxnOperation
 from raftkv.client.transport.engine import closed_error
 from raftkv.durations import Duration
@@ -33,6 +35,8 @@ from raftkv.pb import rpc_pb2
 J = TypeVar("J", AsyncJob, Job)
 
 DEFAULT_RULES: Final = AttemptRules(ATTEMPTS_MAX, PAUSES_S, None)
+DRAIN_WAIT_S: Final = 0.25
+"""Time after which `drain` checks whether another worker has taken its job. It doubles, in case the store is slow."""
 
 
 class Jobs:
@@ -91,6 +95,37 @@ class Jobs:
         if (job := await self._take(checked_wait(timeout))) is None:
             raise not_in_time(f"no job in {self._store.label!r}", timeout)
         return job
+
+    async def _drain(self, kind: type[J], function: Callable[[J], object]) -> int:
+        """See `AsyncJobQueue.drain`."""
+        check_function(function, name="function", takes="the job")
+        run_count, wait_s = 0, DRAIN_WAIT_S
+        returned: set[str] = set()
+        self._worker.is_draining = True
+        try:
+            while ready_count := await self._count_ready(returned):
+                for _ in range(ready_count):
+                    if (taken := await self._take(wait_s)) is None:
+                        wait_s = min(2 * wait_s, self._client.sender.timeout)
+                        break
+                    job = _delivered(kind, taken)
+                    if job.id in returned:
+                        await settled(job.postpone(0))  # This moves it behind the jobs that have not run.
+                        continue
+                    run_count += 1
+                    if not await run_in_block(job, function):
+                        returned.add(job.id)
+        finally:
+            self._worker.is_draining = False
+        return run_count
+
+    async def _count_ready(self, without: set[str]) -> int:
+        """Count the waiting jobs and those that this worker has claimed in advance, without certain IDs."""
+        reader, count = self._reader(None), len(self._worker.ready)
+        for area in reader.areas("waiting"):
+            while (jobs := await reader.page(*area)) is not None:
+                count += sum(job.state == "waiting" and job.id not in without for job in jobs)
+        return count
 
     async def _add(self, request: rpc_pb2.TxnRequest, timeout: Duration | None) -> bool:
         return await _add(self._client.sender, self._store, request, self._client.sender.seconds(timeout))
@@ -179,6 +214,23 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         """
         return _delivered(AsyncJob, await self._get(timeout))
 
+    async def drain(self, function: Callable[[AsyncJob], object]) -> int:
+        """Run the jobs that are ready, one after the other on the calling thread or task, and return their number. Use
+        it to test a worker.
+
+            queue.put("ann")
+            assert await queue.drain(send_mail) == 1
+
+        `function` gets each job within its `with` block. Jobs that it adds are run, too. Delayed jobs, those of other
+        workers, and those that it has postponed or failed are left for a later call.
+
+        Raises:
+            Exception: the first one that `function` raises, also within a `with job:` of its own. The attempt has then
+                failed, and the remaining jobs have not begun.
+            LeaseLost: a job has exceeded the queue's time limit, or was lost.
+        """
+        return await self._drain(AsyncJob, function)
+
     async def count(self, *, timeout: Duration | None = None) -> int:
         """Return the number of jobs that are waiting, delayed or running."""
         return await self._reader(timeout).count()
@@ -249,6 +301,12 @@ class JobQueue(Jobs, Iterator[Job]):
     @described_by(AsyncJobQueue.get)
     def get(self, *, timeout: Duration | None = None) -> Job:
         return _delivered(Job, finished(self._get(timeout)))
+
+    @described_by(AsyncJobQueue.drain)
+    def drain(self, function: Callable[[Job], object]) -> int:
+        if inspect.iscoroutinefunction(function):
+            raise ConfigError(f"{function!r} is asynchronous, and needs a client from raftkv.aio.connect")
+        return finished(self._drain(Job, function))
 
     @described_by(AsyncJobQueue.jobs)
     def jobs(self, state: JobState | None = None, *, timeout: Duration | None = None) -> Iterator[JobInfo]:

@@ -26,11 +26,12 @@ from raftkv.client.scheduling.attempts import (
 from raftkv.client.scheduling.claims import Claim, Ticket
 from raftkv.client.scheduling.dispatcher import Dispatcher
 from raftkv.client.scheduling.job_store import JobStore, ranges_in
+from raftkv.client.scheduling.running import check_result
 from raftkv.client.scheduling.worker import Worker
 from raftkv.client.sending import SendingClient
 from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.threads.check_monkeypatching import stays_here
-from raftkv.client.threads.forwarding import blocking, finished
+from raftkv.client.threads.forwarding import blocking, finished, settled
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import Condition, TxnOperation
 from raftkv.durations import Duration
@@ -74,6 +75,8 @@ class TakenJob:
         self._dispatcher = dispatcher
         self._entered_by = os.getpid()
         """The process that has entered the `with` block. A child forked within the block must not end the job."""
+        self._on_failure: Callable[[BaseException], None] = lambda _: None
+        """Gets the exception that a `with` block logs instead of raising it."""
 
     @property
     def value(self) -> bytes:
@@ -222,6 +225,7 @@ class TakenJob:
         # a failure of the job. Otherwise, this job would silently end every worker that takes it.
         if isinstance(error, Exception) or (isinstance(error, asyncio.CancelledError) and not is_cancelled()):
             log.error("%r has failed%s", self, " after its time limit" if claim.is_timed_out else "", exc_info=error)
+            self._on_failure(error)
             await self._return(partial(claim.fail, error))
             return True
         if isinstance(error, GeneratorExit):  # A finalizer must not wait.
@@ -229,6 +233,9 @@ class TakenJob:
         else:
             await (self._stop() if is_orderly(error) else self._return(partial(claim.fail, error, pause_s=0)))
         return False
+
+    async def _call_in_block(self, function: Callable[[Any], object]) -> None:
+        raise NotImplementedError
 
     __reduce__ = stays_here
 
@@ -316,10 +323,14 @@ class AsyncJob(TakenJob):
         due_ns = time.time_ns() + int(seconds_of("delay", delay) * 1e9)
         await self._return(partial(self._claim.postpone, due_ns), timeout)
 
+    async def _call_in_block(self, function: Callable[[Any], object]) -> None:
+        async with self:
+            check_result(await settled(function(self)), may_be_awaitable=True)
+
     async def __aenter__(self) -> Self:
         self._claim.kept = None
         self._entered_by = os.getpid()
-        if (left_s := self._claim.time_left_s) is not None:
+        if self._limit is None and (left_s := self._claim.time_left_s) is not None:  # Blocks can be nested.
             self._limit = await asyncio.timeout(left_s).__aenter__()
         return self
 
@@ -359,6 +370,10 @@ class Job(TakenJob):
     fail = blocking(AsyncJob.fail)
     postpone = blocking(AsyncJob.postpone)
 
+    async def _call_in_block(self, function: Callable[[Any], object]) -> None:
+        with self:
+            check_result(function(self), may_be_awaitable=False)
+
     def __enter__(self) -> Self:
         if_interrupted(self, self._claim.leave)
         self._claim.kept = None
@@ -370,3 +385,17 @@ class Job(TakenJob):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool:
         return finished(self._end(error))
+
+
+async def run_in_block(job: TakenJob, function: Callable[[Any], object]) -> bool:
+    """Call `function` in the job's `with` block, and raise what that only logs, also in a block of `function`
+    itjob. Returns False if the job was not finished, but returned to the queue or given up.
+    """
+    failures: list[BaseException] = []
+    job._on_failure = failures.append
+    await job._call_in_block(function)
+    if failures:
+        raise failures[0]
+    if job._claim.is_timed_out:
+        job.require()
+    return not job._claim.is_left

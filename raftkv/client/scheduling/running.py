@@ -130,14 +130,14 @@ class RunInProgress:
             self._warn_after_s *= 2
 
 
-def check_function(job: Callable[[Any], Any]) -> None:
-    """Check that a call of `job` with one argument can run its code.
+def check_function(job: Callable[[Any], Any], *, name: str = "job", takes: str = "the run") -> None:
+    """Check that a call of `job` with one argument can run its code. `name` and `takes` are for the error.
 
     Raises:
         ConfigError: it is not a function, is a generator function, or takes other arguments.
     """
     if not callable(job):
-        raise ConfigError(f"job is {job!r}; allowed: a function that takes the run as its argument")
+        raise ConfigError(f"{name} is {job!r}; allowed: a function that takes {takes} as its argument")
     if inspect.isgeneratorfunction(job) or inspect.isasyncgenfunction(job):
         raise ConfigError(f"{job!r} is a generator function, so calling it runs no code; remove the yield")
     try:
@@ -147,7 +147,7 @@ def check_function(job: Callable[[Any], Any]) -> None:
     try:
         signature.bind(None)
     except TypeError as error:
-        raise ConfigError(f"{job!r} must take the run as its only argument: {error}") from None
+        raise ConfigError(f"{job!r} must take {takes} as its only argument: {error}") from None
 
 
 def check_result(result: object, *, may_be_awaitable: bool) -> None:

@@ -47,6 +47,8 @@ class Worker:
         """Claims whose jobs have not begun. Any thread can take one."""
         self.finished_at: deque[float] = deque(maxlen=AHEAD_MAX)
         self.is_stopped = False
+        self.is_draining = False
+        """If so, no job is claimed in advance, because `drain` must leave none behind when it raises."""
         self._repeats_from = 0.0
         """Time before which this worker takes no job that has lost its worker; see `REPORT_S`."""
         self._has_had_lease = False
@@ -79,16 +81,19 @@ class Worker:
         """Whether the end of a job should claim the next one. This must not depend on the rate of jobs, or a store that
         becomes slow would get twice the requests.
         """
-        if self.is_stopped or self.rules.attempts <= ALONE_ATTEMPTS or len(self.finished_at) < 2:
+        if not self._may_claim_ahead() or len(self.finished_at) < 2:
             return False
         return self.finished_at[-1] > time.monotonic() - AHEAD_S
 
     def wanted_ahead(self) -> int:
         """Return the number of jobs to claim in advance."""
-        if self.is_stopped or self.rules.attempts <= ALONE_ATTEMPTS:
+        if not self._may_claim_ahead():
             return 0
         times = tuple(self.finished_at)
         return max(0, len(times) - bisect_left(times, time.monotonic() - AHEAD_S) - 1)
+
+    def _may_claim_ahead(self) -> bool:
+        return not self.is_stopped and not self.is_draining and self.rules.attempts > ALONE_ATTEMPTS
 
     def awaits_report(self, job: StoredJob, outage_ended_at: float) -> bool:
         return job.notes.has_died and time.monotonic() < max(self._repeats_from, outage_ended_at + REPORT_S)
