@@ -166,7 +166,8 @@ def revisions_of(caller: Caller, key: bytes) -> Iterator[mvcc_pb2.KeyValue]:
 def _show_prefix(settings: Settings, prefix: bytes, is_json: bool) -> None:
     rows = []
     with caller_of(settings) as caller:
-        for revision, group in groupby(_changes_of_prefix(caller, prefix), key=lambda one: one.mod_revision):
+        history = changes_of_range(caller, prefix or b"\0", prefix_end(prefix))
+        for revision, group in groupby(history, key=lambda one: one.mod_revision):
             changes = list(group)
             puts = sum(bool(one.version) for one in changes)
             if is_json:
@@ -179,11 +180,10 @@ def _show_prefix(settings: Settings, prefix: bytes, is_json: bool) -> None:
         click.echo(json.dumps(rows))
 
 
-def _changes_of_prefix(caller: Caller, prefix: bytes) -> Iterator[mvcc_pb2.KeyValue]:
-    """Yield the changes of all keys with a prefix, from the last compaction until now."""
+def changes_of_range(caller: Caller, key: bytes, end: bytes) -> Iterator[mvcc_pb2.KeyValue]:
+    """Yield the changes of a range of keys, from the last compaction until now. A deletion has version 0."""
     from raftkv.cli.etcdctl.watch_stream import Following
 
-    key, end = prefix or b"\0", prefix_end(prefix)
     now = caller.call(paths.RANGE, key=key).header.revision
     start = 1
     while start <= now:

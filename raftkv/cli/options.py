@@ -301,8 +301,18 @@ def settings_of(ctx: click.Context) -> Settings:
         raise click.UsageError("--discovery-srv: SRV records are not looked up; allowed: --endpoints", ctx)
     if values.get("auth_jwt_token"):
         values |= {"user": "", "password": ""}
-    values["password"] = password_of(ctx, values.get("user", ""), values.get("password", ""))
+    user = values.get("user", "")
+    values["password"] = password_of(ctx, user, values.get("password") or _password_in_environment(user))
     return Settings(**values)
+
+
+def _password_in_environment(user: str) -> str:
+    """Return the password for `--user NAME` from `$RAFTKV_USER`, if that is NAME:PASSWORD."""
+    for prefix in ENVIRONMENT_PREFIXES:
+        name, _, password = os.environ.get(f"{prefix}USER", "").partition(":")
+        if user and name == user:
+            return password
+    return ""
 
 
 def wants_json(settings: Settings) -> bool:

@@ -20,12 +20,18 @@ exception that a signal handler raises during garbage collection, and the user t
 
 
 class Interrupted(BaseException):
-    """SIGINT or SIGTERM has arrived. `except Exception` does not catch this."""
+    """A signal has arrived. `except Exception` does not catch this."""
+
+
+def ending_signals() -> list[int]:
+    """Return `SIGNALS`, and SIGHUP and SIGQUIT if they would end this process. `nohup` has them ignored."""
+    others = [number for number in (signal.SIGHUP, signal.SIGQUIT) if signal.getsignal(number) is signal.SIG_DFL]
+    return [*SIGNALS, *others]
 
 
 @contextmanager
-def interruptible() -> Iterator[None]:
-    """Raise `Interrupted` on SIGINT and SIGTERM. A second signal interrupts the cleanup only after `AGAIN_S`."""
+def interruptible(numbers: Sequence[int] = SIGNALS) -> Iterator[None]:
+    """Raise `Interrupted` on these signals. A second signal interrupts the cleanup only after `AGAIN_S`."""
     raised = -math.inf
 
     def interrupt(_number: int, _frame: Any) -> None:
@@ -34,7 +40,7 @@ def interruptible() -> Iterator[None]:
             raised = time.monotonic()
             raise Interrupted
 
-    with _handled_by(interrupt, SIGNALS):
+    with handled_by(interrupt, numbers):
         yield
 
 
@@ -44,13 +50,13 @@ def undisturbed() -> Iterator[set[int]]:
     still reacts to them: it does not inherit this handler. It does inherit the SIG_IGN of `nohup`, so that stays.
     """
     received: set[int] = set()
-    others = [number for number in (signal.SIGHUP, signal.SIGQUIT) if signal.getsignal(number) is signal.SIG_DFL]
-    with _handled_by(lambda number, _frame: received.add(number), [*SIGNALS, *others]):
+    with handled_by(lambda number, _frame: received.add(number), ending_signals()):
         yield received
 
 
 @contextmanager
-def _handled_by(handler: Any, numbers: Sequence[int]) -> Iterator[None]:
+def handled_by(handler: Any, numbers: Sequence[int]) -> Iterator[None]:
+    """Give signals a handler, and restore their earlier ones afterwards."""
     before = [signal.signal(number, handler) for number in numbers]
     try:
         yield

@@ -8,10 +8,12 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
+from raftkv.cli.keys.moving import Move
 from raftkv.cli.keys.rows import BadInput, Expiry, Row
 from raftkv.cli.keys.spelling import json_field, shown
 from raftkv.cli.keys.spool import Spool
 from raftkv.cli.keys.stored import Stored
+from raftkv.cli.keys.work import Recognizer, Work
 from raftkv.client.ttl_leases import EARLY
 from raftkv.client.values import KeyValue
 from raftkv.errors import PermissionDenied
@@ -19,9 +21,11 @@ from raftkv.pb.key_ranges import prefix_end
 
 Change = tuple[bytes, int, bytes | None, Expiry | None, bytes | None, tuple[int, int] | None]
 """The fields of a `Row`, in which no value means a deletion, and two more: the present value (None: the key is new), and
-for an undo, the revision that the key must still have, with the lease that it gets.
+for an undo or for work, the revision that the key must still have, with the lease that it gets.
 """
 
+ABSENT: Final = (0, 0)
+"""The condition of a change that must create its key."""
 SCANNED_PER_ROW_MAX: Final = 10
 """If the file's keys lie between more than this many other keys each, they are read one by one."""
 GETS_AT_ONCE: Final = 256
@@ -31,36 +35,53 @@ SHOWN_BYTES_MAX: Final = 60
 
 @dataclass(slots=True)
 class Counts:
-    """What happens to the keys. `left_out` counts those that stay as they are, although they might differ."""
+    """What happens to the keys. `left_out` counts those that stay as they are, although they might differ, and
+    `left_out_work` the keys of queues and schedules among them.
+    """
 
     created: int = 0
     changed: int = 0
     deleted: int = 0
     unchanged: int = 0
     left_out: int = 0
+    left_out_work: int = 0
 
     @property
     def total(self) -> int:
         return self.created + self.changed + self.deleted + self.unchanged + self.left_out
 
+    def leave_out_work(self, count: int = 1) -> None:
+        self.left_out += count
+        self.left_out_work += count
+
     def __str__(self) -> str:
         text = f"{self.created:,} created, {self.changed:,} changed, {self.deleted:,} deleted"
-        return f"{text}, {self.unchanged:,} unchanged" + (f", {self.left_out:,} left out" if self.left_out else "")
+        text += f", {self.unchanged:,} unchanged"
+        if self.left_out:
+            text += f", {self.left_out:,} left out"
+        if self.left_out_work:
+            text += f" ({self.left_out_work:,} of queues and schedules)"
+        return text
 
 
-def changes_of(rows: Spool[Row], prefix: bytes, stored: Stored, pruned: bytes, counts: Counts) -> Iterator[Change]:
-    """Yield the changes that give the cluster these rows, with `prefix` before each key.
+def changes_of(
+    rows: Spool[Row], prefix: bytes, stored: Stored, pruned: bytes, counts: Counts, move: Move
+) -> Iterator[Change]:
+    """Yield the changes that give the cluster the settings in these rows, with `prefix` before each key.
 
     Other keys that begin with `pruned` are deleted, unless it is empty. Keys of renewed leases stay, because no export
-    has them.
+    has them. Stored work stays as it is. The work in the rows is added to `move`; its lacking keys are not counted yet.
 
     Raises:
         BadInput: a key is empty, or has two values.
         RequestError
     """
+    work_in_file, work_in_store = Recognizer().work_of, stored.recognizer().work_of
 
     def lacking(item: KeyValue) -> Iterator[Change]:
-        if stored.is_renewed(item):
+        if work_in_store(item.key, item.value):
+            counts.leave_out_work()
+        elif stored.is_renewed(item):
             counts.left_out += 1
         else:
             counts.deleted += 1
@@ -86,11 +107,19 @@ def changes_of(rows: Spool[Row], prefix: bytes, stored: Stored, pruned: bytes, c
         old = item if item is not None and item.key == key else None
         if value is None:
             counts.left_out += 1
+        elif work := work_in_file(key, value):
+            move.add(key, work, exists=old is not None)
+            if old is not None and old.value == value:
+                counts.unchanged += 1
+            elif old is not None:
+                counts.leave_out_work()
         elif old is None:
             counts.created += 1
             yield key, line, value, expiry, None, None
         elif old.value == value and (_has_expiry(old, expiry, stored) if expiry else not old.lease):
             counts.unchanged += 1
+        elif work_in_store(key, old.value):
+            counts.leave_out_work()
         else:
             counts.changed += 1
             yield key, line, value, expiry, old.value, None
@@ -99,6 +128,15 @@ def changes_of(rows: Spool[Row], prefix: bytes, stored: Stored, pruned: bytes, c
     while pruned and item is not None:
         yield from lacking(item)
         item = next(items, None)
+
+
+def changes_of_work(rows: Spool[Row], prefix: bytes, chosen: dict[bytes, Work]) -> Iterator[Change]:
+    """Yield the changes that create the chosen keys, on the condition that they still do not exist."""
+    previous = None
+    for name, line, value, expiry in rows if chosen else ():
+        if name != previous and prefix + name in chosen:
+            yield prefix + name, line, value, expiry, None, ABSENT
+        previous = name
 
 
 def _check_repetition(first: Row, second: Row) -> None:

@@ -247,6 +247,8 @@ def _yaml_scalar(text: str, kind: str, line: int) -> Node:
             return b64decode("".join(text.split()), validate=True)
         except (binascii.Error, ValueError):
             raise BadInput(line, "the value of !!binary is not base64") from None
+    if kind == "bool" and text.lower() in ("true", "false"):  # `no` might be Norway, and stays text.
+        return Bare(text, text.lower())
     return text if kind == "str" else NULL if kind == "null" else _bare(text)
 
 

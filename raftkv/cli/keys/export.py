@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 import os
+import select
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -18,7 +19,7 @@ from raftkv.cli.keys.spelling import counted, json_field
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Integer, Settings, wants_json
 from raftkv.cli.progress import Progress, bar
-from raftkv.cli.signals import Interrupted, interruptible
+from raftkv.cli.signals import Interrupted, ending_signals, interruptible
 from raftkv.errors import Compacted, RaftkvError
 from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.pb.key_ranges import prefix_end
@@ -34,6 +35,7 @@ raftkv export app/ --rev 120                    as they were at revision 120
 raftkv export app/ | jq -r .key
 raftkv export app/ | raftkv --endpoints 10.0.1.1:2379 import -
 """
+_LINE_END: Final = b"}\n"
 
 
 @command("export", examples=EXAMPLES)
@@ -43,18 +45,19 @@ def export(settings: Settings, arguments: tuple[str, ...], rev: int) -> None:
     """Print the keys that begin with PREFIX as JSON Lines, all at one revision, for `raftkv import`.
 
     Bytes that are not UTF-8 are in base64, and a key that expires has its remaining seconds. Keys of renewed leases,
-    such as locks, are left out. The counts go to stderr, as JSON with -w json.
+    such as locks, are left out. Jobs and schedules are included, so that they can move to an empty store. The counts go
+    to stderr, as JSON with -w json.
     """
     from raftkv.cli.keys.records import INCOMPLETE
 
-    is_json = wants_json(settings)
+    is_json, output = wants_json(settings), _Output(sys.stdout.fileno())
     try:
-        with interruptible():
-            revision, counts = _export(settings, os.fsencode(arguments[0]) if arguments else b"", rev)
+        with interruptible(ending_signals()):
+            revision, counts = _export(settings, os.fsencode(arguments[0]) if arguments else b"", rev, output)
     except (RaftkvError, Interrupted) as error:
         # An import must not take the lines so far for all keys, and prune the others.
-        with suppress(BrokenPipeError):
-            click.echo(json.dumps({INCOMPLETE: str(error) or "interrupted"}))
+        with suppress(OSError):  # After SIGHUP, the reader might be gone.
+            output.end_with(json.dumps({INCOMPLETE: str(error) or "interrupted"}).encode() + b"\n")
         if isinstance(error, Interrupted):
             raise Failure("interrupted; the export is incomplete", Exit.INTERRUPTED) from None
         if isinstance(error, Compacted):
@@ -69,7 +72,42 @@ def export(settings: Settings, arguments: tuple[str, ...], rev: int) -> None:
     click.echo(f"exported {counted(counts['exported'])} of revision {revision}{left_out}", err=True)
 
 
-def _export(settings: Settings, prefix: bytes, revision: int) -> tuple[int, Counter[str]]:
+class _Output:
+    """Writes lines so that the output ends inside a line until `end_with` is called.
+
+    An export that is killed or crashes cannot say that it is incomplete. Its last line is then invalid JSON.
+    """
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._unwritten = memoryview(b"")
+
+    def write(self, lines: bytes) -> None:
+        self._unwritten = memoryview(bytes(self._unwritten) + lines)
+        while len(self._unwritten) > len(_LINE_END):
+            piece = bytes(self._unwritten[: select.PIPE_BUF])  # A pipe takes this much whole, or not at all.
+            piece = piece.removesuffix(b"\n").removesuffix(b"}")
+            self._unwritten = self._unwritten[len(piece) :]
+            self._send(piece)
+
+    def end_with(self, last_line: bytes) -> None:
+        """Finish the current line, and add another one. Any lines between them are dropped."""
+        rest, newline, _ = bytes(self._unwritten).partition(b"\n")
+        self._send(rest + newline + last_line)
+
+    def _send(self, piece: bytes) -> None:
+        size = os.fstat(self._descriptor).st_size
+        try:
+            while piece:
+                piece = piece[os.write(self._descriptor, piece) :]
+        except OSError:
+            # A full disk takes a part of the piece, which might end with a whole line.
+            with suppress(OSError):  # Only a file can be truncated.
+                os.ftruncate(self._descriptor, size)
+            raise
+
+
+def _export(settings: Settings, prefix: bytes, revision: int, output: _Output) -> tuple[int, Counter[str]]:
     from raftkv.cli.keys.stored import Stored
     from raftkv.client import calls
 
@@ -82,12 +120,12 @@ def _export(settings: Settings, prefix: bytes, revision: int) -> tuple[int, Coun
         revision = revision or whole.revision
         for page in stored.pages(prefix, prefix_end(prefix), revision):
             lines = list(_lines(page, stored, counts))
-            sys.stdout.buffer.write("".join(lines).encode())
+            output.write("".join(lines).encode())
             counts["exported"] += len(lines)
             done += len(page)
             if not sys.stdout.isatty():
                 progress.show(bar("exporting", done, whole.count))
-        sys.stdout.flush()
+    output.end_with(b"")
     return revision, counts
 
 

@@ -8,22 +8,23 @@ import shlex
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import asdict
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import click
 
-from raftkv.cli.clients import client_of
+from raftkv.cli.clients import caller_of, client_of
 from raftkv.cli.exits import Exit, Failure, bad_arguments
 from raftkv.cli.keys.rows import BadInput, Row
 from raftkv.cli.keys.spelling import counted, shown
 from raftkv.cli.lazy import command, takes
-from raftkv.cli.options import OneOf, Settings, flag, given, wants_json
+from raftkv.cli.options import OneOf, Settings, flag, wants_json
 from raftkv.cli.progress import Progress, bar
-from raftkv.errors import RequestError
+from raftkv.errors import PermissionDenied, RequestError
 
 if TYPE_CHECKING:
     from raftkv.cli.keys.changes import Change, Counts
     from raftkv.cli.keys.spool import Spool
+    from raftkv.cli.keys.work import Work
     from raftkv.cli.keys.writing import Writer
 
 EXAMPLES = """
@@ -34,28 +35,31 @@ raftkv import templates/ --prefix mail/         one key for each file
 consul kv export | raftkv import -
 raftkv export app/ | raftkv import - --strip-prefix app/ --prefix staging/
 """
+_NOT_IN_UNDO: Final = ("write_out", "hex", "debug", "password", "auth_jwt_token")
+"""The global flags that are secrets, or do not concern the connection."""
 
 
 @command("import", examples=EXAMPLES)
 @takes("FILE", "import command needs one argument: a file, a folder, or - for stdin")
 @click.option("--prefix", default="", help="Put this before each key. After a letter or digit, a / is added.")
-@click.option("--strip-prefix", metavar="PREFIX", help="First remove this from the beginning of each key.")
+@click.option("--strip-prefix", metavar="PREFIX", help="First remove this from each key. It gets a / like --prefix.")
 @click.option(
     "--format",
     "file_format",
     type=OneOf("jsonl", "json", "yaml", "toml", "env"),
     help="jsonl, json, yaml, toml or env.  [default: by the file's name or first line]",
 )
-@flag("--prune", help="Also delete the keys below --prefix that the file lacks, except those of renewed leases.")
+@flag("--prune", help="Also delete the keys below --prefix that the file lacks, except jobs, schedules and locks.")
+@flag("--with-jobs", help="Add the jobs and schedules of an export to a store in use, although they might run twice.")
 @flag("--dry-run", help="Only show the differences.")
 def import_(
-    ctx: click.Context,
     settings: Settings,
     arguments: tuple[str, ...],
     prefix: str,
     strip_prefix: str | None,
     file_format: str | None,
     prune: bool,
+    with_jobs: bool,
     dry_run: bool,
 ) -> None:
     """Store the keys of a file, of a folder, or of stdin for -.
@@ -65,16 +69,19 @@ def import_(
 
     The whole file is checked first, and unchanged keys are not written. Changes that fit into one transaction, by
     default 128, are atomic. The last line has the command that undoes the import.
+
+    The jobs and schedules in an export move to an empty store. A store that is in use keeps its own.
     """
-    from raftkv.cli.keys.changes import Counts, changes_of, print_differences, print_with_differences
+    from raftkv.cli.keys.changes import Counts, changes_of, changes_of_work, print_differences, print_with_differences
+    from raftkv.cli.keys.moving import Move
     from raftkv.cli.keys.spool import Spool
     from raftkv.cli.keys.stored import Stored
     from raftkv.cli.keys.writing import Writer
 
-    is_json, counts = wants_json(settings), Counts()
+    is_json, counts, move = wants_json(settings), Counts(), Move()
     if prune and not prefix:
         raise bad_arguments("--prune needs a --prefix that is not empty, below which it deletes keys")
-    folder = os.fsencode(prefix + "/" * prefix[-1:].isalnum())
+    folder = _folder_of(prefix)
     with ExitStack() as stack:
         rows, changes = stack.enter_context(Spool[Row]()), stack.enter_context(Spool["Change"]())
         try:
@@ -83,17 +90,32 @@ def import_(
                 kv = stack.enter_context(client_of(settings))
                 writer = Writer(kv)
                 progress.describe = lambda: bar("comparing", counts.total - counts.deleted, len(rows))
-                changes.extend(writer.checked(changes_of(rows, added, Stored(kv), folder * prune, counts)))
+                changes.extend(writer.checked(changes_of(rows, added, Stored(kv), folder * prune, counts, move)))
+                progress.show("reading the history of queues and schedules" if move.lacking else "")
+                is_new = added == _folder_of(strip_prefix or "") and not (counts.changed or counts.unchanged)
+                with caller_of(settings) as caller:
+                    work = move.chosen(kv, caller, is_forced=with_jobs, is_new=is_new)
+                changes.extend(writer.checked(changes_of_work(rows, added, work)))
         except BadInput as error:
             place = ("stdin" if arguments[0] == "-" else arguments[0]) + (f", line {error.line}" if error.line else "")
             raise Failure(f"{place}: {error.reason} (nothing was written)", Exit.INVALID_INPUT) from None
+        counts.created += len(work)
+        counts.leave_out_work(len(move.lacking) - len(work))
+        summary = str(counts)
+        if move.doubtful_count:
+            summary += f"; --with-jobs adds {move.doubtful_count:,} of them, but they might have run already"
         if dry_run and is_json:
             print_with_differences(json.dumps(asdict(counts)), changes)
         elif dry_run:
             print_differences(changes)
-            click.echo(f"dry run: {counts}")
+            click.echo(f"dry run: {summary}")
         else:
-            _write(ctx, writer, changes, counts, is_json=is_json)
+            undo = _write(settings, writer, changes, work)
+            _report(writer, counts, summary, undo, is_json=is_json)
+
+
+def _folder_of(prefix: str) -> bytes:
+    return os.fsencode(prefix + "/" if prefix[-1:].isalnum() else prefix)
 
 
 def _read(
@@ -103,8 +125,8 @@ def _read(
     from raftkv.cli.keys.sources import opened
 
     with opened(name, file_format, progress) as source:
-        rows.extend(_stripped(source.rows, os.fsencode(strip)) if strip else source.rows)
-    if prunes and not rows:
+        rows.extend(_stripped(source.rows, _folder_of(strip)) if strip else source.rows)
+    if prunes and all(value is None for _, _, value, _ in rows):
         raise BadInput(0, "there are no keys, so --prune would delete all; for that, use: raftkv del --prefix")
     if not (rows and prefix and source.has_whole_keys and strip is None):
         return prefix
@@ -119,46 +141,83 @@ def _read(
 
 def _stripped(rows: Iterable[Row], prefix: bytes) -> Iterator[Row]:
     for key, line, value, expiry in rows:
-        if not key.startswith(prefix):
+        if value is not None and not key.startswith(prefix):
             raise BadInput(line, f"{shown(key[:200])} does not begin with {shown(prefix)} of --strip-prefix")
-        yield key[len(prefix) :], line, value, expiry
+        yield key.removeprefix(prefix), line, value, expiry
 
 
-def _write(ctx: click.Context, writer: Writer, changes: Spool[Change], counts: Counts, *, is_json: bool) -> None:
-    reason, code = "interrupted", Exit.INTERRUPTED
+def _write(settings: Settings, writer: Writer, changes: Spool[Change], work: dict[bytes, Work]) -> str:
+    """Write all changes, and return the command that undoes those of settings; empty if there are none."""
+    failure: RequestError | None = None
     try:
         with Progress() as progress:
             progress.describe = lambda: bar("writing", writer.written, len(changes))
-            writer.write(changes)
+            writer.write(changes, work)
     except RequestError as error:
-        reason, code = str(error), Exit.FAILED
-    undo = _undo_command(ctx, writer, changes) if writer.revisions else ""
-    if writer.written < len(changes):
-        state = f"written: {writer.written:,} of {counted(len(changes), 'change')}"
-        state += ", and perhaps more" if writer.is_in_doubt else ""
-        otherwise = f", or undo the known ones with: {undo}" if undo else ""
-        raise Failure(f"{reason}; {state}; repeat the import to finish it{otherwise}", code)
+        failure = error
+    undo = _undo_command(settings, writer, changes) if writer.revisions and len(changes) > len(work) else ""
+    if writer.written == len(changes):
+        return undo
+    is_interrupted = failure is None and writer.is_interrupted
+    reason = "interrupted" if is_interrupted else str(failure or "jobs or schedules have appeared meanwhile")
+    state = f"written: {writer.written:,} of {counted(len(changes), 'change')}"
+    state += ", and perhaps more" if writer.is_in_doubt else ""
+    advice = "repeat the import to finish it"
+    if isinstance(failure, PermissionDenied):
+        advice = "finish it as a user who may write all its keys"
+    if undo:
+        advice += f", or undo the known ones{_warning_of(writer)} with: {undo}"
+    raise Failure(f"{reason}; {state}; {advice}", Exit.INTERRUPTED if is_interrupted else Exit.FAILED)
+
+
+def _report(writer: Writer, counts: Counts, summary: str, undo: str, *, is_json: bool) -> None:
     if is_json:
         done = {"transactions": len(writer.revisions), "revision": max(writer.revisions, default=None)}
         click.echo(json.dumps({**asdict(counts), **done, "undo": undo or None}))
         return
-    steps = f", in {len(writer.revisions):,} transactions" if len(writer.revisions) > 1 else ""
-    click.echo(f"{counts}{steps}" + (f"; undo with: {undo}" if undo else ""))
+    if len(writer.revisions) > 1:
+        summary = summary.replace(str(counts), f"{counts}, in {len(writer.revisions):,} transactions")
+    if undo and not _was_alone(writer):
+        summary += "; others have written meanwhile, and the undo includes their settings below its prefix"
+    click.echo(f"{summary}; undo with: {undo}" if undo else summary)
 
 
-def _undo_command(ctx: click.Context, writer: Writer, changes: Spool[Change]) -> str:
-    """Return a command for the same cluster, without a password. It asks first if others have written meanwhile."""
-    flags = given(ctx)
-    words = ["raftkv"]
-    if "endpoints" in flags:
-        words += ["--endpoints", ",".join(flags["endpoints"])]
-    for name in ("cacert", "cert", "key", "user"):
-        if flags.get(name):
-            words += [f"--{name}", flags[name].partition(":")[0] if name == "user" else flags[name]]
-    first, last = min(writer.revisions), max(writer.revisions)
-    words += ["revert", "--prefix", "--until", str(last), *["--yes"] * (last - first < len(writer.revisions))]
+def _warning_of(writer: Writer) -> str:
+    return "" if _was_alone(writer) else ", and the settings that others have written meanwhile below the prefix,"
+
+
+def _was_alone(writer: Writer) -> bool:
+    return max(writer.revisions) - min(writer.revisions) < len(writer.revisions)
+
+
+def _undo_command(settings: Settings, writer: Writer, changes: Spool[Change]) -> str:
+    """Return a command for the same cluster. It asks first if others have written meanwhile."""
+    words = ["raftkv", *connection_flags(settings), "revert", "--prefix", "--until", str(max(writer.revisions))]
+    if _was_alone(writer):
+        words.append("--yes")
     prefix = _typable_prefix(*changes.bounds)
-    return shlex.join([*words, *["--"] * prefix.startswith("-"), prefix, str(first - 1)])
+    return shlex.join([*words, *["--"] * prefix.startswith("-"), prefix, str(min(writer.revisions) - 1)])
+
+
+def connection_flags(settings: Settings) -> Iterator[str]:
+    """Yield flags that reach the same cluster from any shell and directory, wherever the settings came from."""
+    defaults = asdict(Settings())
+    for name, value in asdict(settings).items():
+        option = "--" + name.replace("_", "-")
+        if name == "endpoints":  # Also the default, because another shell might have $RAFTKV_ENDPOINTS.
+            yield from (option, ",".join(value))
+        elif name in _NOT_IN_UNDO or value == defaults[name]:
+            continue
+        elif name in ("cacert", "cert", "key"):
+            yield from (option, os.path.abspath(value))
+        elif name == "user":
+            yield from (option, value.partition(":")[0])
+        elif isinstance(value, bool):
+            yield f"{option}={str(value).lower()}"
+        elif isinstance(value, float):
+            yield from (option, f"{value:f}".rstrip("0").rstrip(".") + "s")
+        else:
+            yield from (option, value)
 
 
 def _typable_prefix(first: bytes, last: bytes) -> str:

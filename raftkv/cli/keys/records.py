@@ -37,9 +37,18 @@ def rows_of_lines(lines: Iterable[str]) -> Iterator[Row]:
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
             row = None
         if row is None:
-            yield from (_row_of(node, number) for node in json_documents(line, number))
+            yield from (_row_of(node, number) for node in _nodes_of(line, number))
         else:
             yield row
+
+
+def _nodes_of(line: str, number: int) -> list[Node]:
+    try:
+        return json_documents(line, number)
+    except BadInput as error:
+        if line.endswith("\n"):
+            raise
+        raise BadInput(number, f"{error.reason}; the file ends in this line, so it might be cut off") from None
 
 
 def is_record(node: Node) -> bool:

@@ -25,6 +25,8 @@ BYTES_MAX: Final = {"json": 32 << 20, "yaml": 2 << 20, "toml": 2 << 20, "env": 2
 FILE_BYTES_MAX: Final = 32 << 20
 """Limit of a file in a folder. The servers' limit for a value is usually lower, and is checked later."""
 _FORMAT_BY_SUFFIX: Final = {".yaml": "yaml", ".yml": "yaml", ".toml": "toml"}
+_SUFFIXES_REFUSED: Final = (".properties", ".ini")
+"""These look like .env or TOML, but have other escapes and comments."""
 _FORMAT_BY_FIRST_LINE: Final = {
     r"\[\[?[A-Za-z_][\w.\"' -]*\]": "toml",
     r"[\[{]|/\*": "json",
@@ -118,6 +120,9 @@ def _format_of(name: str, file: TextIO) -> str:
     path = Path(name.lower())
     if path.suffix in _FORMAT_BY_SUFFIX:
         return _FORMAT_BY_SUFFIX[path.suffix]
+    if path.suffix in _SUFFIXES_REFUSED:
+        advice = "convert it to YAML or TOML, or add --format env if all its lines are plain NAME=value"
+        raise BadInput(0, f"{path.suffix} files are not supported; {advice}")
     if path.suffix == ".env" or (path.name.startswith(".env") and path.suffix != ".json"):
         return "env"
     lines = enumerate(iter(lambda: file.readline(BYTES_MAX["json"]), ""), 1)
@@ -150,15 +155,20 @@ def _is_line_of_export(line: str) -> bool:
 
 
 def _rows_of_folder(folder: bytes, path: bytes, above: tuple[bytes, ...], progress: Progress) -> Iterator[Row]:
-    """Yield the files at any depth. Links are followed, as a mounted ConfigMap of Kubernetes needs."""
+    """Yield the files at any depth. Links are followed, as a mounted ConfigMap of Kubernetes needs.
+
+    Hidden folders are skipped. Hidden files have no value, so they count as left out.
+    """
     real = os.path.realpath(folder)
     if real in above:
         raise BadInput(0, f"{os.fsdecode(path)} is a link to a folder that contains it")
     progress.show(f"reading {os.fsdecode(folder)!r}")
     for name in sorted(os.listdir(folder)):
-        if name.startswith(b"."):
-            continue
         place = os.path.join(folder, name)
+        if name.startswith(b"."):
+            if os.path.isfile(place):
+                yield path + name, 0, None, None
+            continue
         found = os.stat(os.fsdecode(place))
         if stat.S_ISDIR(found.st_mode):
             yield from _rows_of_folder(place, path + name + b"/", (*above, real), progress)

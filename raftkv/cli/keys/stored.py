@@ -6,12 +6,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
+from raftkv.cli.keys.work import Recognizer
 from raftkv.client import Client, calls
 from raftkv.client.coordination.lease_calls import TIME_TO_LIVE
 from raftkv.client.operation import Operation
 from raftkv.client.pages import Pages
 from raftkv.client.values import KeyValue
-from raftkv.errors import Compacted, DeadlineExceeded, ResourceExhausted
+from raftkv.errors import Compacted, DeadlineExceeded, PermissionDenied, ResourceExhausted
 from raftkv.pb.key_queue_requests import key_of
 from raftkv.pb.rpc_pb2 import LeaseTimeToLiveRequest, LeaseTimeToLiveResponse
 
@@ -97,6 +98,18 @@ class Stored:
         remaining_s, granted_s, is_ttl = self._lease_of(item)
         is_lock = item.key.endswith(key_of(b"/", item.lease))
         return is_lock or (remaining_s >= 0 and granted_s <= RENEWED_TTL_MAX_S and not is_ttl)
+
+    def recognizer(self, revision: int = 0) -> Recognizer:
+        """Return a recognizer of work among the keys of a revision; 0: the current one."""
+
+        def read(key: bytes) -> bytes:
+            try:
+                item = self.kv.get(key, revision=revision)
+            except PermissionDenied:  # The users of a queue may read all of its keys.
+                return b""
+            return b"" if item is None else item.value
+
+        return Recognizer(read)
 
     def _lease_of(self, item: KeyValue) -> tuple[int, int, bool]:
         if item.lease not in self._leases:

@@ -3,23 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from itertools import filterfalse, islice
+from itertools import chain, groupby, islice
+from operator import itemgetter
 from typing import Final
 
-from raftkv.cli.keys.changes import Change
+from raftkv.cli.keys.changes import ABSENT, Change
 from raftkv.cli.keys.rows import BadInput, Expiry
 from raftkv.cli.keys.spelling import shown
 from raftkv.cli.keys.spool import Spool
-from raftkv.cli.signals import SIGNALS
+from raftkv.cli.keys.work import Work
+from raftkv.cli.signals import ending_signals, handled_by
 from raftkv.client import Client
 from raftkv.client.bulk import CHUNK_BYTES, CHUNK_ROWS, CHUNKS_IN_FLIGHT
 from raftkv.client.operation import TXN, Operation
 from raftkv.errors import REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS, Outcome, RequestError
-from raftkv.pb.job_keys import FAILED_NOTES
 from raftkv.pb.rpc_pb2 import Compare, TxnRequest, TxnResponse
 
 ATOMIC_CHANGES_MAX: Final = 10_000
@@ -27,6 +27,10 @@ ATOMIC_BYTES_MAX: Final = 3 << 19
 """One transaction is tried up to these limits. By default, servers accept this size, but only 128 changes."""
 LEASE_ATTEMPTS: Final = 3
 
+Bundle = tuple[Change, ...]
+"""Changes that must be in one transaction: a setting, or all keys of a job."""
+Group = list[Bundle]
+"""The changes of a transaction."""
 Result = Callable[[], TxnResponse]
 """Waits for the response to a transaction."""
 
@@ -38,7 +42,7 @@ class Writer:
         written: number of acknowledged changes.
         revisions: the revisions of their transactions.
         is_in_doubt: whether further changes might have been applied.
-        is_interrupted: whether SIGINT or SIGTERM has ended the writing.
+        is_interrupted: whether a signal has ended the writing.
     """
 
     def __init__(self, kv: Client) -> None:
@@ -47,7 +51,7 @@ class Writer:
         self.is_in_doubt = False
         self.is_interrupted = False
         self._sender = kv.sender
-        self._flying: deque[tuple[list[Change], Result]] = deque()
+        self._flying: deque[tuple[Group, Result]] = deque()
 
     def checked(self, changes: Iterable[Change]) -> Iterator[Change]:
         """Yield the changes, and then ask the servers whether they accept the largest, without applying it.
@@ -73,31 +77,26 @@ class Writer:
             limit = "the servers' --max-request-bytes, by default 1.5 MiB"
             raise BadInput(line, f"{shown(key[:200])} has {size:,} bytes; allowed: {limit}") from None
 
-    def write(self, changes: Spool[Change]) -> None:
-        """Write changes of distinct keys. A transaction whose condition fails is skipped. After a signal, only the
-        transactions in flight are finished, so that the caller knows what was written.
+    def write(self, changes: Spool[Change], work: Mapping[bytes, Work]) -> None:
+        """Write changes of distinct keys, beginning with those in `work`. A transaction whose condition fails is skipped.
+        After a signal, only the transactions in flight are finished, so that the caller knows what was written.
 
         Raises:
             RequestError: some changes were not written.
         """
-        first = next(_groups(changes, ATOMIC_CHANGES_MAX, ATOMIC_BYTES_MAX), [])
-        might_fit = len(first) == len(changes) > 0
-        handlers = [signal.signal(number, self._interrupt) for number in SIGNALS]
-        try:
-            if might_fit:
-                self._write_groups([sorted(first, key=_is_note)])
-            else:
-                self._write_groups(_groups(filterfalse(_is_note, changes), CHUNK_ROWS, CHUNK_BYTES))
-                if self.written < len(changes) and not self.is_interrupted:
-                    self._write_groups(_groups(filter(_is_note, changes), CHUNK_ROWS, CHUNK_BYTES))
-        finally:
-            while self._flying:  # The caller reports what was written, so no write may follow.
-                with suppress(RequestError):
-                    self._wait(*self._flying.popleft())
-            for number, handler in zip(SIGNALS, handlers, strict=True):
-                signal.signal(number, handler)
+        large = _groups(_bundles(changes, work), ATOMIC_CHANGES_MAX, ATOMIC_BYTES_MAX)
+        first = next(large, [])
+        might_fit = _count(first) == len(changes) > 0
+        small = _groups(chain(first, chain.from_iterable(large)), CHUNK_ROWS, CHUNK_BYTES)
+        with handled_by(self._interrupt, ending_signals()):
+            try:
+                self._write_groups([first] if might_fit else small)
+            finally:
+                while self._flying:  # The caller reports what was written, so no write may follow.
+                    with suppress(RequestError):
+                        self._wait(*self._flying.popleft())
 
-    def _write_groups(self, groups: Iterable[list[Change]]) -> None:
+    def _write_groups(self, groups: Iterable[Group]) -> None:
         for group, request in self._prepared(groups):
             if self.is_interrupted:
                 break
@@ -107,7 +106,7 @@ class Writer:
         while self._flying:
             self._settle(*self._flying.popleft())
 
-    def _prepared(self, groups: Iterable[list[Change]]) -> Iterator[tuple[list[Change], TxnRequest]]:
+    def _prepared(self, groups: Iterable[Group]) -> Iterator[tuple[Group, TxnRequest]]:
         """Build requests in advance. A server often answers all transactions in flight together, and then has no work."""
         rest = iter(groups)
         while ready := [(group, self._request(group)) for group in islice(rest, CHUNKS_IN_FLIGHT)]:
@@ -116,12 +115,12 @@ class Writer:
     def _interrupt(self, *_: object) -> None:
         self.is_interrupted = True
 
-    def _settle(self, group: list[Change], result: Result, attempts: int = LEASE_ATTEMPTS) -> None:
+    def _settle(self, group: Group, result: Result, attempts: int = LEASE_ATTEMPTS) -> None:
         try:
             self._wait(group, result)
         except RequestError as error:
             if len(group) > 1 and (error.message.startswith(TOO_MANY_OPERATIONS) or _is_too_large(error)):
-                for part in _groups(group, min(CHUNK_ROWS, (len(group) + 1) // 2), CHUNK_BYTES):
+                for part in _groups(group, min(CHUNK_ROWS, (_count(group) + 1) // 2), CHUNK_BYTES):
                     self._settle(part, self._send(self._request(part)))
             elif attempts > 1 and self._sender.expiry.forget(error) and self._sender.evictable.forget(error):
                 # A lease with a short TTL has ended.
@@ -129,7 +128,7 @@ class Writer:
             else:
                 raise
 
-    def _wait(self, group: list[Change], result: Result) -> None:
+    def _wait(self, group: Group, result: Result) -> None:
         try:
             response = result()
         except RequestError as error:
@@ -137,18 +136,19 @@ class Writer:
             raise
         if not response.succeeded:
             return
-        self.written += len(group)
+        self.written += _count(group)
         # If its keys were already deleted, a transaction has the revision of somebody else's write.
         if any(one.HasField("response_put") or one.response_delete_range.deleted for one in response.responses):
             self.revisions.add(response.header.revision)
 
-    def _request(self, group: list[Change]) -> TxnRequest:
+    def _request(self, group: Group) -> TxnRequest:
         request = TxnRequest()
         add = request.success.add
-        leases = iter(self._leases_for([change[3] for change in group if change[3]]))
-        for key, _, value, expiry, _, undo in group:
-            if undo:
-                request.compare.add(key=key, target=Compare.MOD, mod_revision=undo[0])
+        changes = list(chain.from_iterable(group))
+        leases = iter(self._leases_for([change[3] for change in changes if change[3]]))
+        for key, _, value, expiry, _, condition in changes:
+            if condition:
+                request.compare.add(key=key, target=Compare.MOD, mod_revision=condition[0])
             if value is None:
                 add().request_delete_range.key = key
                 continue
@@ -156,8 +156,8 @@ class Writer:
             put.key, put.value = key, value
             if expiry:
                 put.lease = next(leases)
-            elif undo:
-                put.lease = undo[1]
+            elif condition:
+                put.lease = condition[1]
         return request
 
     def _send(self, request: TxnRequest) -> Result:
@@ -178,24 +178,47 @@ class Writer:
         return [lease or next(taken) for lease in found]
 
 
-def _is_note(change: Change) -> bool:
-    """The notes of failed jobs are written last, because a queue ignores those that are older than their job."""
-    return b"/" + FAILED_NOTES in change[0]
+def _bundles(changes: Spool[Change], work: Mapping[bytes, Work]) -> Iterator[Bundle]:
+    """Yield the jobs in order, then the schedules, then the settings.
+
+    A worker must find a job whole. It would delete the notes and the ID of a job that does not exist yet.
+    """
+    if not work:
+        yield from zip(changes)
+        return
+    with Spool[tuple[bytes, int, bytes | None, Expiry | None, bytes]]() as ordered:
+        ordered.extend(
+            (_place_of(work[key]), line, value, expiry, key) for key, line, value, expiry, *_ in changes if key in work
+        )
+        for _, rows in groupby(ordered, key=itemgetter(0)):
+            yield tuple((key, line, value, expiry, None, ABSENT) for _, line, value, expiry, key in rows)
+    yield from ((change,) for change in changes if change[0] not in work)
+
+
+def _place_of(work: Work) -> bytes:
+    return b"job %b\0%b" % work if work.queue else b"schedule " + work.name
+
+
+def _count(group: Group) -> int:
+    return sum(map(len, group))
 
 
 def _is_too_large(error: RequestError) -> bool:
     return error.message.startswith((REQUEST_TOO_LARGE, "grpc: received message larger than max"))
 
 
-def _groups(changes: Iterable[Change], count_max: int, bytes_max: int) -> Iterator[list[Change]]:
-    group: list[Change] = []
-    size = 0
-    for change in changes:
-        own = len(change[0]) + len(change[2] or b"")
-        if group and (len(group) == count_max or size + own > bytes_max):
+def _groups(bundles: Iterable[Bundle], count_max: int, bytes_max: int) -> Iterator[Group]:
+    group: Group = []
+    count = size = 0
+    for bundle in bundles:
+        own = 0
+        for change in bundle:
+            own += len(change[0]) + len(change[2] or b"")
+        if group and (count + len(bundle) > count_max or size + own > bytes_max):
             yield group
-            group, size = [], 0
-        group.append(change)
+            group, count, size = [], 0, 0
+        group.append(bundle)
+        count += len(bundle)
         size += own
     if group:
         yield group

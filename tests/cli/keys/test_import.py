@@ -16,7 +16,9 @@ import pytest
 
 from raftkv import Client, connect
 from raftkv.cli.exits import Exit
+from raftkv.cli.keys.importing import connection_flags
 from raftkv.cli.keys.stored import Stored
+from raftkv.cli.options import Settings
 from raftkv.client.operation import Operation
 from raftkv.client.values import RangeResult
 from raftkv.errors import DeadlineExceeded
@@ -38,6 +40,16 @@ def lines(**values: str) -> bytes:
 
 def undo_of(done: Outcome) -> list[str]:
     return shlex.split((done.out + done.err).decode().rpartition("with: raftkv ")[2])
+
+
+def started(*arguments, hangup=signal.SIG_DFL):
+    """Start raftkv. Whether it ignores SIGHUP does not depend on how the tests were started."""
+    earlier = signal.signal(signal.SIGHUP, hangup)
+    try:
+        command = [sys.executable, "-m", "raftkv", *arguments]
+        return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0)
+    finally:
+        signal.signal(signal.SIGHUP, earlier)
 
 
 def test_text_bytes_and_ttls_survive_an_export_and_an_import(call: Command, kv: Client) -> None:
@@ -120,12 +132,12 @@ def test_an_export_reads_one_revision_and_a_failed_one_cannot_be_imported(call: 
     assert b"line 2: the export that wrote this file has failed" in refused.err
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_an_export_that_a_signal_ends_says_so_in_its_last_line(kv: Client, endpoint: str, number: int) -> None:
     kv.put_many({f"k{at}": "v" * 20_000 for at in range(100)})
-    command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "export"]
+    command = "--endpoints", endpoint, "export"
 
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as export:
+    with started(*command) as export:
         assert export.stdout is not None
         export.stdout.readline()  # The rest does not fit into the pipe.
         export.send_signal(number)
@@ -133,6 +145,80 @@ def test_an_export_that_a_signal_ends_says_so_in_its_last_line(kv: Client, endpo
 
     assert out.endswith(b'{"incomplete_export": "interrupted"}\n')
     assert (export.returncode, err) == (Exit.INTERRUPTED, b"Error: interrupted; the export is incomplete\n")
+
+
+def test_an_export_under_nohup_goes_on_after_a_hangup(kv, endpoint):
+    kv.put_many({f"k{at}": "v" * 20_000 for at in range(20)})
+
+    with started("--endpoints", endpoint, "export", hangup=signal.SIG_IGN) as export:
+        first = export.stdout.read(1)
+        export.send_signal(signal.SIGHUP)
+        out, _ = export.communicate(timeout=PATIENCE_S)
+
+    assert (export.returncode, len([json.loads(line) for line in (first + out).splitlines()])) == (0, 20)
+
+
+def test_an_export_that_is_killed_cannot_be_imported(call, kv, endpoint):
+    kv.put_many({f"p/{at:05}": "v" * 32 for at in range(3000)})  # Each block of a pipe has 64 whole lines.
+
+    with started("--endpoints", endpoint, "export") as export:
+        out = export.stdout.read(1)
+        export.kill()
+        out += export.stdout.read()
+    refused = call("import", "-", "--prefix", "p/", "--prune", stdin=out)
+
+    assert (refused.code, b"cut off" in refused.err, kv.count()) == (Exit.INVALID_INPUT, True, 3000)
+
+
+def test_an_export_that_fills_the_disk_after_a_whole_line_cannot_be_imported(call, kv, endpoint, tmp_path):
+    kv.put_many({f"p/{at:05}": "v" * 32 for at in range(300)})
+    script = f'ulimit -f 10; exec "$0" -B -m raftkv --endpoints {endpoint} export > {tmp_path}/a.jsonl'
+
+    export = subprocess.run(["bash", "-c", script, sys.executable], capture_output=True, timeout=PATIENCE_S)
+    refused = call("import", f"{tmp_path}/a.jsonl", "--prefix", "p/", "--prune")
+
+    assert (export.returncode, refused.code, kv.count()) == (1, Exit.INVALID_INPUT, 300)
+
+
+@pytest.mark.parametrize(("strip", "prefix"), [("prod", "stage"), ("prod/", "stage"), ("prod", "stage/")])
+def test_both_prefixes_get_a_slash(call, kv, strip, prefix):
+    kv.put_many({"prod/db": "new", "stage/db": "old"})
+
+    call("import", "-", "--strip-prefix", strip, "--prefix", prefix, "--prune", stdin=call("export", "prod").out)
+
+    assert content(kv) == {b"prod/db": b"new", b"stage/db": b"new"}
+
+
+def test_hidden_files_count_as_left_out_and_alone_prune_nothing(call, kv, tmp_path):
+    kv.put("p/a", "1")
+    (tmp_path / ".env").write_text("A=1")
+    assert b"would delete all" in call("import", str(tmp_path), "--prefix", "p", "--prune").err
+    (tmp_path / "a").write_text("1")
+
+    assert call("import", str(tmp_path), "--prefix", "p", "--prune").out.endswith(b"1 unchanged, 1 left out\n")
+
+
+def test_the_undo_has_the_connection_settings_of_the_environment(raftkv, kv, endpoint, monkeypatch):
+    variables = {"RAFTKV_ENDPOINTS": endpoint, "ETCDCTL_DIAL_TIMEOUT": "20500ms"}
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    undo = undo_of(raftkv("import", "-", stdin=lines(a="1")))
+    assert undo[:7] == ["--endpoints", endpoint, "--command-timeout", "60s", "--dial-timeout", "20.5s", "revert"]
+    monkeypatch.setenv("RAFTKV_ENDPOINTS", "not an address")
+
+    assert (raftkv(*undo).code, kv.count()) == (0, 0)
+
+
+def test_the_undo_names_default_endpoints_and_whole_paths_but_no_secret(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    secrets = {"user": "ann:secret", "password": "secret", "auth_jwt_token": "secret"}
+
+    flags = connection_flags(Settings(cacert="ca.pem", insecure_transport=False, write_out="json", **secrets))
+
+    assert (
+        " ".join(flags)
+        == f"--endpoints 127.0.0.1:2379 --cacert {tmp_path}/ca.pem --insecure-transport=false --user ann"
+    )
 
 
 def test_the_key_of_a_folder_in_consul_moves_with_its_keys(call: Command, kv: Client) -> None:
@@ -221,7 +307,7 @@ def test_a_bad_import_writes_nothing(call: Command, kv: Client, file: bytes, fla
     assert error in refused.err.decode()
 
 
-def test_an_import_that_fails_halfway_says_what_it_wrote_and_can_be_undone(raftkv: Command, tmp_path: Path) -> None:
+def test_an_import_that_fails_halfway_says_what_it_wrote_and_can_be_undone(raftkv, tmp_path, monkeypatch):
     with servers_in(tmp_path) as servers:
         endpoint = servers.start("--max-txn-ops", "50").ready().endpoint
         setup = ["role add r", "role grant-permission r read k --prefix", "role grant-permission r write k k0500"]
@@ -234,7 +320,10 @@ def test_an_import_that_fails_halfway_says_what_it_wrote_and_can_be_undone(raftk
         with connect(endpoint, user="root", password="pw") as kv:
             assert f"written: {kv.count()} of 600 changes;" in failed.err.decode()
             assert (failed.code, kv.count() > 0, b"pw" in failed.err) == (1, True, False)
-            assert raftkv("--password", "pw", *undo_of(failed)).code == 0
+            assert b"repeat" not in failed.err
+            monkeypatch.setenv("RAFTKV_USER", "ann:pw")
+            assert b"once for each prefix" in raftkv(*undo_of(failed)[:-2], "", "1").err
+            assert raftkv(*undo_of(failed)).code == 0
             assert kv.count() == 0
 
 

@@ -1,0 +1,225 @@
+"""Imports, prunes and undos beside queues and schedules, and the move of those to another store."""
+
+from __future__ import annotations
+
+import json
+import signal
+import threading
+
+import pytest
+
+from raftkv import connect
+from raftkv.cli.exits import Exit
+from raftkv.cli.keys.writing import Writer
+from tests.cli.conftest import PATIENCE_S
+from tests.cli.keys.test_import import content, lines, undo_of
+from tests.server.process import servers_in
+
+pytestmark = pytest.mark.long
+
+LOOKALIKES = {
+    "ci/jobs/build": "make",
+    "ci/jobs/0123456789abcdef": "1",
+    "ci/jobs.ids/build": "7",
+    "ci/jobs.notes/build": "slow",
+    "ci/failed/build": "mail",
+    "ci/failed.notes/build": "see the log",
+    "ci/taken/build": "no",
+    "ci/start": '{"at": "2026-01-01T00:00:00Z", "token": 1}',
+    "raftkv-schedules/notes": "none",
+}
+
+
+@pytest.fixture
+def app(request):
+    """A prefix that no other test has in the server's history."""
+    return f"{request.node.name}/"
+
+
+@pytest.fixture
+def many_transactions(monkeypatch):
+    """Makes a small import take the way of a large one."""
+    monkeypatch.setattr("raftkv.cli.keys.writing.ATOMIC_CHANGES_MAX", 128)
+
+
+def fill(kv, app):
+    """Give an application a setting, a schedule that has run, and jobs in each state, with and without IDs."""
+    kv.put(f"{app}mode", "blue")
+    has_run = threading.Event()
+    with kv.every("1s", lambda _run: has_run.set(), name=f"{app}bill", missed="all"):
+        assert has_run.wait(PATIENCE_S)
+    queue = kv.queue(f"{app}mails", attempts=1)
+    for own_id in (None, "failed/once"):
+        queue.put("bad", id=own_id)
+        with queue.get(timeout=PATIENCE_S):
+            raise ConnectionError
+    for own_id in (None, "a/jobs/b"):
+        queue.put("now", id=own_id)
+        queue.put("later", id=own_id and "later", delay=3600)
+
+
+def finish(kv, name, count):
+    done = []
+    for _ in range(count):
+        with kv.queue(name).get(timeout=PATIENCE_S) as job:
+            done.append(job.text)
+    return done
+
+
+def compact(kv):
+    kv.put("scratch", "")
+    kv.compact(kv.delete("scratch").revision)
+
+
+def test_a_prune_deletes_only_settings_and_counts_the_rest(call, kv, app):
+    fill(kv, app)
+    before = content(kv)
+    work_count = kv.count(prefix=app) - 1
+
+    done = call("import", "-", "--prefix", app, "--prune", stdin=b"bill: 5")
+    call("import", "-", "--prefix", f"{app}mails/failed/failed/", "--prune", stdin=b"once: 5")
+
+    assert f"1 deleted, 0 unchanged, {work_count} left out ({work_count} of queues and schedules)" in done.out.decode()
+    assert content(kv) == {key: value for key, value in before.items() if not key.endswith(b"/mode")}
+
+
+def test_keys_that_only_resemble_work_are_settings(call, kv, raftkv):
+    kv.put("other", "1")
+
+    created = call("import", "-", stdin=lines(**LOOKALIKES))
+    changed = call("import", "-", stdin=lines(**dict.fromkeys(LOOKALIKES, "2")))
+    undone = raftkv(*undo_of(changed))
+    pruned = call("import", "-", "--prefix", "ci/", "--prune", stdin=b"a: 1")
+
+    assert created.out.startswith(b"9 created, 0 changed, 0 deleted, 0 unchanged;")
+    assert changed.out.startswith(b"0 created, 9 changed")
+    assert b"0 created, 9 changed" in undone.out
+    assert pruned.out.startswith(b"1 created, 0 changed, 8 deleted, 0 unchanged;")
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_an_edited_export_changes_settings_and_repeats_no_work(call, kv, app, is_compacted):
+    fill(kv, app)
+    exported = call("export").out
+    finish(kv, f"{app}mails", 2)
+    kv.delete(prefix=f"{app}mails/")
+    kv.put(f"{app}bill", json.dumps(kv.get(f"{app}bill").json() | {"at": "2099-01-01T00:00:00Z"}))
+    kv.delete(prefix="raftkv-schedules/")
+    if is_compacted:
+        compact(kv)
+    before = content(kv)
+
+    done = call("import", "-", stdin=exported.replace(b"blue", b"green"))
+
+    assert content(kv) == before | {f"{app}mode".encode(): b"green"}
+    assert b"of queues and schedules" in done.out
+
+
+def test_a_store_that_its_workers_have_emptied_gets_no_finished_job_again(call, kv, app):
+    kv.queue(app).put_many(["a", "b"])
+    exported = call("export").out
+    finish(kv, app, 2)
+
+    done = call("import", "-", stdin=exported)
+
+    assert (kv.count(), b"2 left out (2 of queues and schedules)\n" in done.out) == (0, True)
+
+
+def test_a_copy_of_settings_to_another_prefix_has_no_work(call, kv, app):
+    fill(kv, app)
+
+    call("import", "-", "--strip-prefix", app, "--prefix", "stage", stdin=call("export", app).out)
+
+    assert [item.name for item in kv.range(prefix="stage")] == ["stage/mode"]
+
+
+def test_with_jobs_adds_deleted_jobs_but_no_finished_ones(call, kv, app):
+    kv.put("other", "1")
+    kv.queue(app).put_many(["a", "b", "c"])
+    exported = call("export", app).out
+    finish(kv, app, 1)
+    kv.delete(prefix=app)
+    assert b"--with-jobs adds 2 of them" in call("import", "-", stdin=exported).out
+
+    call("import", "-", "--with-jobs", stdin=exported)
+
+    assert (kv.count(prefix=app), finish(kv, app, 2)) == (2, ["b", "c"])
+
+
+def test_all_work_moves_to_an_emptied_store_also_after_a_compaction(call, kv, app):
+    fill(kv, app)
+    before, exported = content(kv), call("export").out
+    kv.delete(prefix="")
+    call("import", "-", stdin=exported)
+    assert content(kv) == before
+    kv.delete(prefix="")
+    compact(kv)
+
+    call("import", "-", stdin=exported)
+
+    assert content(kv) == before
+
+
+def test_work_moves_to_a_new_cluster_with_other_keys_and_small_transactions(call, kv, app, raftkv, tmp_path):
+    fill(kv, app)
+    listing = "queue", "list", f"{app}mails"
+    with servers_in(tmp_path) as servers:
+        endpoint = servers.start("--max-txn-ops", "8").ready().endpoint
+        with connect(endpoint, timeout=PATIENCE_S) as other:
+            other.put("other", "1")
+
+            done = raftkv("--endpoints", endpoint, "import", "-", stdin=call("export").out)
+
+            assert b"transactions" in done.out
+            assert content(other) == content(kv) | {b"other": b"1"}
+            assert raftkv("--endpoints", endpoint, *listing).out == call(*listing).out
+
+
+def test_an_import_that_is_repeated_after_a_hangup_adds_each_job_once(call, kv, app, monkeypatch, many_transactions):
+    def hang_up(writer, request):
+        signal.raise_signal(signal.SIGHUP)
+        return send(writer, request)
+
+    kv.queue(app).put_many(map(str, range(300)))
+    exported, send = call("export").out, Writer._send
+    kv.delete(prefix="")
+    compact(kv)
+    earlier = signal.signal(signal.SIGHUP, signal.SIG_DFL)
+    with monkeypatch.context() as patch:
+        patch.setattr(Writer, "_send", hang_up)
+        interrupted = call("import", "-", stdin=exported)
+    signal.signal(signal.SIGHUP, earlier)
+    assert (interrupted.code, b"written: 128 of 300" in interrupted.err) == (Exit.INTERRUPTED, True)
+    done = finish(kv, app, 5)
+
+    call("import", "-", stdin=exported)
+
+    assert done + [item.text for item in kv.range(prefix=app)] == list(map(str, range(300)))
+
+
+def test_an_undo_neither_deletes_nor_repeats_the_work_of_its_revisions(call, kv, app):
+    kv.queue(f"{app}orders").put("done meanwhile")
+    first = kv.put(f"{app}mode", "red").revision
+    finish(kv, f"{app}orders", 1)
+    fill(kv, app)
+    last = kv.put(f"{app}mode", "green").revision
+    before = content(kv)
+
+    undone = call("revert", "--prefix", "--until", str(last), "--yes", "", str(first))
+
+    assert content(kv) == before | {f"{app}mode".encode(): b"red"}
+    assert undone.out.endswith(f"({len(before)} of queues and schedules)\n".encode())
+
+
+def test_an_undo_that_includes_other_writes_says_so_and_asks(call, kv, monkeypatch, many_transactions):
+    def after_another_write(writer, request):
+        response = send(writer, request)()
+        kv.put("other", "1")
+        return lambda: response
+
+    send = Writer._send
+    monkeypatch.setattr(Writer, "_send", after_another_write)
+
+    done = call("import", "-", stdin=lines(**{f"k{number}": "" for number in range(200)}))
+
+    assert (b"others have written meanwhile" in done.out, "--yes" in undo_of(done)) == (True, False)
