@@ -17,25 +17,75 @@ from raftkv.client.transport.silence import Silence
 from raftkv.lab.cluster.ports import hold_ports, port_of
 from raftkv.net.endpoints import parse_endpoints
 from raftkv.pb import store_pb2
+from raftkv.version import CLUSTER_VERSION
 from tests.client.fakes import GRPC_OPTIONS, FakeStore
+from tests.client.in_namespace import enter_namespace, restrict, runs_in_namespace
 from tests.needs import needs
 from tests.server.etcd_process import etcd_in
 from tests.server.process import servers_in
+from tests.state.auth.signing_in import etcd_for_users
 from tests.support import WAIT_S
+from tests.versions.clusters import wait_for_cluster_version
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    if runs_in_namespace(metafunc):
+        cases = [pytest.param(False, id=pytest.HIDDEN_PARAM), pytest.param(True, id="shop", marks=pytest.mark.rotated)]
+        metafunc.parametrize("is_in_namespace", cases, indirect=True)
+
+
+@pytest.fixture(autouse=True)
+def is_in_namespace(request: pytest.FixtureRequest) -> bool:
+    """Whether this is the second run of a test; see `in_namespace.py`."""
+    return getattr(request, "param", False)
+
+
+@pytest.fixture
+def etcd(request: pytest.FixtureRequest, needs_etcd: None, is_in_namespace: bool) -> Iterator[str]:
+    """The URL of a real etcd of one node, with which the client's behaviour is compared."""
+    yield from _store(request, "etcd", is_in_namespace)
+
+
+@pytest.fixture
+def node(request: pytest.FixtureRequest, is_in_namespace: bool) -> Iterator[str]:
+    """The address of a raftkv cluster of one node."""
+    yield from _store(request, "node", is_in_namespace)
+
+
+def _store(request: pytest.FixtureRequest, name: str, is_in_namespace: bool) -> Iterator[str]:
+    address = request.getfixturevalue(f"restricted_{name}" if is_in_namespace else f"open_{name}")
+    with pytest.MonkeyPatch.context() as monkeypatch:  # Some tests undo the patches of the fixture `monkeypatch`.
+        if is_in_namespace:
+            enter_namespace(monkeypatch, address)
+        yield address
 
 
 @pytest.fixture(scope="session")
-def etcd(tmp_path_factory: pytest.TempPathFactory, needs_etcd: None) -> Iterator[str]:
-    """The URL of a real etcd of one node, with which the client's behaviour is compared."""
+def open_etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with etcd_in(tmp_path_factory.mktemp("etcd")) as endpoint:
         yield f"http://{endpoint}"
 
 
 @pytest.fixture(scope="package")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The address of a raftkv cluster of one node."""
+def open_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with servers_in(tmp_path_factory.mktemp("node")) as servers:
         yield servers.start().ready().endpoint
+
+
+@pytest.fixture(scope="package")
+def restricted_etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with etcd_for_users(tmp_path_factory.mktemp("etcd")) as endpoint:
+        restrict(endpoint)
+        yield f"http://{endpoint}"
+
+
+@pytest.fixture(scope="package")
+def restricted_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with servers_in(tmp_path_factory.mktemp("node")) as servers:
+        endpoint = servers.start().ready().endpoint
+        wait_for_cluster_version([endpoint], CLUSTER_VERSION)
+        restrict(endpoint)
+        yield endpoint
 
 
 @pytest.fixture(params=["raftkv", pytest.param("etcd", marks=needs("etcd"))])

@@ -17,6 +17,7 @@ import pytest
 import raftkv
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
+from tests.client.in_namespace import metadata_for
 from tests.client.lease_failovers import live_through_kills
 from tests.server.grpc_api import Api
 from tests.server.process import servers_in
@@ -86,7 +87,9 @@ def test_the_owner_of_a_lease_is_notified_when_it_is_revoked(endpoint: str) -> N
 def revoke(endpoint: str, lease_id: int) -> None:
     """Revoke the lease from outside the client."""
     api = Api(endpoint.removeprefix("http://"))
-    api.call("etcdserverpb.Lease", "LeaseRevoke", rpc_pb2.LeaseRevokeRequest(ID=lease_id))
+    api.call(
+        "etcdserverpb.Lease", "LeaseRevoke", rpc_pb2.LeaseRevokeRequest(ID=lease_id), metadata=metadata_for(endpoint)
+    )
     api.close()
 
 

@@ -23,9 +23,10 @@ pytestmark = [pytest.mark.long, pytest.mark.usefixtures("patient_leaving")]
 
 
 @pytest.fixture
-def queue(node, monkeypatch):
+def queue(node, is_in_namespace, monkeypatch):
     """Twenty jobs. Workers claim one in advance, however slow or fast the host is."""
-    wait_for_cluster_version([node], JOB_CLAIMS)
+    if not is_in_namespace:  # That node has the version already, and would ask for a login.
+        wait_for_cluster_version([node], JOB_CLAIMS)
     for name, value in {"AHEAD_S": WAIT_S, "HOLD_S": WAIT_S, "AHEAD_WORK_S": 1e-12}.items():
         monkeypatch.setattr(f"raftkv.client.scheduling.worker.{name}", value)
     monkeypatch.setattr("raftkv.client.scheduling.held_jobs.CLEANUP_S", WAIT_S)
