@@ -5,6 +5,7 @@ The functions import protobuf only when they are called, so that --help and shel
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
@@ -31,7 +32,7 @@ def _denial(settings: Settings, path: str, key: bytes) -> str:
     """Say who was denied what, which etcd's error text leaves out."""
     user = "" if settings.auth_jwt_token else settings.user.partition(":")[0]
     who = f"user {user}" if user else "the user of this token or certificate"
-    what = path.rpartition("/")[2] + (f" of {quote(key).decode()}" if key else "")
+    what = path.rpartition("/")[2] + (f" of {quote(os.fsencode(settings.namespace) + key).decode()}" if key else "")
     return f"no role of {who} allows this request: {what}"
 
 

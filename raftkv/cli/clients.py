@@ -7,6 +7,7 @@ certificate is given, if --insecure-transport is off, or if another endpoint has
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from raftkv.client.transport.login import Login
     from raftkv.net.caller import Caller
     from raftkv.net.client_tls import ClientTls
+    from raftkv.net.namespace import Namespace
 
 FLAGS = ("--cacert", "--cert", "--key")
 
@@ -45,6 +47,7 @@ def caller_of(settings: Settings, endpoints: Sequence[str] = ()) -> Caller:
         login=_name_and_password(settings) if settings.user else None,
         token=settings.auth_jwt_token,
         log=(lambda line: click.echo(f"debug: {line}", err=True)) if settings.debug else None,
+        namespace=namespace_of_settings(settings),
     )
 
 
@@ -57,7 +60,13 @@ def client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> Client
     from raftkv.client import Client
 
     tls = tls_of_settings(settings, names)
-    return Client(addresses_of(settings), timeout=settings.command_timeout, tls=tls, login=login_of_settings(settings))
+    return Client(
+        addresses_of(settings),
+        timeout=settings.command_timeout,
+        tls=tls,
+        login=login_of_settings(settings),
+        namespace=namespace_of_settings(settings),
+    )
 
 
 def async_client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> AsyncClient:
@@ -66,8 +75,21 @@ def async_client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> 
 
     tls = tls_of_settings(settings, names)
     return AsyncClient(
-        addresses_of(settings), timeout=settings.command_timeout, tls=tls, login=login_of_settings(settings)
+        addresses_of(settings),
+        timeout=settings.command_timeout,
+        tls=tls,
+        login=login_of_settings(settings),
+        namespace=namespace_of_settings(settings),
     )
+
+
+def namespace_of_settings(settings: Settings) -> Namespace | None:
+    if not settings.namespace:
+        return None
+
+    from raftkv.net.namespace import Namespace
+
+    return Namespace(os.fsencode(settings.namespace))
 
 
 def login_of_settings(settings: Settings) -> Login | None:

@@ -127,7 +127,7 @@ def revert(
     with caller_of(settings) as caller:
         found = caller.call(paths.RANGE, key=key, revision=revision).kvs
         if not found:
-            raise Failure(f"{arguments[0]} did not exist at revision {revision}; see: raftkv history KEY")
+            raise Failure(f"{arguments[0]} did not exist at revision {revision}; see: {settings.program} history KEY")
         put = rpc_pb2.PutRequest(key=key, value=found[0].value)
         kept = rpc_pb2.PutRequest(key=key, value=found[0].value, ignore_lease=True)
         exists = rpc_pb2.Compare(key=key, target=rpc_pb2.Compare.VERSION, result=rpc_pb2.Compare.GREATER, version=0)

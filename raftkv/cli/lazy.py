@@ -19,6 +19,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from raftkv.cli.exits import Failure, bad_arguments
+from raftkv.cli.namespaces import check_namespace
 from raftkv.cli.options import GLOBAL_OPTIONS, Flag, settings_of
 from raftkv.extras import how_to_install
 
@@ -92,6 +93,10 @@ class CliCommand(_Shared):
         super().__init__(*args, **kwargs)
         self.examples = examples
         self.shared_options = shared_options
+
+    def invoke(self, ctx: click.Context) -> Any:
+        check_namespace(ctx, ctx.command_path)
+        return super().invoke(ctx)
 
 
 def command(
@@ -186,7 +191,13 @@ class LazyGroup(_Shared, click.Group):
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         entry = self.lazy.get(cmd_name)
-        return None if entry is None else load(entry, f"{ctx.command_path} {cmd_name}")
+        if entry is None:
+            return None
+        path = f"{ctx.command_path} {cmd_name}"
+        found = load(entry, path)
+        if not isinstance(found, _Shared) and not ctx.resilient_parsing:  # It would not notice a flag before its name.
+            check_namespace(ctx, path)
+        return found
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from datetime import timedelta
 from typing import TYPE_CHECKING, Final
 
@@ -56,7 +56,8 @@ def locks_list(settings: Settings, arguments: tuple[str, ...]) -> None:
         try:
             names = finished(lock_names(kv.sender, *map(os.fsencode, arguments)))
         except PermissionDenied:
-            raise Failure('permission denied: use "raftkv locks list PREFIX" with keys that you may read') from None
+            advice = f'use "{settings.program} locks list PREFIX" with keys that you may read'
+            raise Failure(f"permission denied: {advice}") from None
         found = filter(None, (finished(read_lock(kv.sender, name)) for name in names))
         if is_json:
             for lock in found:
@@ -81,10 +82,11 @@ def locks_release(settings: Settings, arguments: tuple[str, ...]) -> None:
 
     with client_of(settings) as kv:
         lock = finished(read_lock(kv.sender, name))
-        if lock is None:
-            raise Failure(f'"{printable(arguments[0])}" is not held; "raftkv locks" lists the names')
-        holder = _chosen(lock, *arguments[1:])
-        if not finished(release(kv.sender, name, holder)):
+    if lock is None:
+        raise Failure(f'"{printable(arguments[0])}" is not held; "{settings.program} locks" lists the names')
+    holder = _chosen(lock, *arguments[1:])
+    with client_of(replace(settings, namespace="")) as whole:  # The holder's lease can have keys outside the namespace.
+        if not finished(release(whole.sender, os.fsencode(settings.namespace) + name, holder)):
             raise Failure(f'{_called(holder)} has just left "{printable(lock.name)}"; nothing was changed')
     if is_json:
         echo_json({"name": lock.name, "released": asdict(holder)})

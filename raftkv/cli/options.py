@@ -1,7 +1,7 @@
 """Global flags, the types of flag values, and `Settings`.
 
 A global flag such as --write-out is taken from the first of these that sets it: the arguments after the subcommand, the
-arguments before it, `$RAFTKV_WRITE_OUT`, `$ETCDCTL_WRITE_OUT`.
+arguments before it, `$RAFTKV_WRITE_OUT`, `$ETCDCTL_WRITE_OUT`. No variable sets --namespace.
 """
 
 from __future__ import annotations
@@ -138,6 +138,21 @@ class Endpoints(click.ParamType):  # type: ignore[type-arg]
         return endpoints  # The output shows the endpoints exactly as they were given.
 
 
+class Prefix(click.ParamType):  # type: ignore[type-arg]
+    """A namespace such as `shop/`."""
+
+    name = "prefix"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        from raftkv.net.namespace import namespace_of  # It imports protobuf, which is slow.
+
+        try:
+            namespace_of(value, "it")
+        except ConfigError as error:
+            self.fail(str(error), param, ctx)
+        return str(value)
+
+
 class Flag(click.Option):
     """A boolean flag with the hidden name `--no-flag`, to which `lazy.spell_out_flags` rewrites `--flag=false`."""
 
@@ -182,6 +197,11 @@ def given(ctx: click.Context) -> dict[str, Any]:
     return flags
 
 
+NAMESPACE = shared_option(
+    "--namespace", type=Prefix(), help="Prefix of all keys, such as shop/. Only for commands that use the store."
+)
+"""It is never read from the environment: on Kubernetes, `$RAFTKV_NAMESPACE` is a likely name for something else."""
+
 GLOBAL_OPTIONS: tuple[click.Option, ...] = (
     shared_option(
         "--endpoints",
@@ -189,6 +209,7 @@ GLOBAL_OPTIONS: tuple[click.Option, ...] = (
         multiple=True,
         help="Addresses of the servers, which are tried in turn.  [default: 127.0.0.1:2379]",
     ),
+    NAMESPACE,
     shared_option(
         "-w",
         "--write-out",
@@ -250,6 +271,7 @@ class Settings:
 
     Attributes:
         endpoints: one or more addresses such as `HOST:PORT`, with or without http:// or https://.
+        namespace: the prefix of all keys; empty: the whole store.
         write_out: output format, which is one of FORMATS.
         hex: whether to print the bytes of keys and values as `\xNN`.
         command_timeout: time limit of the command in seconds, for all endpoints together.
@@ -265,6 +287,7 @@ class Settings:
     """
 
     endpoints: tuple[str, ...] = ("127.0.0.1:2379",)
+    namespace: str = ""
     write_out: str = "simple"
     hex: bool = False
     command_timeout: float = 5.0
@@ -281,6 +304,13 @@ class Settings:
     auth_jwt_token: str = ""
     debug: bool = False
 
+    @property
+    def program(self) -> str:
+        """The beginning of a command line that a message suggests, so that it refers to the same keys."""
+        import shlex
+
+        return f"raftkv --namespace {shlex.quote(self.namespace)}" if self.namespace else "raftkv"
+
 
 def settings_of(ctx: click.Context) -> Settings:
     """Return the values of all global flags, from the command line, environment variables or the defaults.
@@ -294,7 +324,7 @@ def settings_of(ctx: click.Context) -> Settings:
         assert name is not None
         if name in given(ctx):
             values[name] = given(ctx)[name]
-        elif (found := _from_environment(parameter, ctx)) is not None:
+        elif parameter is not NAMESPACE and (found := _from_environment(parameter, ctx)) is not None:
             values[name] = found
     domain, *_ = [values.pop(name, None) for name in WITHOUT_EFFECT]
     if domain and "endpoints" not in values:

@@ -24,13 +24,15 @@ from raftkv.cli.tables import CELL_CHARACTERS_MAX, ROWS_AT_A_TIME, cut, echo_jso
 from raftkv.errors import PermissionDenied
 
 if TYPE_CHECKING:
-    from raftkv.client import JobInfo, JobQueue
+    from raftkv.client import Client, JobInfo, JobQueue
     from raftkv.client.scheduling.job_listing import JobState
     from raftkv.client.scheduling.queue_survey import QueueSummary
     from raftkv.client.scheduling.registry import StoredSchedule
 
 STATE: Final = OneOf("waiting", "running", "delayed", "failed")
 CONCURRENT_CHANGES: Final = 32
+SEARCHED_KEYS_MAX: Final = 50_000
+"""Finding the namespaces that have schedules reads all keys. This many take less than a second."""
 HOW_TO_FIND: Final = '"raftkv queue count" shows all queues that have jobs'
 
 COUNT_EXAMPLES = """
@@ -51,7 +53,7 @@ raftkv queue delete mails order-4711
 raftkv queue delete mails order-4711 --state failed     keeps a new job with the same ID
 raftkv queue delete mails --state failed
 """
-SCHEDULES_EXAMPLES = "raftkv queue schedules\n"
+SCHEDULES_EXAMPLES = "raftkv queue schedules\nraftkv --namespace shop/ queue schedules\n"
 
 queue = LazyGroup(
     "queue",
@@ -160,7 +162,7 @@ def queue_schedules(settings: Settings) -> None:
     """List the schedules of kv.every with their last and next run. A schedule without processes does not run.
 
     The next run is unknown for a schedule that only release 0.3 has run, and for a cron expression if the extra
-    `cron` is not installed here.
+    `cron` is not installed here. Among more than 50,000 keys, the schedules of a namespace need --namespace.
     """
     is_json = wants_json(settings)
 
@@ -168,13 +170,36 @@ def queue_schedules(settings: Settings) -> None:
     from raftkv.client.threads.forwarding import finished
 
     with client_of(settings) as kv:
-        schedules = finished(stored_schedules(kv.sender))
+        try:
+            schedules = finished(stored_schedules(kv.sender, _namespaces(kv)))
+        except PermissionDenied:
+            records = f"{settings.namespace}raftkv-schedules/ and {settings.namespace}schedules/"
+            advice = "" if settings.namespace else "; for an application in a namespace, pass --namespace"
+            raise Failure(f"permission denied: listing schedules needs read access to {records}{advice}") from None
     if is_json:
         for schedule in schedules:
             echo_json(asdict(schedule))
     else:
         headings = ("NAME", "FUNCTION", "PERIOD", "PROCESSES", "LAST RUN", "STATE", "NEXT RUN", "LAST SUCCESS")
         echo_table(headings, map(_schedule_row, schedules), "there are no schedules")
+
+
+def _namespaces(kv: Client) -> set[bytes]:
+    """Return the namespaces with schedules, if the user may read all keys, and that is quick."""
+    from raftkv.client.scheduling.queue_survey import search_keys
+    from raftkv.client.threads.forwarding import finished
+    from raftkv.pb.job_keys import namespaces_in
+
+    try:
+        if kv.count() <= SEARCHED_KEYS_MAX:
+            return finished(search_keys(kv.sender, namespaces_in))
+    except PermissionDenied:
+        return set()
+    if kv.sender.access.namespace is None:
+        click.echo(
+            "note: there are too many keys to search for namespaces; --namespace lists the schedules of one", err=True
+        )
+    return set()
 
 
 def _count_all(settings: Settings) -> None:
@@ -187,7 +212,9 @@ def _count_all(settings: Settings) -> None:
         try:
             queues = finished(survey(kv.sender))
         except PermissionDenied:
-            raise Failure("permission denied: finding all queues needs read access to all keys; name a queue") from None
+            raise Failure(
+                "permission denied: finding all queues needs read access to all keys; name a queue, or pass --namespace"
+            ) from None
     if is_json:
         for one in queues:
             echo_json(dict([("name", one.name), *one.counts.items()], oldest_waiting_s=one.oldest_waiting_s))

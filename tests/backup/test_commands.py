@@ -102,6 +102,8 @@ def test_revert_reads_compacted_keys_from_the_archive(caller: Caller, archive: A
 
     assert "use a backup: --from ARCHIVE" in at(caller, "revert", "--prefix", "b/", revision).err
     assert "60 deleted" in at(caller, "history", "--prefix", "b/").out
+    assert at(caller, "revert", "--namespace", "b/", "--prefix", "59", revision, "--from", archive, "--yes").code == 0
+    assert caller.call(paths.RANGE, key=b"b/", range_end=b"b0").kvs[0].key == b"b/59"
     assert at(caller, "revert", "--prefix", "b/", revision, "--from", archive, "--yes").code == 0
     assert values(caller, b"b/") == before
 

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import re
+import sys
 import threading
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from tests.docs.ground import ground_of
-from tests.docs.page import PRODUCTION, Block, Page, pages
+from tests.client.in_namespace import NAMESPACE, USER, enter_namespace, restrict
+from tests.docs.ground import OURS, Ground, ground_of
+from tests.docs.page import PRODUCTION, ROOT, Block, Page, pages
 from tests.docs.program import deadline, program, surroundings
 from tests.docs.shell import examples, matches, shell
 from tests.needs import require
+from tests.state.auth.signing_in import PASSWORD
 
 pytestmark = pytest.mark.long
 
@@ -20,8 +25,8 @@ DEADLINE_S = 150.0
 """For a whole page on a slow host; it only ends examples that never end."""
 
 
-def try_out(page: Page) -> None:
-    """Run the examples of a page in order.
+def try_out(page: Page, prepare: Callable[[Ground], None] = lambda _: None) -> None:
+    """Run the examples of a page in order, after `prepare`.
 
     Raises:
         AssertionError: a command does not do what is shown. Exceptions of Python examples are passed on.
@@ -35,6 +40,7 @@ def try_out(page: Page) -> None:
     with ExitStack() as stack:
         stack.enter_context(deadline(DEADLINE_S))
         ground = stack.enter_context(ground_of(page))
+        prepare(ground)
         environment = ground.environment
         stack.enter_context(surroundings(ground.directory, environment))
         python = stack.enter_context(program(page.name))
@@ -59,6 +65,37 @@ def written(directory: Path, *blocks: tuple[str, str]) -> Page:
     path = directory / "page.md"
     path.write_text("".join(f"```{language}\n{text}\n```\n" for language, text in blocks))
     return Page(path)
+
+
+@pytest.mark.parametrize(
+    ("name", "language"),
+    [
+        ("README.md", "python"),
+        ("docs/getting-started.md", "python"),
+        ("docs/python-client.md", "python"),
+        ("docs/jobs.md", "python"),
+        ("docs/everyday-data.md", "console"),
+    ],
+)
+def test_the_examples_for_applications_run_in_a_namespace_as_its_user(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, language: str
+) -> None:
+    def prepare(ground: Ground) -> None:
+        endpoint = ground.here("127.0.0.1:2379")
+        restrict(endpoint)
+        enter_namespace(monkeypatch, endpoint)
+        module = f"-m raftkv --namespace {NAMESPACE} --user {USER}:{PASSWORD.format(name=USER)}"
+        (ground.commands / "raftkv").write_text(OURS.format(python=sys.executable, module=module))
+
+    needs_root_or_is_about_namespaces = re.compile(r"\.snapshot\(|namespace[ =]")
+    texts = [
+        block.text.replace(" revert --prefix", f" --namespace {NAMESPACE} --user {USER} revert --prefix").rstrip()
+        for block in Page(ROOT / name).blocks
+        if block.language == language and not needs_root_or_is_about_namespaces.search(block.text)
+    ]
+    assert texts
+
+    try_out(written(tmp_path, *((language, text) for text in texts)), prepare)
 
 
 def test_python_and_shell_examples_of_a_page_share_a_store_and_a_directory(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from raftkv.server.metrics.names import HELP, OUR_HELP
 from tests.docs.page import ROOT, pages
 
 PYTHON_CLIENT = ROOT / "docs/python-client.md"
-METRIC = re.compile(r"^(?:etcd|grpc_server|raftkv(?!_(?:client|async_client|cluster|node)$))_\w+$")
+METRIC = re.compile(r"^(?:etcd|grpc_server|raftkv(?!_(?:client|async_client|cluster|namespace|node)$))_\w+$")
 """The exceptions are fixtures of pytest."""
 FOR_OURSELVES = {"inner"}
 

@@ -18,15 +18,18 @@ import click
 from raftkv.backup.revert import Plan, carry_out, keys_in, plan_revert
 from raftkv.cli import goformat
 from raftkv.cli.backup.common import confirm, steps_shown
-from raftkv.cli.clients import caller_of
+from raftkv.cli.clients import caller_of, namespace_of_settings
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.options import Settings, wants_json
 from raftkv.errors import Compacted
 from raftkv.pb import paths
 from raftkv.pb.mvcc_pb2 import KeyValue
+from raftkv.pb.rpc_pb2 import RangeRequest, RangeResponse
 
 if TYPE_CHECKING:
     from raftkv.net.caller import Caller
+    from raftkv.net.namespace import Namespace
+    from raftkv.state.machine import StateMachine
 
 SHOWN_MAX = 20
 """Number of keys that are shown before the confirmation. --dry-run shows all."""
@@ -58,7 +61,15 @@ def revert_prefix(
         if archive:
             cluster_id = caller.call(paths.RANGE, key=key or b"\0", count_only=True).header.cluster_id
             revision, plan = _plan_from_archive(
-                planner, key, revision or when, archive, key_file, timeline=timeline, cluster_id=cluster_id, force=force
+                planner,
+                namespace_of_settings(settings),
+                key,
+                revision or when,
+                archive,
+                key_file,
+                timeline=timeline,
+                cluster_id=cluster_id,
+                force=force,
             )
         else:
             assert revision is not None
@@ -98,6 +109,7 @@ def _plan_from_history(caller: Caller, planner: Planner, prefix: bytes, revision
 
 def _plan_from_archive(
     planner: Planner,
+    namespace: Namespace | None,
     prefix: bytes,
     when: int | str,
     address: str,
@@ -111,7 +123,6 @@ def _plan_from_archive(
     from raftkv.backup.plan import UnknownState, plan_for
     from raftkv.backup.replay import Target
     from raftkv.backup.times import parse_moment, shown
-    from raftkv.state.auth import THE_NODE
 
     target = Target(revision=when) if isinstance(when, int) else Target(time=parse_moment(when, time.time()))
     with (
@@ -129,8 +140,19 @@ def _plan_from_archive(
             reached = f"revision {replay.machine.revision}, with every write from before {shown(replay.complete_at)}"
             progress("", 0, 0)
             click.echo(f"read from the archive: {reached}", err=True)
-            earlier = keys_in(lambda request: replay.machine.range(request, THE_NODE), prefix, 0)
+            earlier = keys_in(partial(_read_restored, replay.machine, namespace), prefix, 0)
             return replay.machine.revision, planner(earlier)
+
+
+def _read_restored(machine: StateMachine, namespace: Namespace | None, request: RangeRequest) -> RangeResponse:
+    """An archive has the whole store, and is read without a channel that would translate the keys."""
+    from raftkv.state.auth import THE_NODE
+
+    if namespace is None:
+        return machine.range(request, THE_NODE)
+    stored = RangeRequest.FromString(namespace.request(paths.RANGE, request.SerializeToString()))
+    response = machine.range(stored, THE_NODE)
+    return RangeResponse.FromString(namespace.response(paths.RANGE, response.SerializeToString()))
 
 
 def _show(plan: Plan, revision: int, *, limit: int | None) -> None:

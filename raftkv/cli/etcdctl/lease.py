@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -65,6 +67,8 @@ def lease_revoke(settings: Settings, arguments: tuple[str, ...]) -> None:
 
     show = printer(settings, "lease_revoke")
     with _said("failed to revoke lease"):
+        if settings.namespace:
+            _check_inside(settings, lease_id)
         show(LeaseRevoked(lease=lease_id, response=call(settings, paths.LEASE_REVOKE, ID=lease_id)))
 
 
@@ -129,6 +133,14 @@ def renewed(caller: Caller, lease_id: int, expires_at: float) -> Any:
 def lease_list(settings: Settings) -> None:
     """List the IDs of all leases."""
     show_answer(settings, "lease_list", paths.LEASE_LEASES)
+
+
+def _check_inside(settings: Settings, lease_id: int) -> None:
+    """Raise Failure if the lease has keys outside the namespace, which its end would delete."""
+    keys = call(replace(settings, namespace=""), paths.LEASE_TIME_TO_LIVE, ID=lease_id, keys=True).keys
+    prefix = os.fsencode(settings.namespace)
+    if any(key == prefix or not key.startswith(prefix) for key in keys):
+        raise Failure(f"lease {lease_id:016x} has keys outside {settings.namespace}; revoke it without --namespace")
 
 
 def _lease_id(arguments: Sequence[str]) -> int:

@@ -82,7 +82,7 @@ def lock(settings: Settings, arguments: tuple[str, ...], ttl: int) -> None:
     """
     from raftkv.cli.printers import printer
 
-    if hint := _hint(arguments):
+    if hint := _hint(settings.program, arguments):
         click.echo(f'note: this takes a lock named "{arguments[0]}"; {hint}', err=True)
     show = printer(settings, "get")
     with client_of(settings) as client:
@@ -107,13 +107,13 @@ def lock(settings: Settings, arguments: tuple[str, ...], ttl: int) -> None:
             raise Failure("session expired")
 
 
-def _hint(arguments: Sequence[str]) -> str:
+def _hint(program: str, arguments: Sequence[str]) -> str:
     """Name the right command if a lock's name looks like a subcommand. Scripts may use such names, so it is no error."""
     match arguments:
         case ["list" | "ls"]:
-            return "`raftkv locks` lists locks"
+            return f"`{program} locks` lists locks"
         case ["release" | "unlock", name] if not shutil.which(name):
-            return f"`raftkv locks release {name}` frees a lock"
+            return f"`{program} locks release {name}` frees a lock"
     return ""
 
 

@@ -16,7 +16,7 @@ from raftkv.cli.clients import caller_of
 from raftkv.cli.etcdctl.txn import split_words
 from raftkv.cli.exits import AlreadyReported, Exit, Failure, bad_arguments
 from raftkv.cli.lazy import CliCommand
-from raftkv.cli.options import Integer, Settings, flag, settings_of
+from raftkv.cli.options import Integer, Settings, flag, given, settings_of
 from raftkv.pb import rpc_pb2
 from raftkv.pb.key_ranges import prefix_end
 
@@ -197,6 +197,8 @@ def _begin(settings: Settings, line: str, words: list[str], show: Show, watches:
         with watch.make_context("watch", words, help_option_names=[]) as ctx:
             options = dict(ctx.params)
             command = _command(ctx)
+            if "namespace" in given(ctx):
+                raise bad_arguments("--namespace applies to all watches; pass it before `watch -i`")
     except click.NoSuchOption as error:
         raise bad_arguments(f"unknown flag: {error.option_name}") from None
     except click.UsageError as error:

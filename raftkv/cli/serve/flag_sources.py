@@ -21,7 +21,7 @@ from typing import Any
 
 import click
 
-from raftkv.cli.options import GLOBAL_OPTIONS, Duration
+from raftkv.cli.options import GLOBAL_OPTIONS, NAMESPACE, Duration
 from raftkv.cli.serve.etcd_flags import Given, is_on
 from raftkv.cli.text_input import text_of
 from raftkv.errors import ConfigError
@@ -150,7 +150,9 @@ def from_environment(
         for name, option in options.items()
         if name.startswith("--") and not option.is_eager  # $ETCD_VERSION does not set the flag --version.
     }
-    of_commands = {f"RAFTKV_{option.name.upper()}" for option in GLOBAL_OPTIONS if option.name}
+    of_commands = {
+        f"RAFTKV_{option.name.upper()}" for option in GLOBAL_OPTIONS if option.name and option is not NAMESPACE
+    }
     environment = {name.removeprefix(_MARK): value for name, value in environment.items()}
     given: dict[click.Option, list[Given]] = {}
     notes = []

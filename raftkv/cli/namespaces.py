@@ -1,0 +1,24 @@
+"""Decides which commands take --namespace. Their connections translate the keys; see `raftkv.net.namespace`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import click
+
+from raftkv.cli.options import given
+
+FOLLOWING: Final = (
+    *("put", "get", "del", "ls", "txn", "watch", "history", "revert", "export", "import"),
+    *("lock", "locks", "elect", "queue", "lease grant", "lease keep-alive", "lease timetolive", "lease revoke"),
+)
+"""The commands and groups that work in a namespace. All others refuse the flag, so a new one cannot ignore it."""
+
+
+def check_namespace(ctx: click.Context, command_path: str) -> None:
+    """Raise UsageError if --namespace is given for a command, such as "raftkv backup run", that cannot follow it."""
+    name = command_path.partition(" ")[2]
+    if "namespace" in given(ctx) and name not in FOLLOWING and name.partition(" ")[0] not in FOLLOWING:
+        raise click.UsageError(
+            f'"{command_path}" cannot be limited to a namespace; --namespace is allowed for: {", ".join(FOLLOWING)}'
+        )
