@@ -36,7 +36,9 @@ def under_strace(command: list[str], *faults: str, log: str = "/dev/null") -> li
     """The command, run with these `inject=` expressions in all its threads from its first system call on."""
     calls = ",".join(fault.partition(":")[0] for fault in faults)
     injections = [word for fault in faults for word in ("-e", f"inject={fault}")]
-    return [require_strace(), "-f", "-qq", "--seccomp-bpf", "-o", log, "-e", f"trace={calls}", *injections, *command]
+    # The filter makes the other calls faster, but with it strace 6.1 injects no signal.
+    speed = [] if any(":signal=" in fault for fault in faults) else ["--seccomp-bpf"]
+    return [require_strace(), "-f", "-qq", *speed, "-o", log, "-e", f"trace={calls}", *injections, *command]
 
 
 class SlowDisk:
