@@ -36,6 +36,7 @@ from raftkv.node.membership.voter_keeper import VoterKeeper
 from raftkv.node.snapshots import empty_directory
 from raftkv.pb import paths, peer_pb2, store_pb2
 from raftkv.raft import Raft, RaftConfig
+from raftkv.server.background.corruption import check_data
 from raftkv.server.background.only_voter import STARTING, must_wait
 from raftkv.server.background.tasks import background_tasks, publish_member
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
@@ -250,7 +251,8 @@ class Server:
             roster=lambda: roster_of(self.node),
             lead=self._lead,
             rpcs=[
-                hash_rpc(partial(self._ask_service, paths.HASH_KV)),
+                hash_rpc("HashKV", partial(self._ask_service, paths.HASH_KV)),
+                hash_rpc("CheckData", partial(check_data, self.node)),
                 peer_rpc("TryTieBreaker", self._tie_breaker.try_record),
                 *(shared_rpc(path, self._ask_service) for path in self._shared_with_peers()),
             ],

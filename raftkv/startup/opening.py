@@ -10,6 +10,7 @@ from raftkv.config import DEFAULT_PEER_URL, ServerConfig
 from raftkv.errors import StorageError
 from raftkv.server import MakeAnswers, Server
 from raftkv.server.background.publish import with_current_host
+from raftkv.server.background.start_cache import discard_if_short
 from raftkv.server.membership import removed_error
 from raftkv.server.parts import Start
 from raftkv.startup.bootstrap import Origin, check_owner, correct_first_members, warn_of_other_members
@@ -18,6 +19,7 @@ from raftkv.startup.force_new_cluster import force_new_cluster
 from raftkv.startup.free_ports import with_known_peer_port
 from raftkv.startup.own_address import listened_urls, refuse_clone
 from raftkv.storage import DataDir
+from raftkv.storage.data_dir import STATE_DIRECTORY
 from raftkv.storage.refusal import recorded_refusal
 
 log = logging.getLogger("raftkv.server")
@@ -47,6 +49,7 @@ async def start_server(
 
 async def _start(server: Server, origin: Origin, data_lost: str, *, is_url_chosen: bool) -> None:
     config, tls = server.config, None if server.peer_tls is None else server.peer_tls.client_context
+    discard_if_short(config.data_dir / STATE_DIRECTORY)
     data_dir = DataDir.open(config.data_dir, create=origin.identity)
     server.take(data_dir)
     bootstrap = origin.bootstrap or correct_first_members(config, data_dir)

@@ -34,6 +34,7 @@ from raftkv.system.disk import NO_SPACE
 
 FORMAT: Final = 2
 """The newest format. A directory has format 1 until its database loses its index, which releases before 0.4 need."""
+STATE_DIRECTORY: Final = "state"
 FORMAT_FILE: Final = "raftkv.json"
 LOCK_FILE: Final = "LOCK"
 _TEMPORARY: Final = FORMAT_FILE + ".tmp"
@@ -114,7 +115,7 @@ class DataDir:
 
     @property
     def state_path(self) -> Path:
-        return self.path / "state"
+        return self.path / STATE_DIRECTORY
 
     @classmethod
     def open(

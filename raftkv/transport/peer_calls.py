@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from google.protobuf.message import DecodeError, Message
 
@@ -26,6 +26,7 @@ HASH_S: Final = 60.0
 
 LocalMethod = Callable[[str, Message, float], Awaitable[Any]]
 """Calls a client API method on this node, given its path, the request, and a timeout in seconds."""
+HashMethod = Literal["CheckData", "HashKV"]
 HashKV = Callable[[rpc_pb2.HashKVRequest, float], Awaitable[rpc_pb2.HashKVResponse]]
 
 
@@ -68,7 +69,7 @@ async def call_method(
 
 
 async def ask_for_hash(
-    address: str, revision: int, *, timeout_s: float, tls: ClientContext | None = None
+    address: str, revision: int, *, timeout_s: float, tls: ClientContext | None = None, method: HashMethod = "HashKV"
 ) -> rpc_pb2.HashKVResponse:
     """Return the hash of a member's data, to compare it with the hashes of other members.
 
@@ -77,7 +78,7 @@ async def ask_for_hash(
     """
     request = rpc_pb2.HashKVRequest(revision=revision)
     try:
-        response: rpc_pb2.HashKVResponse = await call_peer(address, "HashKV", request, timeout_s=timeout_s, tls=tls)
+        response: rpc_pb2.HashKVResponse = await call_peer(address, method, request, timeout_s=timeout_s, tls=tls)
     except PeerError as error:
         raise Unavailable(f"{address}: {error}", outcome=Outcome.NOT_APPLIED) from None
     return response
@@ -91,13 +92,13 @@ def peer_rpc(name: str, serve: Callable[[Any, Call], Awaitable[Message]]) -> Rpc
     return _rpc(PEER[name], serve)
 
 
-def hash_rpc(hash_kv: HashKV) -> Rpc:
-    """Return the `Rpc` for HashKV, which the leader calls to compare the data of the members."""
+def hash_rpc(method: HashMethod, hash_kv: HashKV) -> Rpc:
+    """Return the `Rpc` for a method that the leader calls to compare the data of the members."""
 
     async def serve(request: rpc_pb2.HashKVRequest, call: Call) -> rpc_pb2.HashKVResponse:
         return await hash_kv(request, remaining_s(call, HASH_S))
 
-    return peer_rpc("HashKV", serve)
+    return peer_rpc(method, serve)
 
 
 def shared_rpc(path: str, local: LocalMethod) -> Rpc:

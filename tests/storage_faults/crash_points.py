@@ -11,6 +11,7 @@ import argparse
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -18,20 +19,27 @@ import time
 from collections import Counter
 from pathlib import Path
 
+from raftkv.state.mvcc.start_cache import CACHE_FILE, DRAFT_FILE
 from tests.rigs.strace import under_strace
 from tests.storage_faults import driver
 
 CALLS = ("write", "pwrite64", "fdatasync", "fsync", "rename", "unlink", "ftruncate", "truncate", "fallocate", "mkdir")
 
 
-def attempt(directory: Path, *faults: str, log: str = "/dev/null") -> tuple[list[tuple[str, int]], int, str]:
+RENEWAL_POINTS = [(call, number) for call in ("write", "fsync") for number in (1, 2)]
+"""The calls of the child process that writes the start cache."""
+
+
+def attempt(
+    directory: Path, *faults: str, log: str = "/dev/null", only_at: Path | None = None
+) -> tuple[list[tuple[str, int]], int, str]:
     """Run the driver. Returns its promises, its exit status, and its last line on stderr."""
     reading, writing = os.pipe()
     command = [sys.executable, "-m", "tests.storage_faults.driver", str(directory), str(writing)]
+    strace, *arguments = under_strace(command, *faults, log=log)
+    command = [strace, *(() if only_at is None else ("-P", str(only_at))), *arguments]
     with open(reading) as reports:
-        done = subprocess.run(
-            under_strace(command, *faults, log=log), pass_fds=[writing], stderr=subprocess.PIPE, text=True, check=False
-        )
+        done = subprocess.run(command, pass_fds=[writing], stderr=subprocess.PIPE, text=True, check=False)
         os.close(writing)
         promised = [(line.split()[0], int(line.split()[1])) for line in reports if line.endswith("\n")]
     said = done.stderr.strip().splitlines() or [""]
@@ -44,23 +52,35 @@ def run(directory: Path, *faults: str, log: str = "/dev/null") -> list[tuple[str
 
 
 def count_calls(directory: Path) -> Counter[str]:
-    """How often a complete run makes each of the calls. It must make every promise."""
+    """How often a complete run makes each of the calls on its main thread. It must make every promise."""
     log = directory.parent / "calls"
     driver.donate(Path(f"{directory}.donated"))
     promised = run(directory, *(f"{call}:delay_exit=0" for call in CALLS), log=str(log))
     assert promised[-1] == ("reset", driver.INSTALLED_INDEX), promised
     driver.check(directory, promised)
-    words = [line.split(maxsplit=1)[1] for line in log.read_text().splitlines()]
+    lines = [line.split(maxsplit=1) for line in log.read_text().splitlines()]
+    main_thread = next(thread for thread, word in lines if word.startswith("fdatasync("))
+    words = [word for thread, word in lines if thread == main_thread]
     return Counter(word.partition("(")[0] for word in words if "(" in word and not word.startswith("<"))
 
 
 def crash_at(directory: Path, donated: Path, call: str, number: int) -> int:
     """Crash once and check the data. Returns the number of promises."""
     shutil.copyfile(donated, f"{directory}.donated")
-    promised = run(directory, f"{call}:signal=KILL:when={number}")
+    promised, status, said = attempt(directory, f"{call}:signal=KILL:when={number}")
+    assert status == -signal.SIGKILL, f"the driver was not killed, but ended with {status}: {said}"
     driver.check(directory, promised)
     driver.check(directory, promised)  # Recovered data must survive the next start.
     return len(promised)
+
+
+def fail_renewal(directory: Path, fault: str) -> None:
+    """Inject a fault into the draft of the start cache. The driver must go on, and leave neither a draft nor a cache."""
+    promised, status, said = attempt(directory, fault, only_at=directory / "state" / DRAFT_FILE)
+    assert (status, promised[-1][0]) == (0, "snapshot"), said
+    assert said.startswith(driver.NOT_RENEWED), said
+    assert not list(directory.glob(f"state/{CACHE_FILE}*"))
+    driver.check(directory, promised)
 
 
 def crash_points(parent: Path, *, every: int) -> dict[str, list[int]]:
@@ -96,6 +116,9 @@ def main() -> int:
                 shutil.rmtree(directory, ignore_errors=True)
                 tried += 1
                 print(f"\r{tried} of {total} crash points, {len(failures)} failures", end="", flush=True)  # noqa: T201
+        for call, number in RENEWAL_POINTS:
+            fail_renewal(parent / f"renewal-{call}{number}", f"{call}:signal=KILL:when={number}")
+            tried += 1
     summary = {"tried": tried, "failures": failures, "seconds": round(time.monotonic() - began, 1)}
     summary["points"] = {call: len(numbers) for call, numbers in points.items()}
     arguments.output.mkdir(parents=True, exist_ok=True)

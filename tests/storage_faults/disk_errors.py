@@ -3,7 +3,8 @@
     python -m tests.storage_faults.disk_errors [--every K]         (make disk-errors)
 
 First `driver.py`, whose single thread makes every disk call of a node: at each N it must end with a clear error, and
-its earlier promises must hold. Then a real node in a cluster of one: at each N, counted in every thread, it must stop
+its earlier promises must hold. A failed write of the start cache must not end it.
+Then a real node in a cluster of one: at each N, counted in every thread, it must stop
 with one line, and after a restart on a healthy disk every acknowledged write must be there.
 """
 
@@ -25,7 +26,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.traffic import Traffic
 from raftkv.system import logs
 from tests.storage_faults import driver
-from tests.storage_faults.crash_points import attempt, count_calls
+from tests.storage_faults.crash_points import RENEWAL_POINTS, attempt, count_calls, fail_renewal
 from tests.storage_faults.faulty_serve import COMMAND, faults_path
 from tests.storage_faults.support import has_ended, last_word
 from tests.support import wait_for
@@ -124,7 +125,7 @@ def main() -> int:
     parser.add_argument("--output", type=Path, default=Path(".raftkv/disk-errors"), help="folder of the summary")
     arguments = parser.parse_args()
     summary, began = Summary(), time.monotonic()
-    tried: dict[str, Counter[str]] = {"driver": Counter(), "node": Counter()}
+    tried: dict[str, Counter[str]] = {"driver": Counter(), "cache": Counter(), "node": Counter()}
     try:
         with tempfile.TemporaryDirectory(prefix="raftkv-errors-") as name:
             for who, call, number, failure in everything(Path(name), every=arguments.every, summary=summary):
@@ -155,6 +156,9 @@ def everything(parent: Path, *, every: int, summary: Summary) -> Iterator[tuple[
             failure = f"{type(error).__name__}: {error}"
         shutil.rmtree(directory, ignore_errors=True)
         yield "driver", call, number, failure
+    for call, number in RENEWAL_POINTS:
+        fail_renewal(parent / f"renewal-{call}{number}", fault(call, number))
+        yield "cache", call, number, None
     with LocalCluster.create(
         parent / "cluster", nodes=1, proxy=False, command=COMMAND, flags=FLAGS, with_reaper=True
     ) as cluster:

@@ -1,7 +1,7 @@
 """The data directory of a stopped member of a real cluster, with every kind of file and page.
 
-Files that do not exist by themselves are added: a snapshot in transfer, one that was being installed, and a complete
-one.
+Files that do not exist by themselves are added: a start cache, a snapshot in transfer, one that was being installed,
+and a complete one.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pathlib import Path
 
 import raftkv
 from raftkv.lab.cluster import LocalCluster
-from raftkv.state.machine import StateMachine
+from raftkv.state.machine import StateMachine, StoreLimits
 from tests.failover.load import nodes_agree
 from tests.storage_faults.small_serve import COMMAND
 
@@ -37,7 +37,7 @@ def make_member(parent: Path, *, seed: int = 1) -> Path:
         member = cluster.data_path(MEMBER)
         pristine = parent / "member"
         copy_tree(member, pristine)
-    add_snapshots(pristine)
+    add_other_files(pristine)
     if not any((pristine / "wal").glob("*.spare")):  # The log has not dropped a segment, or has just reused it.
         copy_file(min((pristine / "wal").glob("*.wal")), pristine / "wal" / "0000000000000000.spare")
     return pristine
@@ -66,8 +66,13 @@ def fill(cluster: LocalCluster, rng: random.Random) -> None:
                 cluster.restart(MEMBER)
 
 
-def add_snapshots(pristine: Path) -> None:
-    machine = StateMachine.open(pristine / "state")
+def add_other_files(pristine: Path) -> None:
+    machine = StateMachine.open(pristine / "state", limits=StoreLimits(cache_records_min=1))
+    while machine.upkeep.do_some():
+        pass
+    renew = machine.prepare_start_cache()
+    assert renew is not None
+    renew()
     machine.prepare_snapshot()(pristine / SEALED)
     machine.close()
     sealed = (pristine / SEALED).read_bytes()

@@ -3,8 +3,8 @@
     python -m tests.storage_faults.driver DIRECTORY DESCRIPTOR
 
 Creates or opens the data directory. Then follow elections (term and vote), appends, applied entries, commits,
-compactions, the move of the index, a snapshot that is made and one that is installed, and records of peers. After each promise it writes a
-line to the descriptor. `check` tests whether a directory has everything that was promised.
+compactions, the move of the index, a start cache, a snapshot that is made and one that is installed, and records of
+peers. After each promise it writes a line to the descriptor. `check` tests whether a directory has everything that was promised.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from raftkv.errors import StorageError
 from raftkv.node import recover_raft
 from raftkv.raft import Raft, RaftConfig
 from raftkv.raft.ready import Save
@@ -27,6 +28,7 @@ ME = Identity(cluster_id=0xC1, member_id=1, name="n1")
 SMALL = WalOptions(segment_bytes=4096)
 TERMS, ENTRIES_A_TERM = 3, 6
 INSTALLED_INDEX = 200
+NOT_RENEWED = "the cache is not renewed"
 
 
 def entry(index: int, term: int) -> Entry:
@@ -47,7 +49,8 @@ def drive(directory: Path, tell: int) -> None:
 
     data = DataDir.open(directory, create=ME, wal_options=SMALL)
     promise("incarnation", data.incarnation)
-    machine = open_machine(data.state_path, memory_index_from=1, compact_records=2, on_memory_index=data.raise_format)
+    limits = {"memory_index_from": 1, "compact_records": 2, "cache_records_min": 1}
+    machine = open_machine(data.state_path, on_memory_index=data.raise_format, **limits)
     wal, _ = Wal.open(data.wal_path, options=SMALL)
     peers = PeerRecords(data.path)
     for term in range(1, TERMS + 1):
@@ -67,6 +70,12 @@ def drive(directory: Path, tell: int) -> None:
             wal.compact(SnapshotMeta(first, term, BOOTSTRAP.membership))
         peers.record_identity(2, DataMark(7, term, term))
         promise("peer", term)
+    renew = machine.prepare_start_cache()
+    assert renew is not None
+    try:
+        renew()
+    except StorageError as error:  # A node goes on, too.
+        print(f"{NOT_RENEWED}: {error}", file=sys.stderr)  # noqa: T201
     machine.prepare_snapshot()(directory / "made.snapshot")
     promise("snapshot", machine.applied_index)
     donated = Path(f"{directory}.donated")

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from raftkv.state.mvcc.lmdb_file import PageFile
+from raftkv.state.mvcc.start_cache import read_cache
 from raftkv.storage import format as fmt
 from tests.storage_faults.donor import SEALED
 
@@ -43,6 +44,9 @@ def places_of(member: Path) -> list[Place]:
     for path in sorted((member / "wal").iterdir()):
         places += _log_places(member, path)
     places += _state_places(member)
+    cache = read_cache(member / "state")
+    name, border = str(cache.path.relative_to(member)), cache.index.size_bytes
+    places += Place("cached index", name, 0, border), Place("cached groups", name, border, cache.path.stat().st_size)
     assert all(place.begin < place.end for place in places), places
     return places
 

@@ -20,11 +20,12 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from raftkv.lab.cluster import LocalCluster
+from raftkv.lab.cluster import SERVE, LocalCluster
 from raftkv.lab.drill.traffic import Traffic
 from raftkv.lab.errors import LabError
 from tests.failover.load import load, write
 from tests.rigs.disks import Disk, disks_at, missing_for_disks
+from tests.storage_faults import caching_serve
 
 NODES = 3
 VICTIMS = {"one": 1, "majority": 2, "all": 3}
@@ -32,6 +33,8 @@ CUTS_PER_LIFE = 20
 WRITES_BEFORE_CUT = (20, 400)
 FLAGS = ("--snapshot-count", "500")
 """The log keeps few entries, so that compactions and snapshots happen between the cuts."""
+CACHE_FLAGS = ("--watchdog-disk-free", str(1 << 20))
+"""The small disks then have room for a cache."""
 
 
 @dataclass
@@ -39,6 +42,7 @@ class Summary:
     cuts: dict[str, int] = field(default_factory=lambda: dict.fromkeys(VICTIMS, 0))
     acknowledged: int = 0
     unknown: int = 0
+    starts_with_cache: int = 0
     seconds: float = 0.0
     seed: int = 0
     failure: str | None = None
@@ -66,13 +70,26 @@ def cut(cluster: LocalCluster, disks: dict[str, Disk], victims: list[str]) -> No
         disks[name].mount()
 
 
-def live(directory: Path, kinds: list[str], rng: random.Random, summary: Summary, *, progress: bool = False) -> None:
-    """Run one cluster with a cut of each of these kinds."""
-    cluster = LocalCluster.create(directory / "cluster", nodes=NODES, proxy=False, flags=FLAGS, with_reaper=True)
+def live(
+    directory: Path,
+    kinds: list[str],
+    rng: random.Random,
+    summary: Summary,
+    *,
+    progress: bool = False,
+    with_cache: bool = False,
+) -> None:
+    """Run one cluster with a cut of each of these kinds. `with_cache` lets its members renew start caches meanwhile."""
+    command, flags = (caching_serve.COMMAND, FLAGS + CACHE_FLAGS) if with_cache else (SERVE, FLAGS)
+    cluster = LocalCluster.create(
+        directory / "cluster", nodes=NODES, proxy=False, command=command, flags=flags, with_reaper=True
+    )
     names = cluster.names
     with disks_at([cluster.data_path(name) for name in names], directory / "images") as mounted, cluster:
         disks = dict(zip(names, mounted, strict=True))
         cluster.up()
+        if with_cache:
+            caching_serve.fill_until_cached(cluster)
         with load(cluster) as traffic:
             for kind in kinds:
                 write(traffic, rng.randint(*WRITES_BEFORE_CUT))
@@ -85,6 +102,7 @@ def live(directory: Path, kinds: list[str], rng: random.Random, summary: Summary
                     tell(summary, traffic)
         summary.acknowledged += traffic.counts.acknowledged
         summary.unknown += traffic.counts.unknown
+        summary.starts_with_cache += sum(cluster.log_path(name).read_text().count(caching_serve.USED) for name in names)
 
 
 def tell(summary: Summary, traffic: Traffic) -> None:
@@ -107,7 +125,7 @@ def main() -> int:
         while (left := arguments.cuts - sum(summary.cuts.values())) > 0:
             kinds = [rng.choice(list(VICTIMS)) for _ in range(min(left, CUTS_PER_LIFE))]
             with tempfile.TemporaryDirectory(prefix="raftkv-power-") as directory:
-                live(Path(directory), kinds, rng, summary, progress=True)
+                live(Path(directory), kinds, rng, summary, progress=True, with_cache=True)
     except Exception as error:
         summary.failure = f"{type(error).__name__}: {error}"
         raise

@@ -4,11 +4,14 @@ thousands.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from raftkv.state.machine import StateMachine
+from tests.storage_faults import caching_serve
 from tests.storage_faults.damage import SCRATCH_PREFIX, Summary, run
 from tests.storage_faults.donor import make_member
 from tests.storage_faults.places import places_of
@@ -16,7 +19,7 @@ from tests.support import memory_directory
 
 pytestmark = pytest.mark.long
 
-FLIPS, TRUNCATIONS = 168, 63
+FLIPS, TRUNCATIONS = 184, 69
 
 USED = (
     *("identity", "peers", "log: header", "log: head", "log: middle", "log: tail", "log: hard state"),
@@ -27,6 +30,7 @@ LITTLE_USED = ("LMDB meta page 0", "LMDB meta page 1", "LMDB branch page")
 UNUSED = (
     *("lock", "LMDB lock", "flight record", "snapshot in flight", "snapshot half swapped in"),
     *("log: unused", "spare segment", "LMDB free page", "LMDB beyond the end"),
+    *("cached index", "cached groups"),
 )
 
 
@@ -43,6 +47,14 @@ def member(scratch: Path) -> Path:
 
 def test_the_damaged_member_has_every_kind_of_file_and_page(member: Path) -> None:
     assert {place.kind for place in places_of(member)} == {*USED, *LITTLE_USED, *UNUSED}
+
+
+def test_the_undamaged_member_starts_from_its_cache(member: Path, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO)
+
+    StateMachine.open(member / "state").close()
+
+    assert caching_serve.USED in caplog.text
 
 
 def test_damage_is_reported_with_the_file_or_changes_no_data(member: Path, scratch: Path) -> None:

@@ -115,6 +115,7 @@ _ROWS: Final[Mapping[str, Mapping[str, Access]]] = {
         "Meet": _MEMBERS,
         "ChangeMembers": _MEMBERS,
         "HashKV": _MEMBERS,
+        "CheckData": _MEMBERS,
         "TryTieBreaker": _MEMBERS,
     },
     "grpc.health.v1.Health": {"Check": Access.ANYBODY, "List": Access.ANYBODY, "Watch": Access.ANYBODY},

@@ -1,10 +1,13 @@
 """The leader regularly compares the data of all members, and raises the alarm CORRUPT for members whose data differs.
 
-    leader ── a revision that every member has or will have soon ──► each member: HashKV at that revision
+    leader ── a revision that every member has or will have soon ──► each member: CheckData at that revision
            ◄── hash and compact revision, or: a stored value is damaged ──
                      │
                      ▼
              members that differ from the majority get the alarm.
+
+If the hashes differ, or a member's release lacks CheckData, the round is repeated with HashKV. That is slower, but has
+the same number in all releases, and also finds a member whose index does not match its values.
 
 A hash counts as correct if a quorum of the voters has it. If the hashes differ and none has a quorum, every compared
 member gets the alarm. It ends when the member is replaced, has the correct hash in a later round, or is disarmed.
@@ -13,7 +16,7 @@ While the voters without an alarm form a quorum, they go on serving, and only th
 (`outvoted.py`). Otherwise, all members refuse writes, as in etcd.
 
 A member is left out of a round if it does not respond, does not apply the revision in time, or has compacted further
-than the leader.
+than the leader. The leader then logs a warning.
 """
 
 from __future__ import annotations
@@ -24,21 +27,22 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass
 
-from raftkv.errors import DataLoss, FutureRevision, RequestError
+from raftkv.errors import CORRUPT, Code, CorruptionError, DataLoss, FutureRevision, RequestError
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.quorum import has_quorum
 from raftkv.raft.types import Membership, NodeId
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.responses import submit_command
+from raftkv.server.calls.responses import header, submit_command
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import Alarms
+from raftkv.transport.peer_calls import HashMethod
 
 log = logging.getLogger("raftkv.server")
 
 ANSWER_S = 120.0
-"""Time limit for a member to compute the hash of its data. Hashing a million keys takes 2 s."""
+"""Time limit for a member to compute the hash of its data. HashKV takes about 4 s for a million versions."""
 ASK_AGAIN_S = 0.2
 CATCH_UP_S = 10.0
 """Time for a slow member to reach the revision at which the members' data is compared."""
@@ -60,9 +64,31 @@ class Damaged:
     """A member's report that its stored data is damaged."""
 
 
-Finding = Hash | Damaged
-Ask = Callable[[NodeId, int, float], Awaitable[rpc_pb2.HashKVResponse]]
-"""Asks a member for the hash of its data at a revision, with a time limit in seconds (RPC HashKV)."""
+@dataclass(frozen=True, slots=True)
+class LeftOut:
+    """The reason why a member has given no hash."""
+
+    reason: str
+    lacks_method: bool = False
+
+
+Finding = Hash | Damaged | LeftOut
+Ask = Callable[[NodeId, int, float, HashMethod], Awaitable[rpc_pb2.HashKVResponse]]
+"""Asks a member for the hash of its data at a revision, with a time limit in seconds."""
+
+
+async def check_data(node: Node, request: rpc_pb2.HashKVRequest, timeout_s: float) -> rpc_pb2.HashKVResponse:
+    """Serve the method CheckData. Raises DataLoss if this member's data is damaged."""
+    try:
+        found = await node.check_data(request.revision, timeout_s=timeout_s)
+    except CorruptionError:
+        raise DataLoss(CORRUPT) from None
+    return rpc_pb2.HashKVResponse(
+        header=header(node, found.revision),
+        hash=found.hash,
+        compact_revision=found.compact_revision,
+        hash_revision=found.revision,
+    )
 
 
 def outvoted(alarms: Alarms, membership: Membership, *, by: Collection[NodeId] | None = None) -> set[NodeId]:
@@ -90,17 +116,24 @@ def confirmed(findings: Mapping[NodeId, Finding], membership: Membership) -> set
 def suspects(findings: Mapping[NodeId, Finding], membership: Membership) -> set[NodeId]:
     """Return the members whose data might be wrong."""
     damaged = {node for node, finding in findings.items() if isinstance(finding, Damaged)}
-    hashes = {node: finding for node, finding in findings.items() if isinstance(finding, Hash)}
-    if not hashes:
-        return damaged
-    # Group the hashes by revision and compact revision, and compare the hashes within the largest group. If several
-    # groups of hashes are equally large, use the group with the highest revision.
-    sizes = Counter(found.at for found in hashes.values())
-    place = max(sizes, key=lambda at: (sizes[at], at))
-    compared = {node: found.number for node, found in hashes.items() if found.at == place}
-    if len(set(compared.values())) == 1:
+    compared = _comparable(findings)
+    if len(set(compared.values())) <= 1:
         return damaged
     return damaged | (compared.keys() - confirmed(findings, membership))
+
+
+def _comparable(findings: Mapping[NodeId, Finding]) -> dict[NodeId, Hash]:
+    """Return the largest group of hashes with the same revision and compact revision; of several, the latest."""
+    hashes = {node: finding for node, finding in findings.items() if isinstance(finding, Hash)}
+    sizes = Counter(found.at for found in hashes.values())
+    place = max(sizes, key=lambda at: (sizes[at], at), default=None)
+    return {node: found for node, found in hashes.items() if found.at == place}
+
+
+def _is_conclusive(findings: Mapping[NodeId, Finding]) -> bool:
+    """Return whether a round of CheckData needs no round of HashKV."""
+    has_old_release = any(isinstance(one, LeftOut) and one.lacks_method for one in findings.values())
+    return not has_old_release and len(set(_comparable(findings).values())) <= 1
 
 
 class CorruptionCheck:
@@ -131,14 +164,12 @@ class CorruptionCheck:
         Raises:
             RequestError: the current revision is unknown, or the alarm cannot be raised.
         """
-        revision, compact_revision, alarms = await self._node.read(
-            lambda machine: (machine.revision, machine.compact_revision, machine.records.alarms), timeout_s=CATCH_UP_S
-        )
-        if revision <= compact_revision:
-            revision = 0  # Releases before 0.5 reject the number of the compact revision, but accept 0.
-        members = [member.ID for member in self._node.members]
-        answers = await asyncio.gather(*(self._find(member, revision) for member in members))
-        findings = {member: found for member, found in zip(members, answers, strict=True) if found is not None}
+        alarms = await self._node.read(lambda machine: machine.records.alarms, timeout_s=CATCH_UP_S)
+        findings = await self._round("CheckData")
+        if not _is_conclusive(findings):
+            damaged = {member: one for member, one in findings.items() if isinstance(one, Damaged)}
+            findings = await self._round("HashKV") | damaged
+        self._warn_of_left_out(findings)
         found = suspects(findings, self._node.raft.membership)
         for member in sorted(found):
             log.critical("the data of %s differs from that of the other members", self._node.name_of(member))
@@ -150,27 +181,43 @@ class CorruptionCheck:
                 await self._change_alarm(alarm.member, rpc_pb2.AlarmRequest.DEACTIVATE)
         return found
 
+    async def _round(self, method: HashMethod) -> dict[NodeId, Finding]:
+        revision, compact_revision = await self._node.read(
+            lambda machine: (machine.revision, machine.compact_revision), timeout_s=CATCH_UP_S
+        )
+        if revision <= compact_revision:
+            revision = 0  # Releases before 0.5 reject the number of the compact revision, but accept 0.
+        members = [member.ID for member in self._node.members]
+        answers = await asyncio.gather(*(self._find(member, revision, method) for member in members))
+        return dict(zip(members, answers, strict=True))
+
+    def _warn_of_left_out(self, findings: Mapping[NodeId, Finding]) -> None:
+        compared = _comparable(findings)
+        for member, found in findings.items():
+            if member not in compared and not isinstance(found, Damaged):
+                reason = found.reason if isinstance(found, LeftOut) else "it is at another revision or compact revision"
+                log.warning("the data of %s was not compared: %s", self._node.name_of(member), reason)
+
     async def _change_alarm(self, member: NodeId, action: rpc_pb2.AlarmRequest.AlarmAction) -> None:
         request = rpc_pb2.AlarmRequest(action=action, memberID=member, alarm=rpc_pb2.CORRUPT)
         command = store_pb2.Command(alarm=store_pb2.AlarmChange(request=request, by_itself=True))
         await submit_command(self._node, command, Context(THE_NODE, CHANGE_S))
 
-    async def _find(self, member: NodeId, revision: int) -> Finding | None:
-        """Return a member's hash, `Damaged` if it has found damage, or None if it cannot be compared now."""
+    async def _find(self, member: NodeId, revision: int, method: HashMethod) -> Finding:
         loop = asyncio.get_running_loop()
         give_up_at = loop.time() + CATCH_UP_S
         while True:
             try:
-                response = await self._ask(member, revision, ANSWER_S)
+                response = await self._ask(member, revision, ANSWER_S, method)
             except DataLoss:
                 return Damaged()
             except FutureRevision:
                 if loop.time() > give_up_at:
-                    return None
+                    return LeftOut(f"it has not reached revision {revision} within {CATCH_UP_S:g} s")
                 await asyncio.sleep(ASK_AGAIN_S)
             except RequestError as error:
-                log.debug("%s is not compared: %s", self._node.name_of(member), error)
-                return None
+                return LeftOut(str(error), lacks_method=error.code is Code.UNIMPLEMENTED)
             else:
-                is_it = response.header.member_id == member and response.header.cluster_id == self._node.cluster_id
-                return Hash(response.hash, (response.hash_revision, response.compact_revision)) if is_it else None
+                if (response.header.member_id, response.header.cluster_id) != (member, self._node.cluster_id):
+                    return LeftOut("another node has responded at its address")
+                return Hash(response.hash, (response.hash_revision, response.compact_revision))

@@ -11,11 +11,12 @@ from raftkv.errors import NO_LEADER, Outcome, Unavailable
 from raftkv.pb import paths, rpc_pb2
 from raftkv.raft.types import NodeId
 from raftkv.server.background.compaction import keep_compacting
-from raftkv.server.background.corruption import CorruptionCheck
+from raftkv.server.background.corruption import CorruptionCheck, check_data
 from raftkv.server.background.only_voter import confirm_only_voter
 from raftkv.server.background.outvoted import leave_when_outvoted, withdraw_while_outvoted
 from raftkv.server.background.publish import publish, publish_peer_urls, with_current_host
 from raftkv.server.background.settings import set_first
+from raftkv.server.background.start_cache import CacheKeeper
 from raftkv.server.background.tokens import tell_of_tokens
 from raftkv.server.membership import (
     connected_peers,
@@ -25,7 +26,7 @@ from raftkv.server.services.all_services import AllServices
 from raftkv.state.auth.tokens import USES_TOLD_IN_A_TTL
 from raftkv.system.allocator import keep_giving_back
 from raftkv.system.disk import PinnedDirectory
-from raftkv.transport.peer_calls import ask_for_hash
+from raftkv.transport.peer_calls import HashMethod, ask_for_hash
 
 PINNED_LOOK_S = 0.5
 
@@ -78,6 +79,9 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     yield "withdrawal", withdraw_while_outvoted(node, lambda: machine.records.alarms, services.withhold_data)
     yield "compaction", keep_compacting(node, machine, parts.profiles, parts.growth)
     yield "freeing", services.space.keep_freeing()
+    cache = CacheKeeper(node, machine, parts.space, free_bytes_min=config.watchdog_disk_free_bytes)
+    yield "start-cache", cache.keep_current()
+    yield "start-cache-room", cache.keep_room()
 
 
 def _all_connected(parts: Parts) -> bool:
@@ -99,13 +103,15 @@ async def _watch_directory(directory: PinnedDirectory) -> None:
 
 
 async def _hash_of(
-    parts: Parts, services: AllServices, member: NodeId, revision: int, timeout_s: float
+    parts: Parts, services: AllServices, member: NodeId, revision: int, timeout_s: float, method: HashMethod
 ) -> rpc_pb2.HashKVResponse:
     """Ask a member, which might be this node, for the hash of its data."""
     if member == parts.node.raft.node_id:
         request = rpc_pb2.HashKVRequest(revision=revision)
+        if method == "CheckData":
+            return await check_data(parts.node, request, timeout_s)
         return cast(rpc_pb2.HashKVResponse, await services.dispatch.ask(paths.HASH_KV, request, timeout_s=timeout_s))
     address = parts.transport.addresses().get(member)
     if address is None:
         raise Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
-    return await ask_for_hash(address, revision, timeout_s=timeout_s, tls=parts.transport.client_context)
+    return await ask_for_hash(address, revision, timeout_s=timeout_s, tls=parts.transport.client_context, method=method)

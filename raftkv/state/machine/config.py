@@ -41,5 +41,7 @@ class StoreLimits:
     """
     compact_records: int = 100
     """Records per slice of compaction, which takes about 1 ms. A request might have to wait that long."""
+    cache_records_min: int = 200_000
+    """A store with this many records, whose start takes over a second, gets a cache and is checked by a child process."""
     memory_index_from: int = MEMORY_INDEX
     """The cluster version at which the index moves into memory."""

@@ -30,6 +30,7 @@ from raftkv.errors import CorruptionError
 from raftkv.raft.types import SnapshotMeta
 from raftkv.state.mvcc.checking import check_state
 from raftkv.state.mvcc.environment import DATA_FILE, Environment, Reader
+from raftkv.state.mvcc.start_cache import CACHE_FILE, DRAFT_FILE, discard
 from raftkv.system.disk import disk_errors, sync_directory
 from raftkv.wire import decode_snapshot_meta, encode_snapshot_meta
 
@@ -232,13 +233,17 @@ def swap_in(state: Path) -> None:
     """Replace the data file by the one that `stage` or `stage_copy` has prepared. This process must have closed the
     state. Another process that has the old file open, such as a backup, can continue to read it.
     """
+    discard(state / CACHE_FILE)  # All pages move, and it has the names of deleted keys.
     with disk_errors(f"cannot install a snapshot in {state}"):
         (state / INCOMING_FILE).replace(state / DATA_FILE)
         sync_directory(state)
 
 
 def discard_staged(state: Path) -> None:
-    """Delete the staged file that remains if the process crashes after `stage` and before `swap_in`."""
+    """Delete the staged file that remains if the process crashes after `stage` and before `swap_in`, and the draft
+    of a cache.
+    """
+    discard(state / DRAFT_FILE)
     with suppress(FileNotFoundError):
         (state / INCOMING_FILE).unlink()
 

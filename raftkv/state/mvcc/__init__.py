@@ -51,11 +51,15 @@ uncommitted ones.
     deferred_deletions  large deletions that are written in slices
     responses       responses to writes, in parts
     meta            the records of the state machine
+    indexing        builds the index at a start  page_groups     recognizes pages that were checked before
+    start_cache     a file that shortens starts  cache_renewal   replaces that file
+    checker         checks an open file in a child process
 
 LMDB has no checksums, so this package adds them. Each index entry has the checksum of its value, which every read
 checks. The store's counters also contain the sum of the hashes of all index entries. Before LMDB opens a file, the
 module `checking` reads the whole file, computes the index and its hashes again, and compares the result with the stored sum, so that
-any damage is found. The file is checked at every start, and whenever a snapshot is received.
+any damage is found. The file is checked at every start, and whenever a snapshot is received. A large store reads all its
+pages, too, but decodes only those that have changed since its `start_cache` was written.
 
 A compaction raises the compact revision, so that all reads refuse older revisions immediately. `compaction` removes the
 records that no read can see any more, in small slices. Two nodes that have applied the same log entries have the same

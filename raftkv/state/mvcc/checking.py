@@ -1,4 +1,4 @@
-"""Checks a whole data file before LMDB opens it. The check takes 1 to 3 µs per record.
+"""Checks a whole data file before LMDB opens it. The check takes 2 to 5 µs for each record that it decodes.
 
 The module `lmdb_file` checks the structure of the file, so that a lookup finds every record. This module checks the
 content of the records:
@@ -18,15 +18,16 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from pathlib import Path
 from zlib import crc32
 
 from google.protobuf.message import DecodeError
 
 from raftkv.errors import DataDirError
-from raftkv.state.mvcc.lmdb_file import DUPLICATES, PageFile, Tree
-from raftkv.state.mvcc.lmdb_library import lmdb_errors
-from raftkv.state.mvcc.memory_index import MemoryIndex, Pair, entries_of
+from raftkv.state.mvcc.lmdb_file import DUPLICATES, Meta, PageFile, Tree
+from raftkv.state.mvcc.memory_index import Pair, entries_of
+from raftkv.state.mvcc.page_groups import Groups, check_groups, has_groups
 from raftkv.state.mvcc.schema import (
     COUNTERS,
     COUNTERS_KEY,
@@ -54,35 +55,32 @@ _OLD_COUNTERS_BYTES = {32: "checksums", 44: "leases"}
 """Old file formats, by the size of their record of counters, with the feature that they lack."""
 _unpack_checksum = VERSION_CHECKSUM.unpack
 
-Found = Callable[[PageFile, list[Pair], list[Pair]], None]
+Found = Callable[[PageFile, list[Pair], list[Pair]], object]
 """Receives the computed index entries of short and of long keys; at least once, if the index is not in the file."""
 
 
-def check_and_index(path: Path, directory: Path, *, data_bytes: int) -> MemoryIndex | None:
-    """Check a data file as `check_state` does, and return its index. Returns None if the file contains the index, or
-    does not exist. For the other arguments, see `MemoryIndex`.
-    """
-    if not path.exists():
-        return None
-    memory: MemoryIndex | None = None
+@dataclass(frozen=True, slots=True)
+class Checked:
+    """The set hash of a sound file's index, and the groups of its values, if they were asked for and it has any."""
 
-    def found(file: PageFile, short: list[Pair], long: list[Pair]) -> None:
-        nonlocal memory
-        memory = memory or MemoryIndex(directory, data_bytes=max(data_bytes, file.used_bytes))
-        memory.add(short, long)
-
-    with lmdb_errors("build the index"):
-        try:
-            check_state(path, found)
-        finally:
-            if memory is not None:
-                memory.commit()
-    return memory
+    set_hash: int = 0
+    groups: Groups = field(default_factory=dict)
 
 
-def check_state(path: Path, found: Found = lambda file, short, long: None) -> None:
-    """Check a whole data file, to which no process may write meanwhile. An empty file is valid, because LMDB has not
-    written anything to it yet.
+def check_state(
+    path: Path,
+    found: Found = lambda file, short, long: None,
+    *,
+    meta: Meta | None = None,
+    unchanged: Groups | None = None,
+) -> Checked:
+    """Check a whole data file. An empty file is valid, because LMDB has not written anything to it yet.
+
+    Args:
+        path: the file, to which no process may write meanwhile, unless `meta` is given.
+        found: receives the index entries.
+        meta: see `PageFile`.
+        unchanged: asks for the groups of pages. These are not decoded again, because `Checksums` has just read them.
 
     Raises:
         CorruptionError: the file is damaged.
@@ -90,8 +88,8 @@ def check_state(path: Path, found: Found = lambda file, short, long: None) -> No
         StorageError: the file cannot be read.
     """
     if path.stat().st_size == 0:
-        return  # An empty file is left if the process ended while it created the file, and LMDB will create it again.
-    with PageFile(path) as file:
+        return Checked()  # The process ended while it created the file, and LMDB will create it again.
+    with PageFile(path, meta) as file:
         trees = file.subtrees()
         known = _DATABASES | _LONG_KEYS
         if not trees.keys() <= known.keys():
@@ -99,12 +97,22 @@ def check_state(path: Path, found: Found = lambda file, short, long: None) -> No
         for name, tree in trees.items():
             if tree.flags != known[name] or tree.padding:
                 raise file.damaged(f"the database {name!r} is of another kind")
-        if b"meta" in trees:
-            _check_records(file, trees, found)
+        checked = _check_records(file, trees, found, unchanged) if b"meta" in trees else Checked()
         file.take_free_pages()
+    return checked
 
 
-def _check_records(file: PageFile, trees: dict[bytes, Tree], found: Found) -> None:
+def check_index_copy(path: Path, *, set_hash: int, entries: int) -> None:
+    """Check a copy of a `MemoryIndex` against the figures of its data file. Raises CorruptionError and StorageError."""
+    with PageFile(path, has_directory=False) as file:
+        trees = file.subtrees()
+        short, long = trees[b"index"], trees[b"long_index"]
+        found = _sum_of_entries(file, short, 0) + _sum_of_entries(file, long, LONG_INDEX_SALT)
+        if (found & SET_HASH_MASK, short.entries + long.entries) != (set_hash, entries):
+            raise file.damaged("the index in memory does not match the database")
+
+
+def _check_records(file: PageFile, trees: dict[bytes, Tree], found: Found, unchanged: Groups | None) -> Checked:
     set_hash, lease_hash, has_index = _check_meta(file, trees[b"meta"])
     has_long_keys = not trees.keys().isdisjoint(_LONG_KEYS)
     missing = (_DATABASES.keys() | (_LONG_KEYS if has_long_keys else {})) - trees.keys()
@@ -120,8 +128,8 @@ def _check_records(file: PageFile, trees: dict[bytes, Tree], found: Found) -> No
         entries += trees[b"long_index"].entries
         leases[b"long_lease_keys"] = LONG_LEASE_KEYS_SALT
     values = trees[b"revisions"]
-    if not has_index:
-        index_hash += _index_values(file, values, found)
+    indexed = Checked() if has_index else _index_values(file, values, found, unchanged)
+    index_hash += indexed.set_hash
     index_hash &= SET_HASH_MASK
     if index_hash != set_hash:
         raise file.damaged(f"the set hash of the index is {index_hash:#x}, not {set_hash:#x}")
@@ -130,6 +138,7 @@ def _check_records(file: PageFile, trees: dict[bytes, Tree], found: Found) -> No
         raise file.damaged(f"the set hash of the leases is {lease_found:#x}, not {lease_hash:#x}")
     if has_index and (_sum_of_values(file, values) != values_named or entries != values.entries):
         raise file.damaged("the values are not those that the index names")
+    return Checked(set_hash, indexed.groups)
 
 
 def _check_meta(file: PageFile, meta: Tree) -> tuple[int, int, bool]:
@@ -149,20 +158,24 @@ def _check_meta(file: PageFile, meta: Tree) -> tuple[int, int, bool]:
     return set_hash, lease_hash, has_index
 
 
-def _index_values(file: PageFile, values: Tree, found: Found) -> int:
-    """Pass the index entries of all values to `found`, and return their set hash."""
-    set_hash = 0
-    found(file, [], [])
-    for leaf in file.leaves(values):
+def _index_values(file: PageFile, values: Tree, found: Found, unchanged: Groups | None) -> Checked:
+    """Pass the index entries of all values outside of `unchanged` to `found`, and compute the set hash of all."""
+
+    def decode(records: list[Pair]) -> tuple[int, bool]:
         try:
-            short, long, leaf_hash = entries_of(leaf)
+            short, long, set_hash = entries_of(records)
         except (DecodeError, struct.error) as error:
             raise file.damaged(f"a value cannot be decoded ({error})") from error
         if not all(key and len(packed) == VERSION.size for key, packed in short + long):
             raise file.damaged("a value lacks its key or its revision")
         found(file, short, long)
-        set_hash += leaf_hash
-    return set_hash
+        return set_hash, bool(long)
+
+    found(file, [], [])
+    if unchanged is None or not has_groups(values):
+        return Checked(sum(decode(leaf)[0] for leaf in file.leaves(values)))
+    groups = check_groups(file, values, unchanged, decode)
+    return Checked(sum(one.set_hash for one in groups.values()), groups)
 
 
 def _sums_of_index(file: PageFile, index: Tree, salt: int) -> tuple[int, int]:

@@ -39,9 +39,9 @@ from pathlib import Path
 import lmdb
 
 from raftkv.errors import TOO_MANY_REQUESTS, CorruptionError, DiskFullError, ResourceExhausted, StorageError
-from raftkv.state.mvcc.checking import check_and_index
 from raftkv.state.mvcc.file_index import FileIndex
 from raftkv.state.mvcc.index import Index, LongKeyDatabases
+from raftkv.state.mvcc.indexing import check_and_index
 from raftkv.state.mvcc.large_values import LargeValues
 from raftkv.state.mvcc.lmdb_file import fetch
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, bytes_of, lmdb_errors
@@ -128,8 +128,8 @@ class Environment:
 
     def __init__(self, path: Path, *, map_bytes: int, without_keys: bool = False) -> None:
         """Open or create the environment at `path`, an existing directory. An existing file is checked and indexed
-        first, which takes about 3 µs per record. `without_keys` skips both, for a file that is known to be sound. No
-        key may then be read or written.
+        first (`indexing`). `without_keys` skips both, for a file that is known to be sound. No key may then be read or
+        written.
 
         `map_bytes` is the minimum size of LMDB's memory map; the map is larger if the data file is larger. A large map
         needs address space, but no memory.
@@ -177,8 +177,8 @@ class Environment:
             self._env.close()
             raise
 
-    def _checked_index(self, map_bytes: int) -> MemoryIndex | None:
-        return check_and_index(self.path / DATA_FILE, self.path, data_bytes=map_bytes // GROWTH_FACTOR)
+    def _checked_index(self, map_bytes: int, opened: lmdb.Environment | None = None) -> MemoryIndex | None:
+        return check_and_index(self.path / DATA_FILE, self.path, data_bytes=map_bytes // GROWTH_FACTOR, opened=opened)
 
     @property
     def has_memory_index(self) -> bool:
@@ -248,7 +248,7 @@ class Environment:
                 self.index.close()  # Free it before the next one is built. Even ended transactions would keep it.
             self.index = FileIndex(self._stored_index)
         try:
-            self.index = self._checked_index(self.map_bytes) or self.index
+            self.index = self._checked_index(self.map_bytes, self._env) or self.index
         except DiskFullError as error:
             # After a DiskFullError, the caller would go on, with a store that seems to have no keys.
             raise StorageError(str(error)) from error
@@ -430,7 +430,7 @@ class Environment:
         receiver, sender = socket.socketpair()
 
         def copy() -> None:
-            with sender, reader, self._abortable(sender) if is_slow else nullcontext():
+            with sender, reader, self.abortable(sender) if is_slow else nullcontext():
                 self.copy_to(sender.fileno(), reader)
 
         with ThreadPoolExecutor(1, thread_name_prefix="raftkv-copy") as pool, receiver:
@@ -440,7 +440,8 @@ class Environment:
             copying.result()
 
     @contextmanager
-    def _abortable(self, sender: socket.socket) -> Iterator[None]:
+    def abortable(self, sender: socket.socket) -> Iterator[None]:
+        """Shut this socket down if the store would have to wait for a reader. Errors then become CopyAbortedError."""
         with self._readers_changed:
             self._slow_copies.add(sender)
             self._readers_changed.notify_all()

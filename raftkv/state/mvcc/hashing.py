@@ -4,25 +4,47 @@ and compact revision have equal hashes.
 The hash covers the index entries and the stored values, in the order of the keys, but no compacted records, which nodes
 remove at different times. Each value is also compared with its own checksum. The result differs from etcd's, because
 etcd hashes its own file format.
+
+The regular comparison of the members needs less work (`check_committed`). Index entries contain the checksums of their
+values, so it hashes only them, and checks the data file separately. HashKV keeps its number, which is the same in all
+releases, and from which the ID of a restored cluster is computed.
 """
 
 from __future__ import annotations
 
-import zlib
-from collections.abc import Callable
-from contextlib import ExitStack
+import logging
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
-from itertools import chain
-from typing import Any
+from itertools import chain, islice, pairwise
+from typing import Any, Final
+from zlib import crc32
 
 import lmdb
 
-from raftkv.errors import COMPACTED, FUTURE_REVISION, Compacted, CorruptionError, FutureRevision
+from raftkv.errors import (
+    COMPACTED,
+    FUTURE_REVISION,
+    Compacted,
+    CorruptionError,
+    FutureRevision,
+    Outcome,
+    StorageError,
+    Unavailable,
+)
+from raftkv.state.mvcc.checker import FileCheck
+from raftkv.state.mvcc.environment import CopyAbortedError
 from raftkv.state.mvcc.lmdb_library import lmdb_errors
-from raftkv.state.mvcc.schema import REVISION_BYTES, VERSION, VERSION_CHECKSUM
+from raftkv.state.mvcc.schema import REVISION, REVISION_BYTES, TOMBSTONE, VERSION_CHECKSUM, VERSION_COUNT
 from raftkv.state.mvcc.store import Store
 
-_unpack_version = VERSION.unpack
+log = logging.getLogger("raftkv.state")
+
+SLICE_ENTRIES: Final = 2_000
+PAUSE_S: Final = 0.002
+"""A comparison pauses after each slice of the index, which takes about 1 ms, so that it delays few requests."""
+
 _unpack_checksum = VERSION_CHECKSUM.unpack
 
 
@@ -91,6 +113,55 @@ def hash_committed(store: Store, revision: int) -> Callable[[], StateHash]:
     return run
 
 
+def check_committed(store: Store, revision: int, *, records_min: int) -> Callable[[], StateHash]:
+    """Like `hash_committed`, but with the hash of the index alone. The function raises CorruptionError for damage.
+
+    From `records_min` records on, a child process checks the whole file. Otherwise, or if that process fails, each
+    value is looked up. The function raises Unavailable if the check is aborted.
+    """
+    assert not store.dirty, "the counters are ahead of what is committed"
+    store.commit_index()
+    databases, compact_revision, reader = _databases_of(store), store.compact_revision, store.reader()
+    environment = store.environment
+    check = None
+    if reader.txn.stat(databases.revisions)["entries"] >= records_min:
+        with suppress(StorageError):  # The lookups need no file descriptor and no meta page.
+            check = FileCheck(environment, reader)
+
+    def run() -> StateHash:
+        with reader, lmdb_errors("hash"):
+            number = _paced_hash(_visible(reader.index_txn, databases, revision, compact_revision))
+            if check is None or not _has_passed(check):
+                environment.fetch_file()
+                hash_view(reader.txn, reader.index_txn, databases, revision, compact_revision)
+            return StateHash(number, compact_revision, revision)
+
+    return run
+
+
+def _paced_hash(entries: Iterator[bytes]) -> int:
+    number = 0
+    while some := b"".join(islice(entries, SLICE_ENTRIES)):
+        number = crc32(some, number)
+        time.sleep(PAUSE_S)
+    return number
+
+
+def _has_passed(check: FileCheck) -> bool:
+    """Return False if the check has no result. Raises CorruptionError and Unavailable."""
+    try:
+        check.run()
+    except CorruptionError as error:
+        log.critical("%s", error)
+        raise
+    except CopyAbortedError as error:
+        raise Unavailable("the database had to grow or be closed", outcome=Outcome.NOT_APPLIED) from error
+    except StorageError as error:
+        log.warning("the database is checked more slowly, without a child process: %s", error)
+        return False
+    return True
+
+
 def hash_view(
     txn: lmdb.Transaction[bytes],
     index_txn: lmdb.Transaction[bytes],
@@ -100,31 +171,29 @@ def hash_view(
 ) -> int:
     """Compute the hash of the state that these LMDB transactions show. Raises CorruptionError if a value is damaged."""
     number = 0
-    # The newest version of the current key among the versions up to the compact revision.
-    pending: tuple[bytes, bytes] | None = None
-    with ExitStack() as cursors:
-        revisions = cursors.enter_context(txn.cursor(databases.revisions))
-        indexes = [cursors.enter_context(index_txn.cursor(databases.index))]
-        if databases.long_index is not None:
-            indexes.append(cursors.enter_context(index_txn.cursor(databases.long_index)))
-
-        def value(packed: bytes) -> bytes:
-            stored: bytes = revisions.get(packed[:REVISION_BYTES], b"")
-            if zlib.crc32(stored) != _unpack_checksum(packed)[0]:
-                raise CorruptionError(f"the value of revision {_unpack_version(packed)[:2]} is damaged")
-            return stored
-
-        for key, packed in chain.from_iterable(indexes):
-            main, _, _, version, _, _ = _unpack_version(packed)
-            if pending is not None and (pending[0] != key or main > compact_revision):
-                number = zlib.crc32(pending[1] + value(pending[1]), number)
-                pending = None
-            if main > revision:
-                continue
-            if main > compact_revision:
-                number = zlib.crc32(packed + value(packed), number)
-            else:
-                pending = (key, packed) if version else None
-        if pending is not None:
-            number = zlib.crc32(pending[1] + value(pending[1]), number)
+    with txn.cursor(databases.revisions) as revisions:
+        for packed in _visible(index_txn, databases, revision, compact_revision):
+            stored = revisions.get(packed[:REVISION_BYTES], b"")
+            if crc32(stored) != _unpack_checksum(packed)[0]:
+                raise CorruptionError(f"the value of revision {REVISION.unpack_from(packed)} is damaged")
+            number = crc32(packed + stored, number)
     return number
+
+
+def _visible(
+    index_txn: lmdb.Transaction[bytes], databases: Databases, revision: int, compact_revision: int
+) -> Iterator[bytes]:
+    """Yield the index entries up to `revision`. Of those up to the compact revision, only the last of each key counts,
+    unless it is a tombstone.
+    """
+    first, end = REVISION.pack(compact_revision + 1, 0), REVISION.pack(revision + 1, 0)
+    for database in (databases.index, databases.long_index):
+        if database is None:
+            continue
+        entries: Iterable[tuple[bytes, bytes]] = index_txn.cursor(database)
+        for (key, packed), (next_key, later) in pairwise(chain(entries, [(b"", b"")])):
+            if packed >= first:
+                if packed < end:
+                    yield packed
+            elif (key != next_key or later >= first) and packed[VERSION_COUNT] != TOMBSTONE:
+                yield packed

@@ -31,6 +31,7 @@ from itertools import groupby, islice
 from operator import itemgetter
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
+from zlib import crc32
 
 from raftkv.errors import CorruptionError, StorageError
 
@@ -57,14 +58,16 @@ _AHEAD_BLOCKS: Final = 128
 
 _BRANCH, _LEAF, _OVERFLOW, _META_PAGE, _SUBPAGE = 0x01, 0x02, 0x04, 0x08, 0x52
 _BIG, _SUBTREE, _DUPLICATES = 0x01, 0x02, 0x04
+_NO_SUBDIR: Final = 0x4000
+"""LMDB stores this option of the environment among the flags of the tree of free pages."""
 _NO_PAGE: Final = 2**64 - 1
 
 INTEGER_KEYS: Final = 0x08
 DUPLICATES: Final = 0x04
 
 Pair = tuple[bytes, bytes]
-_Leaf = tuple[int, bytes | None, bytes | None]
-"""The number of a leaf page, and the limits of its keys."""
+Subtree = tuple[int, bytes | None, bytes | None]
+"""The number of a branch or a leaf, and the limits of its keys."""
 _T = TypeVar("_T")
 
 
@@ -127,16 +130,23 @@ class PageFile:
     `prefetch` only needs that no commit is in progress.
     """
 
-    def __init__(self, path: Path) -> None:
-        """Raises: CorruptionError (the meta pages are damaged, or the file is truncated), StorageError."""
+    def __init__(self, path: Path, meta: Meta | None = None, *, has_directory: bool = True) -> None:
+        """`meta` selects a commit that a read transaction of LMDB protects. The file may then be written to.
+        `has_directory` is the option `subdir` with which the file was created.
+
+        Raises:
+            CorruptionError: the meta pages are damaged, or the file is truncated.
+            StorageError
+        """
         self.path = path
+        self._free_flags = INTEGER_KEYS if has_directory else INTEGER_KEYS | _NO_SUBDIR
         try:
             self._descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         except OSError as error:
             raise StorageError(f"cannot read {path}: {error.strerror}") from error
         try:
             self.size = os.fstat(self._descriptor).st_size
-            self.meta = self._read_meta()
+            self.meta = meta or self._read_meta()
             self._page_bytes = self.meta.page_bytes
             self.used_bytes = (self.meta.last_page + 1) * self._page_bytes
             if self.size < self.used_bytes:
@@ -184,7 +194,7 @@ class PageFile:
             raise self.damaged(f"page {number} is not a meta page")
         if size & (size - 1) or not 512 <= size <= 65536 or (transaction and transaction % _META_PAGES != number):
             raise self.damaged(f"meta page {number} has invalid fields")
-        if free_tree.flags != INTEGER_KEYS or main_tree.flags or main_tree.padding:
+        if free_tree.flags != self._free_flags or main_tree.flags or main_tree.padding:
             raise self.damaged(f"meta page {number} has trees of another kind")
         return Meta(size, free_tree, main_tree, last_page, transaction)
 
@@ -226,7 +236,7 @@ class PageFile:
         Raises:
             CorruptionError
         """
-        walk = _Walk(self, tree, flags)
+        walk = Walk(self, tree, flags)
         if tree.root == _NO_PAGE:
             walk.finish()
             return
@@ -253,6 +263,25 @@ class PageFile:
                 self._fetch(later)
             current = block
             yield place
+
+    def checksums(self, numbers: Iterable[int]) -> array[int]:
+        """Return an array with a checksum for each page of the file. It is only valid for the pages in `numbers`."""
+        size = self._page_bytes
+        count = _BLOCK_BYTES // size
+        found = array("I", [0]) * (self.meta.last_page + 1)
+        for first in self.in_order(list({number - number % count for number in numbers}), int):
+            block = memoryview(self._read(first * size, min(_BLOCK_BYTES, self.used_bytes - first * size)))
+            checksums = array("I", [crc32(block[at : at + size]) for at in range(0, len(block), size)])
+            found[first : first + len(checksums)] = checksums
+        return found
+
+    def take_pages(self, numbers: Iterable[int]) -> None:
+        """Count pages of the file as read. Raises CorruptionError if one of them was read before."""
+        met = self._met
+        for number in numbers:
+            if met[number]:
+                raise self.damaged(f"page {number} is in two places")
+            met[number] = 1
 
     def fetch_pages(self, numbers: Iterable[int]) -> None:
         """Ask the kernel for these pages, with one request for each run of neighbours."""
@@ -311,33 +340,47 @@ class PageFile:
         return data
 
 
-class _Walk:
-    """Reads one B-tree of the file, and counts its pages and entries."""
+class Walk:
+    """Reads one B-tree of the file, and counts its pages and entries. Damage can also raise struct.error."""
 
-    def __init__(self, file: PageFile, tree: Tree, flags: int) -> None:
+    def __init__(self, file: PageFile, tree: Tree, flags: int = 0) -> None:
         self._file = file
-        self._tree = tree
+        self.tree = tree
         self._flags = flags
         self._branches = self._leaves = self._overflow = self._entries = 0
-        self._large: list[bytes] = []
-        """The large values that the leaves refer to, as `_LARGE` and the key."""
+        self.large: list[bytes] = []
+        """The places of the large values that the leaves refer to, as `_LARGE` and the key."""
 
     def records(self) -> Iterator[list[Pair]]:
-        file, tree = self._file, self._tree
-        for leaf in file.in_order(list(self._descend(tree.root, tree.depth, None, None)), itemgetter(0)):
-            yield from self._leaf(*leaf)
-        large = file.in_order(self._large, lambda place: _LARGE.unpack_from(place)[0])
-        while pairs := [self._large_value(place) for place in islice(large, _LARGE_AT_A_TIME)]:
+        file, tree = self._file, self.tree
+        for leaf in file.in_order(list(self.descend((tree.root, None, None), tree.depth)), itemgetter(0)):
+            yield from self.leaf(*leaf)
+        large = file.in_order(self.large, self.first_page)
+        while pairs := [self.large_value(place)[0] for place in islice(large, _LARGE_AT_A_TIME)]:
             yield pairs
 
-    def _large_value(self, place: bytes) -> Pair:
-        value, pages = self._file.overflow(*_LARGE.unpack_from(place))
+    @staticmethod
+    def first_page(place: bytes) -> int:
+        number: int = _LARGE.unpack_from(place)[0]
+        return number
+
+    def large_value(self, place: bytes) -> tuple[Pair, range]:
+        """Return a record of `large`, and its pages."""
+        number, size = _LARGE.unpack_from(place)
+        value, pages = self._file.overflow(number, size)
         self._overflow += pages
         self._entries += 1
-        return place[_LARGE.size :], value
+        return (place[_LARGE.size :], value), range(number, number + pages)
+
+    def add_branch(self, *, pages: int, leaves: int, entries: int) -> None:
+        """Count a lowest branch that another walk has read. `pages` includes it, its leaves and their large values."""
+        self._branches += 1
+        self._leaves += leaves
+        self._overflow += pages - leaves - 1
+        self._entries += entries
 
     def finish(self) -> None:
-        tree = self._tree
+        tree = self.tree
         if tree.entries != self._entries:
             raise self._file.damaged(f"a tree has {self._entries} entries, not {tree.entries}")
         # LMDB's page count is wrong for a tree in which a key once had so many values that they needed a tree of their
@@ -347,11 +390,12 @@ class _Walk:
         if said != found and not tree.flags & DUPLICATES:
             raise self._file.damaged(f"a tree has {found} branches, leaves and overflow pages, not {said}")
 
-    def _descend(self, number: int, depth: int, low: bytes | None, high: bytes | None) -> Iterator[_Leaf]:
-        """Yield all leaves below this page. A key below `low`, or not below `high`, means that the file is damaged."""
+    def descend(self, subtree: Subtree, depth: int) -> Iterator[Subtree]:
+        """Yield the pages `depth - 1` levels below this one, unread. A key must be at least `low`, and below `high`."""
         if depth == 1:
-            yield number, low, high
+            yield subtree
             return
+        number, low, high = subtree
         self._branches += 1
         data = self._file.page(number, _BRANCH)
         pointers, used_bytes = _pointers(data)
@@ -365,9 +409,9 @@ class _Walk:
             raise self._file.damaged(f"the nodes of page {number} do not fill it")
         bounds = [low, *keys[1:], high]  # LMDB does not use the first key of a branch page.
         for index, child in enumerate(children):
-            yield from self._descend(child, depth - 1, bounds[index], bounds[index + 1])
+            yield from self.descend((child, bounds[index], bounds[index + 1]), depth - 1)
 
-    def _leaf(self, number: int, low: bytes | None, high: bytes | None) -> Iterator[list[Pair]]:
+    def leaf(self, number: int, low: bytes | None, high: bytes | None) -> Iterator[list[Pair]]:
         self._leaves += 1
         file, usual = self._file, self._flags
         data = file.page(number, _LEAF)
@@ -383,7 +427,7 @@ class _Walk:
             if flags == usual:
                 pairs.append((key, data[middle:end]))
             elif flags == _BIG:
-                self._large.append(_LARGE.pack(_NUMBER.unpack_from(data, middle)[0], end - middle) + key)
+                self.large.append(_LARGE.pack(_NUMBER.unpack_from(data, middle)[0], end - middle) + key)
                 end = middle + _NUMBER.size
             else:
                 yield pairs
@@ -398,7 +442,7 @@ class _Walk:
         yield pairs
 
     def _check_order(self, number: int, keys: list[bytes], low: bytes | None, high: bytes | None) -> None:
-        if self._tree.flags & INTEGER_KEYS:
+        if self.tree.flags & INTEGER_KEYS:
             keys = [key[::-1] for key in keys]
             low, high = low and low[::-1], high and high[::-1]
         if any(map(bytes.__ge__, keys, keys[1:])):
@@ -410,7 +454,7 @@ class _Walk:
         """Yield the values of a key that has several. LMDB stores them in a small page inside the key's node, or in a
         separate tree.
         """
-        if not self._tree.flags & DUPLICATES:
+        if not self.tree.flags & DUPLICATES:
             raise self._file.damaged(f"the node of {key!r} is of kind {flags:#x}")
         if flags == _DUPLICATES | _SUBTREE:
             if len(data) != _TREE.size:

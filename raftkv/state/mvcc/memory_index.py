@@ -2,7 +2,7 @@
 
 A put on a random key changes an index page that no other put of the same commit changes. On disk, each put would cost
 a whole page, and its compaction another one. The values contain all that the index says, so the index need not be
-durable: `checking` builds it while it checks the data file. It remains an LMDB database, because a Python object per
+durable: `indexing` builds it while the data file is checked. It remains an LMDB database, because a Python object per
 version would take several times the memory, and because other threads need views of it.
 """
 
@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import struct
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any, Final
@@ -79,8 +79,13 @@ class MemoryIndex:
     has_own_transactions = True
     file_pages_per_entry = 0
 
-    def __init__(self, directory: Path, *, data_bytes: int) -> None:
-        """Create an empty index for a data file of up to `data_bytes`. Nothing remains in `directory`."""
+    def __init__(self, directory: Path, *, data_bytes: int, fill: Callable[[Path], None] | None = None) -> None:
+        """Create an index for a data file of up to `data_bytes`. Nothing remains in `directory`.
+
+        It is empty, unless `fill` writes a copy of another index to the path that it is given.
+        """
+        self.uncached_count = 0
+        """The work that a start would have although there is a `start_cache`, in records (`cache_renewal`)."""
         self._txn: lmdb.Transaction[bytes] | None = None
         self._data_bytes = data_bytes
         self._is_tight = bool(address_space_bytes())
@@ -89,10 +94,12 @@ class MemoryIndex:
             _nameless_files(directory) as path,
             lmdb_errors("create the index"),
         ):
+            if fill is not None:
+                fill(path)
             self.env = lmdb.open(
                 str(path),
                 map_size=round_up(spare_bytes(MAP_FACTOR * data_bytes)),
-                max_dbs=3,
+                max_dbs=4,
                 max_readers=READERS_MAX,
                 subdir=False,
                 mode=0o600,
@@ -105,6 +112,7 @@ class MemoryIndex:
             self.short_keys = self.env.open_db(b"index", dupsort=True)
             self.long_index = self.env.open_db(b"long_index", dupsort=True)
             self.long_order = self.env.open_db(b"long_order")
+            self._scratch = self.env.open_db(b"scratch")
 
     @property
     def txn(self) -> lmdb.Transaction[bytes]:
@@ -123,7 +131,7 @@ class MemoryIndex:
             txn.commit()
             # LMDB keeps the pages of the commit before the last. Another commit frees them: a third of the memory.
             with self.env.begin(write=True) as txn:
-                txn.put(b"-", b"")
+                txn.put(b"-", b"", db=self._scratch)
 
     def abort(self) -> None:
         txn, self._txn = self._txn, None
@@ -184,10 +192,20 @@ class MemoryIndex:
             used = self.env.info()["last_pgno"] * self.env.stat()["psize"] + 2 * self.estimate_bytes(txn)
         return min(ample, round_up(used + int(spare_share * spare_bytes(ample))))
 
+    @property
+    def entry_count(self) -> int:
+        return sum(self.txn.stat(database)["entries"] for database in (self.short_keys, self.long_index))
+
+    def drop_long_keys(self) -> None:
+        self.grow_for(self._data_bytes)
+        for database in (self.long_index, self.long_order):
+            self.txn.drop(database, delete=False)
+
     def add(self, short: list[Pair], long: list[Pair]) -> int:
-        """Add the results of `entries_of`. Returns the change of the set hash of `long_order`."""
+        """Add the results of `entries_of`, unless they exist. Returns the change of the set hash of `long_order`."""
         if self._is_tight:
             self.grow_for(self._data_bytes)
+        self.uncached_count += len(short) + len(long)
         txn = self.txn
         with txn.cursor(self.short_keys) as cursor:
             cursor.putmulti(short)

@@ -10,8 +10,8 @@ from pathlib import Path
 import lmdb
 
 from raftkv.errors import CorruptionError
-from raftkv.state.mvcc.checking import check_and_index
 from raftkv.state.mvcc.hashing import Databases, hash_view
+from raftkv.state.mvcc.indexing import check_and_index
 from raftkv.state.mvcc.lmdb_file import PageFile
 from raftkv.state.mvcc.lmdb_library import LMDB_09, lmdb_errors
 from raftkv.state.mvcc.schema import COUNTERS, COUNTERS_KEY, VERSION, unseal

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from raftkv.errors import Unavailable
+import pytest
+
+from raftkv.errors import Code, DataLoss, Unavailable, request_error
 from raftkv.pb import rpc_pb2
 from raftkv.server.background.corruption import CorruptionCheck, Hash, binding, suspects
 from raftkv.server.background.outvoted import withdraw_while_outvoted
@@ -25,7 +27,7 @@ async def test_a_suspect_serves_again_when_a_quorum_confirms_its_data(tmp_path: 
     async with cluster(tmp_path, config=STILL) as members:
         leader, hashes = members[1], {1: 7, 3: 8}
 
-        async def ask(member: int, *_: float) -> rpc_pb2.HashKVResponse:
+        async def ask(member: int, *_: object) -> rpc_pb2.HashKVResponse:
             if member not in hashes:
                 raise Unavailable("it is down")
             header = rpc_pb2.ResponseHeader(member_id=member, cluster_id=leader.node.cluster_id)
@@ -38,6 +40,36 @@ async def test_a_suspect_serves_again_when_a_quorum_confirms_its_data(tmp_path: 
         assert await refusing() == [1, 2, 3]
         hashes[2] = 7
         assert await refusing() == [3]
+
+
+OLD = request_error(Code.UNIMPLEMENTED, "unknown method")
+
+
+@pytest.mark.parametrize(
+    ("quick", "slow", "expected"),
+    [
+        pytest.param([7, 7, 7], None, set(), id="equal"),
+        pytest.param([7, 7, DataLoss("damaged")], None, {3}, id="damaged"),
+        pytest.param([7, 7, 8], [5, 5, 6], {3}, id="different"),
+        pytest.param([7, 7, OLD], [5, 5, 5], set(), id="an older release"),
+        pytest.param([7, 7, OLD], [5, 5, 6], {3}, id="an older release with other data"),
+        pytest.param([7, DataLoss("damaged"), OLD], [5, 5, 5], {2}, id="damage that HashKV does not see"),
+        pytest.param([7, 7, Unavailable("it is down")], None, set(), id="left out"),
+    ],
+)
+async def test_a_comparison_uses_hash_kv_only_if_it_must(tmp_path: Path, quick, slow, expected, caplog) -> None:
+    async with cluster(tmp_path, config=STILL) as members:
+        node = members[1].node
+
+        async def ask(member: int, _revision: int, _timeout_s: float, method: str) -> rpc_pb2.HashKVResponse:
+            answer = (quick if method == "CheckData" else slow)[member - 1]
+            if isinstance(answer, Exception):
+                raise answer
+            header = rpc_pb2.ResponseHeader(member_id=member, cluster_id=node.cluster_id)
+            return rpc_pb2.HashKVResponse(header=header, hash=answer)
+
+        assert await CorruptionCheck(node, interval_s=lambda: 0, ask=ask).check() == expected
+        assert ("was not compared" in caplog.text) == isinstance(quick[2], Unavailable)
 
 
 async def test_a_leader_with_wrong_data_hands_over(tmp_path: Path) -> None:
