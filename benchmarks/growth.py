@@ -6,15 +6,19 @@ measures puts and linearizable gets of one caller and of 64 callers, and the mem
 the benchmark stops a follower once with SIGTERM and once with SIGKILL, starts it again, and measures the time until it
 serves. The load comes from a Python program, which uses raftkv's own client for raftkv, and a plain grpc.aio client for
 etcd. Compare the figures for each number of keys with the figures for the smallest number.
+
+With --versions, the benchmark measures a node with a long history instead (`benchmarks.long_history`).
 """
 
 from __future__ import annotations
 
 import shutil
 import statistics
+import tempfile
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import asdict
+from pathlib import Path
 from typing import Any
 
 import click
@@ -24,6 +28,7 @@ from benchmarks.harness import measure
 from benchmarks.harness.runner import Result, against_option, benchmark, numbers, option
 from benchmarks.harness.systems import note, running, turns
 from benchmarks.loads.load import Load, compact_cluster, fill_cluster, load_cluster
+from benchmarks.long_history import Shape, line, measure_history
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 from tests.rigs.scratch import scratch_directory
@@ -172,6 +177,15 @@ def check_disk(keys: int) -> None:
         )
 
 
+def history(systems: Sequence[str], shape: Shape) -> Result:
+    if shape.versions < shape.keys:
+        raise click.BadParameter(f"{shape.versions:,} is less than the number of keys", param_hint="--versions")
+    with tempfile.TemporaryDirectory(prefix="history-", dir=scratch_directory()) as directory:
+        found = measure_history(systems, Path(directory), shape)
+    lines = [line(system, title, figures) for system, rows in found.items() for title, figures in rows.items()]
+    return Result({"shape": asdict(shape), "history": found}, ["", *lines])
+
+
 @benchmark("growth")
 @against_option
 @option(
@@ -183,7 +197,23 @@ def check_disk(keys: int) -> None:
 )
 @option("--seconds", type=FiniteRange(1), default=5, help="Duration of each load, in seconds.")
 @option("--repeats", type=click.IntRange(1), default=1, help="Number of runs on each system.")
-def main(systems: list[str], sizes: list[int], seconds: float, repeats: int) -> Result:
+@option(
+    "--versions",
+    type=click.IntRange(100),
+    help="Measure the start and the hourly comparison of one node with this many versions of the largest --keys.",
+)
+@option("--value-bytes", type=click.IntRange(0, 14_000), default=200, help="Size of the values with --versions.")
+@option("--cold", "is_cold", is_flag=True, help="With --versions, remove the files from the page cache before a start.")
+def main(
+    systems: list[str],
+    sizes: list[int],
+    seconds: float,
+    repeats: int,
+    *,
+    versions: int | None,
+    value_bytes: int,
+    is_cold: bool,
+) -> Result:
     """Measure latency, memory, disk and start-up at growing numbers of keys of 256 bytes.
 
     The exit status is 1 if raftkv had an error or an election.
@@ -192,8 +222,19 @@ def main(systems: list[str], sizes: list[int], seconds: float, repeats: int) -> 
     python -m benchmarks.growth
     python -m benchmarks.growth --against etcd --repeats 3
     python -m benchmarks.growth --keys 10000,10000000        10 million keys: 45 GB of disk
+    python -m benchmarks.growth --keys 10000 --versions 5000000 --against etcd
     """  # noqa: D301 - click reads the \b
     sizes = sorted(set(sizes))
+    if versions is not None:
+        shape = Shape(
+            keys=sizes[-1],
+            versions=versions,
+            value_bytes=value_bytes,
+            is_cold=is_cold,
+            seconds=seconds,
+            repeats=repeats,
+        )
+        return history(systems, shape)
     check_disk(sizes[-1])
     runs: dict[str, list[list[dict[str, Any]]]] = {system: [] for system in systems}
     for _, system in turns(systems, repeats):
