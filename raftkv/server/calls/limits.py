@@ -75,7 +75,7 @@ class Limits:
     range_deletions: LongReadLimit = field(default_factory=partial(LongReadLimit, at_once=DELETES_AT_ONCE))
 
     def admits(self, size: int) -> bool:
-        """Return whether valid puts of this total size certainly pass `try_admit`, which may then be skipped."""
+        """Return whether valid commands of this size may skip `try_admit`. A txn with `usesReserve` never may."""
         if size > self.request_bytes_max or (self.space is not None and self.space.is_near()):
             return False
         return not (self.is_full() or self.is_making_room() or self.alarms())

@@ -227,7 +227,9 @@ class StoreService:
 
     def _next_steps(self, request: store_pb2.BatchRequest, answers: list[Any]) -> _Steps:
         """Validate and admit the commands, without waiting. Sets the answers to those that are refused."""
-        limits, steps = self._limits, _Steps()
+        limits = self._limits
+        admits_all = limits.admits(0)
+        steps = _Steps()
         for position, command in enumerate(request.commands):
             try:
                 limits.validate(command)
@@ -237,9 +239,11 @@ class StoreService:
                     continue
                 if first_version := CLIENT_COMMANDS[operation].first_version:
                     self._prepare_compound(command, first_version)
-                if is_from_worker(command):
+                uses_reserve = operation == "claim" or (operation == "txn" and command.txn.usesReserve)
+                if uses_reserve and is_from_worker(command):
                     steps.of_workers.append(position)
-                if not limits.try_admit(command):
+                is_admitted = (admits_all and not uses_reserve) or limits.try_admit(command)
+                if not is_admitted:
                     steps.waiting_writes.append(position)
                 elif operation == "delete_range" and command.delete_range.range_end and limits.range_deletions.is_full:
                     steps.waiting_deletions.append(position)
