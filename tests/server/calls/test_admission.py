@@ -13,7 +13,8 @@ from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.server.calls.counts import CallCounts
 from raftkv.server.calls.limits import DELETES_AT_ONCE, Limits
-from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit
+from raftkv.server.services import batches
 from raftkv.server.services.batches import StoreService
 from raftkv.server.services.kv import KvService
 from tests.server.gates import by_nobody
@@ -39,7 +40,7 @@ class Store:
         self.counts = CallCounts()
         self.serving = Serving(timeout_s=1)
         raft = SimpleNamespace(node_id=1, term=1)
-        node = SimpleNamespace(serving=self.serving, submit=self._submit, cluster_id=1, raft=raft)
+        node = self.node = SimpleNamespace(serving=self.serving, submit=self._submit, cluster_id=1, raft=raft)
         space = SimpleNamespace(
             is_near=lambda: is_evicting,
             try_admit_small=lambda _: False,
@@ -188,3 +189,17 @@ async def test_a_malformed_batch_counts_as_a_failed_call():
         await store.batches.batch(b"\xff", by_nobody(TIMEOUT_S))
 
     assert store.counts.by_path[paths.BATCHES].handled == {Code.INTERNAL: 1}
+
+
+@pytest.mark.parametrize(("size", "pauses"), [(PAGE_BYTES, 1), (10, 0)])
+async def test_a_batch_lets_writes_pass_after_a_large_page(monkeypatch, size, pauses):
+    paused = []
+    monkeypatch.setattr(batches, "let_writes_pass", lambda *_: asyncio.sleep(0, paused.append(True)))
+    page = rpc_pb2.RangeResponse(kvs=[{"value": bytes(size)}]).SerializeToString()
+    machine = SimpleNamespace(revision=1, range_slices=lambda *_: iter([page]))
+    store = Store()
+    store.node.read = lambda job, **_: asyncio.sleep(0, job(machine))
+    store.node.read_local = store.node.read
+
+    assert await store.batch(store_pb2.Command(range={"key": b"a", "range_end": b"b"})) == [""]
+    assert len(paused) == pauses
