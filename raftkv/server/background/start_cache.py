@@ -51,6 +51,7 @@ class CacheKeeper:
         self._space = space
         self._free_bytes_min = free_bytes_min
         self._path = machine.start_cache.path
+        self._has_had_cache = self._path.exists()
 
     @property
     def _reserve_bytes(self) -> int:
@@ -59,8 +60,9 @@ class CacheKeeper:
     async def keep_room(self) -> None:
         while True:
             await asyncio.sleep(DISK_LOOK_S)
-            # This measures again, because a drill only pretends that the disk is full.
-            if self._space.free_bytes is not None and self._space.free_bytes < self._reserve_bytes:
+            is_short = self._space.free_bytes is not None and self._space.free_bytes < self._reserve_bytes
+            if is_short and self._has_had_cache:
+                # This measures again, because a drill only pretends that the disk is full.
                 await asyncio.to_thread(discard_if_short, self._path.parent, self._reserve_bytes)
 
     async def keep_current(self) -> None:
@@ -81,6 +83,7 @@ class CacheKeeper:
         if renew is None:
             return 0.0
         began = now()
+        self._has_had_cache = True
         try:
             await asyncio.to_thread(renew)
         except CopyAbortedError:
