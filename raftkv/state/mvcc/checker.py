@@ -3,14 +3,15 @@
     member:  pins the commit ──► its meta page, and for a new cache a copy of the index ──► child
              ◄── the exit status, and the reason of a failure ──
 
-The child reads every page, and decodes the groups that the `start_cache` lacks. It has a low priority, needs about
-40 MB, and ends with the member. The store never waits for it: if a map must grow or be closed, the check is aborted.
+The child reads every page, and decodes the groups that the `start_cache` lacks. It has a low priority, and ends
+with the member. The store never waits for it: if a map must grow or be closed, the check is aborted.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -110,6 +111,7 @@ class FileCheck:
 
 
 def _check(directory: Path, meta: Meta) -> None:
+    _give_way()
     unchanged = Checksums(directory / DATA_FILE, _cached_groups(directory), meta=meta).unchanged()
     check_state(directory / DATA_FILE, meta=meta, unchanged=unchanged)
 
@@ -121,6 +123,7 @@ def _write_cache(directory: Path, meta: Meta, draft: BinaryIO) -> None:
         _sync(draft)
         size_bytes += len(piece)
         checksum = crc32(piece, checksum)
+    _give_way()  # Not earlier, because the member keeps old pages of its index until the copy has arrived.
     checksums = Checksums(directory / DATA_FILE, _cached_groups(directory), meta=meta, of_all_pages=True)
     checked = check_state(directory / DATA_FILE, meta=meta, unchanged=checksums.unchanged())
     entries = sum(one.records for one in checked.groups.values())
@@ -131,6 +134,14 @@ def _write_cache(directory: Path, meta: Meta, draft: BinaryIO) -> None:
         raise StorageError(str(error)) from error
     draft.write(encode_ending(CopiedIndex(size_bytes, entries, checksum), checksums.sealed(checked.groups)))
     _sync(draft)
+
+
+def _give_way() -> None:
+    """Leave the processor to the member, and be the first process to end if memory runs out."""
+    with suppress(PermissionError):  # systemd's SystemCallFilter=~@resources forbids it.
+        os.nice(NICENESS)
+    with suppress(OSError):  # Only Linux has it.
+        Path("/proc/self/oom_score_adj").write_text("1000")
 
 
 def _sync(file: BinaryIO) -> None:
@@ -154,8 +165,8 @@ def _end_with(parent: int) -> None:
 def _main(job: str) -> int:
     parent, directory, (page_bytes, free, main, last_page, transaction), descriptors = json.loads(job)
     meta = Meta(page_bytes, Tree(*free), Tree(*main), last_page, transaction)
-    with suppress(PermissionError):  # systemd's SystemCallFilter=~@resources forbids it.
-        os.nice(NICENESS)
+    for number in (signal.SIGINT, signal.SIGTERM):  # They are meant for the member, which then aborts the check.
+        signal.signal(number, signal.SIG_IGN)
     threading.Thread(target=_end_with, args=(parent,), daemon=True).start()
     try:
         with disk_errors(f"cannot write {DRAFT_FILE}"):
