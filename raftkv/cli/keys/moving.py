@@ -108,12 +108,12 @@ class Move:
     def _read_queue(self, kv: Client, caller: Caller, queue: bytes, wanted: set[Work]) -> None:
         """Read the keys before the history, so that a job that ends in between appears in both."""
         past = self._past
+        ids: set[bytes] = set()  # A job keeps its ID, but not its KEY, when it is postponed or fails.
         for area in _AREAS_WITH_VALUES:
             prefix = queue + area + b"/"
-            for key in _current_keys(kv, prefix):
-                past.has_used_queues = True
-                if (work := Work(queue, key[len(prefix) :])) in wanted:
-                    past.present.add(work)
+            ids.update(id_of(key[len(prefix) :]) for key in _current_keys(kv, prefix))
+        past.has_used_queues |= bool(ids)
+        past.present.update(work for work in wanted if work.queue == queue and id_of(work.name) in ids)
         changes = changes_of_range(caller, queue + b"failed/", queue + b"taken0")
         for revision, together in groupby(changes, key=attrgetter("mod_revision")):
             self._record(queue, revision, together, wanted)

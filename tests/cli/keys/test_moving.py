@@ -146,6 +146,20 @@ def test_with_jobs_adds_deleted_jobs_but_no_finished_ones(call, kv, app):
     assert (kv.count(prefix=app), finish(kv, app, 2)) == (2, ["b", "c"])
 
 
+def test_with_jobs_does_not_add_a_job_that_has_changed_its_state(call, kv, app):
+    queue = kv.queue(app, attempts=1)
+    queue.put("a", id="own")
+    exported = call("export").out
+    with queue.get(timeout=PATIENCE_S):
+        raise ConnectionError
+    compact(kv)
+    before = content(kv)
+
+    call("import", "-", "--with-jobs", stdin=exported)
+
+    assert content(kv) == before
+
+
 def test_all_work_moves_to_an_emptied_store_also_after_a_compaction(call, kv, app):
     fill(kv, app)
     before, exported = content(kv), call("export").out
