@@ -61,6 +61,13 @@ def test_the_production_guide_leads_from_empty_hosts_to_a_restored_cluster(tmp_p
         _, refusal = bash.run("raftkv --cert certs/shop/client.pem --key certs/shop/client.key get other")
         assert "permission denied" in refusal[-1]
 
+        # What a browser does with the operator's file and password.
+        curl = "curl -sS --cacert certs/operator/ca.pem --cert-type P12 --cert operator.p12:$PASSWORD https://10.0.0.1:2379"
+        login = """-d '{"name": "operator", "password": "'$PASSWORD'"}'"""
+        token = json.loads("".join(output(bash, f"{curl}/v3/auth/authenticate {login}; echo")))["token"]
+        folder = f"""{curl}/page/folder -H 'Authorization: {token}' -d '{{"name": "c2hvcC8="}}'; echo"""  # shop/
+        assert json.loads("".join(output(bash, folder)))["entries"]
+
         # A second installation keeps the settings, and the doctor's advice fits certificates that systemd has copied.
         output(bash, "raftkv cert renew --valid-for 5d && set_up n2 && ssh n2 systemctl restart raftkv")
         output(bash, "ssh n2 grep ^RAFTKV_ENABLE_DRILLS /etc/raftkv/raftkv.env")

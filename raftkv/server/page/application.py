@@ -33,6 +33,8 @@ Json = dict[str, Any]
 ENTRIES_MAX: Final = 100
 ROWS_MAX: Final = 200
 FAILED_JOBS_MAX: Final = 50
+RETRIES_MAX: Final = 100
+"""The browser retries further jobs with another request, and shows the progress."""
 MEMBERS_MAX: Final = 20
 VALUE_BYTES_MAX: Final = 1000
 SEARCH_STEPS: Final = 200
@@ -102,9 +104,12 @@ class Application:
         return _listed(entries, count, None)
 
     async def search(self, asked: Question) -> Json:
-        """List the next keys below a prefix whose rest contains a text, whatever the case of its ASCII letters."""
+        """List the next keys below a prefix that contain a text, whatever the case of its ASCII letters. The text may
+        begin in the prefix, but must end after it.
+        """
         counted = await self._count(asked)  # This checks the permission and the revision.
         text, end, searched = asked.text.encode().lower(), prefix_end(asked.name), list[bytes]()
+        earliest = max(0, len(asked.name) - len(text) + 1)
 
         def steps(store: Store) -> Steps:
             start: bytes | None = max(asked.name, asked.after and asked.after + b"\0")
@@ -116,7 +121,7 @@ class Application:
                     store, start or b"", None if end == WHOLE_END else end, revision, SLICE_KEYS
                 )
                 is_near = text in b"".join(piece.keys).lower()
-                yield [key for key in piece.keys if text in key[len(asked.name) :].lower()] if is_near else []
+                yield [key for key in piece.keys if text in key[earliest:].lower()] if is_near else []
                 if start is None:
                     return
             searched.append((start or b"").removesuffix(b"\0"))
@@ -143,21 +148,25 @@ class Application:
         return await _table(self._inventory.locks, lambda name: read_lock(self, name, members_max=MEMBERS_MAX))
 
     async def failed(self, asked: Question) -> Json:
-        """List the first failed jobs of a queue."""
+        """List the jobs of a queue that have failed last, the newest first."""
         await import_client()
-        from raftkv.client.scheduling.job_listing import JobInfo, JobReader
+        from raftkv.client.scheduling.job_listing import JobReader
         from raftkv.client.scheduling.job_store import JobStore
 
-        reader, jobs = JobReader(self, JobStore(asked.name), None), list[JobInfo]()
-        (area,) = reader.areas("failed")
-        while len(jobs) <= FAILED_JOBS_MAX and (page := await reader.page(*area)) is not None:
-            jobs += page
+        store = JobStore(asked.name)
+        request = RangeRequest(key=store.failed, range_end=prefix_end(store.failed), limit=FAILED_JOBS_MAX)
+        request.keys_only = True
+        request.sort_target = RangeRequest.MOD
+        request.sort_order = RangeRequest.DESCEND
+        newest = await self._range(request, 0)
+        reader = JobReader(self, store, None)
+        found = [await reader.find(item.key.removeprefix(store.failed).decode(), "failed") for item in newest.kvs]
         fields = ("id", "attempts", "failed_at", "worker", "error", "traceback")
         rows = [
             {field: getattr(job, field) for field in fields} | {"value": _base64(job.value[:VALUE_BYTES_MAX])}
-            for job in jobs[:FAILED_JOBS_MAX]
+            for job, _ in filter(None, found)
         ]
-        return {"rows": rows, "is_cut": len(jobs) > FAILED_JOBS_MAX}
+        return {"rows": rows, "count": newest.count, "is_cut": newest.more}
 
     async def retry(self, asked: Question) -> Json:
         await import_client()
@@ -165,6 +174,26 @@ class Application:
         from raftkv.client.scheduling.job_store import JobStore
 
         return {"is_retried": await retry_job(self, JobStore(asked.name), asked.text, None)}
+
+    async def retry_all(self, asked: Question) -> Json:
+        """Retry the next of the jobs that had failed at a revision (0: now). `after` is None after the last one."""
+        await import_client()
+        from raftkv.client.scheduling.job_queue import retry_job
+        from raftkv.client.scheduling.job_store import JobStore
+
+        store = JobStore(asked.name)
+        start = max(store.failed, asked.after + b"\0")
+        request = RangeRequest(key=start, range_end=prefix_end(store.failed), limit=RETRIES_MAX, keys_only=True)
+        found = await self._range(request, asked.revision)
+        retried = 0
+        for item in found.kvs:
+            retried += await retry_job(self, store, item.key.removeprefix(store.failed).decode(), None)
+        return {
+            "retried": retried,
+            "skipped": len(found.kvs) - retried,
+            "revision": asked.revision or found.header.revision,
+            "after": _base64(found.kvs[-1].key) if found.more else None,
+        }
 
 
 QUESTIONS: Final[dict[str, Callable[[Application, Question], Awaitable[Json]]]] = {
@@ -175,6 +204,7 @@ QUESTIONS: Final[dict[str, Callable[[Application, Question], Awaitable[Json]]]] 
     "locks": Application.locks,
     "failed": Application.failed,
     "retry": Application.retry,
+    "retry-all": Application.retry_all,
 }
 """The methods by the last part of their path."""
 

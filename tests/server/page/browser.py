@@ -17,6 +17,7 @@ from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
 from tests.needs import require
+from tests.support import wait_for
 
 WAIT_S = 30.0
 LOOK_S = 0.05
@@ -97,6 +98,21 @@ class Browser:
         """Send keys to the element with the focus."""
         keys = [{"type": kind, "value": key} for key in text for kind in ("keyDown", "keyUp")]
         self._call("actions", {"actions": [{"type": "key", "id": "keyboard", "actions": keys}]})
+
+    def answer(self, *, yes: bool) -> str:
+        """Answer the browser's dialog, and return its question."""
+        wait_for(self._question)
+        question: str = self._question()
+        self._call("alert/accept" if yes else "alert/dismiss", {})
+        return question
+
+    def _question(self) -> Any:
+        try:
+            return self._call("alert/text")
+        except AssertionError as error:
+            if "no such alert" not in str(error):
+                raise
+            return None
 
     def resize(self, width: int, height: int) -> None:
         self._devtools(

@@ -156,6 +156,44 @@ def test_the_page_shows_the_application_as_text_on_a_phone_and_retries_a_job(kv:
     assert (width <= 390, injected, page.complaints()) == (True, 0, [])
 
 
+@in_browser
+def test_failed_jobs_show_at_the_top_newest_first_and_are_all_retried(kv, browser):
+    kv.put_many({f"flood/failed/{number:016x}-00000000": "" for number in range(120)})
+    fail_job(kv, "flood", "!latest")
+    browser.go(f"http://{kv.endpoints[0]}/")
+
+    browser.click("#attention a", "121 failed jobs in flood")
+    browser.click("#queues td button", "121")
+    browser.see("#failed", "newest 50 of 121")
+    assert browser.texts("#failed li b")[0] == "!latest"
+    browser.click("#retry-all")
+    assert browser.answer(yes=True) == "Retry all 121 failed jobs of flood?"
+
+    browser.see("#retried", r"Retried 121 jobs of flood\.$")
+    assert kv.queue("flood").counts() == {"waiting": 121, "running": 0, "delayed": 0, "failed": 0}
+    browser.wait(lambda: not browser.texts("#attention"), "no failed jobs at the top")
+
+
+def test_retrying_all_leaves_the_jobs_that_fail_meanwhile(kv):
+    fail_job(kv, "again", "a")
+    question = {"name": b64(b"again"), "revision": kv.put("other", "").revision}
+    fail_job(kv, "again", "b")
+
+    answer = Http(f"http://{kv.endpoints[0]}").post("/page/retry-all", question).json
+
+    assert (answer["retried"], answer["after"]) == (1, None)
+    assert [job.id for job in kv.queue("again").jobs("failed")] == ["b"]
+
+
+@pytest.mark.parametrize(("text", "count"), [("find/db/mode", 1), ("DB/mo", 1), ("mode", 1), ("find", 0)])
+def test_a_search_may_begin_in_the_name_of_its_folder(kv, text, count):
+    kv.put_many({"find/db/mode": "", "find/db/host": ""})
+
+    answer = Http(f"http://{kv.endpoints[0]}").post("/page/search", {"name": b64(b"find/db/"), "text": text}).json
+
+    assert len(answer["entries"]) == count
+
+
 @pytest.mark.parametrize(
     "body", ["", "[]", '{"name": "?"}', '{"text": 1}', '{"text": "\\ud800"}', '{"revision": 1e99}']
 )
@@ -225,5 +263,5 @@ def test_a_user_sees_and_changes_only_what_its_roles_allow(tmp_path: Path) -> No
             assert http.post(f"/page/{what}", {}).status == 401
         for what in ("folder", "search", "failed"):
             assert [ask(what, name).status for name in (b"bob/mails", b"secret/mails", b"")] == [200, 403, 403]
-        assert ask("retry", b"bob/mails").status == 403
+        assert [ask(what, b"bob/mails").status for what in ("retry", "retry-all")] == [403, 403]
         assert "ConnectionError" in json.dumps(ask("failed", b"bob/mails").json)

@@ -52,10 +52,10 @@ def test_the_page_asks_for_a_login_with_sufficient_permissions(browser: Browser,
     assert browser.texts("h1") == ["raftkv"]
 
     log_in(browser, ROOT | {"password": "wrong"})
-    browser.see("#login [role=alert]", "authentication failed")
+    browser.see("#login [role=alert]", "(?s)authentication failed.*raftkv user add")
     browser.run("document.querySelector('#login form').reset()")
     log_in(browser, BOB)
-    browser.see("#login [role=alert]", "permission denied")
+    browser.see("#login [role=alert]", "(?s)permission denied.*raftkv user grant-role bob raftkv-monitor")
     log_in(browser, ROOT)
 
     browser.see("h1", "n1 leads")
@@ -76,7 +76,15 @@ def test_a_user_for_monitoring_sees_the_cluster_but_no_keys(browser: Browser, gu
     log_in(browser, watcher)
 
     browser.see("h1", "n1 leads")
-    browser.see("#count", "permission denied")
+    browser.see("#count", "permission denied.*raftkv role grant-permission")
+
+    readable = {"permType": "READ", "key": b64(b"sec"), "range_end": b64(b"sed")}
+    assert http.post("/v3/auth/role/grant", {"name": "raftkv-monitor", "perm": readable}, login).status == 200
+    browser.go(guarded)
+    log_in(browser, watcher)
+    browser.see("#count", "watcher may read these")
+    browser.click("#keys li button", "sec")
+    browser.see("#keys li", "secret")
 
 
 @needs("chromium", "chromedriver")
@@ -97,7 +105,7 @@ def test_a_login_on_the_page_survives_a_failover(browser: Browser, tmp_path: Pat
     with LocalCluster.temporary(proxy=False, parent=tmp_path) as cluster:
         cluster.up()
         switch_on(Http(f"http://{cluster.endpoint('n1')}"))
-        browser.go(f"http://{cluster.endpoint('n1')}/#elections")
+        browser.go(f"http://{cluster.endpoint('n1')}/#elections?key=a/b")
         log_in(browser, ROOT)
         browser.see("h1", "leads")
         cluster.kill("n1")
@@ -105,7 +113,8 @@ def test_a_login_on_the_page_survives_a_failover(browser: Browser, tmp_path: Pat
         browser.see("#findings", "n1 is already missing")
         browser.see("h1", "n[23] leads")
         assert browser.texts("#login") == []
-        assert re.fullmatch(r"http://[^/]+/#elections", browser.url)
+        assert re.fullmatch(r"http://[^/]+/#elections\?key=a/b", browser.url)
+        browser.see("#key", "a/b")
 
 
 @pytest.mark.long

@@ -1,21 +1,21 @@
-// Queues with their failed jobs, locks and schedules. Each table is requested only while its section is visible.
+// Queues, locks and schedules. A table is requested while its section is visible; the queues also now and then, for the top of the page.
 
-import { byId, clock, count, counted, day, duration, element, keep, say } from "./dom.js";
-import { failureOf } from "./editor.js";
+import { byId, count, counted, duration, element, keep, say, time } from "./dom.js";
+import { chooseQueue, showFailed } from "./failed.js";
 import { post } from "./server.js";
-import { fromBase64, visible, visibleText } from "./text.js";
+import { visibleText } from "./text.js";
 
 const AGAIN_MS = 2000;
 const PAUSE_FACTOR = 20; // A long table is requested less often, so that it keeps the node busy for little of the time.
 const PAUSE_MS_MAX = 60_000;
+const UNSEEN_AGAIN_MS = 30_000;
 
-const time = (text) => (text ? `${day(Date.parse(text) / 1000)} ${clock(Date.parse(text) / 1000)}` : "–");
 const elapsed = (seconds) => (seconds == null ? "–" : duration(seconds));
 
 class Table {
   /** `cells(row)` returns the texts of a row, and `decorate(tr, row)` does the rest. */
-  constructor(name, { none, command, cells, decorate = () => {}, onDrawn = () => {} }) {
-    Object.assign(this, { name, none, command, cells, decorate, onDrawn, section: byId(name), isSeen: false, nextAt: 0, asks: 0 });
+  constructor(name, { none, command, cells, decorate = () => {}, onDrawn = () => {}, unseenAgainMs = Infinity }) {
+    Object.assign(this, { name, none, command, cells, decorate, onDrawn, unseenAgainMs, section: byId(name), isSeen: false, nextAt: 0, asks: 0 });
     new IntersectionObserver((entries) => {
       this.isSeen = entries.at(-1).isIntersecting;
       this.showIfDue();
@@ -23,7 +23,8 @@ class Table {
   }
 
   showIfDue() {
-    if (this.isSeen && !document.hidden && Date.now() >= this.nextAt) this.show();
+    const dueAt = this.nextAt + (this.isSeen ? 0 : this.unseenAgainMs);
+    if (!document.hidden && Date.now() >= dueAt) this.show();
   }
 
   async show() {
@@ -35,7 +36,7 @@ class Table {
       this.draw(rows ?? []);
       say(note, !rows ? "Searching the keys." : isCut ? `There are more; ${this.command} shows all.` : rows.length ? "" : this.none);
       note.classList.remove("bad");
-      await this.onDrawn();
+      await this.onDrawn(rows ?? []);
     } catch (error) {
       say(note, `Not up to date: ${error.message}`);
       note.classList.add("bad");
@@ -61,13 +62,24 @@ const queues = new Table("queues", {
   cells: ({ counts, oldest_waiting_s: oldest }) => [...[counts.waiting, counts.running, counts.delayed, counts.failed].map(count), elapsed(oldest)],
   decorate(line, queue) {
     const cell = line.children[4];
-    const button = cell.children[1] ?? cell.appendChild(element("button", { class: "danger", title: "Show the failed jobs", onclick: () => choose(queue) }));
+    const button = cell.children[1] ?? cell.appendChild(element("button", { class: "danger", title: "Show the failed jobs", onclick: () => chooseQueue(queue, () => queues.show()) }));
     say(button, count(queue.counts.failed));
     button.hidden = !queue.counts.failed;
     cell.firstChild.hidden = !button.hidden;
   },
-  onDrawn: showFailed,
+  async onDrawn(rows) {
+    showFailedCount(rows.filter((queue) => queue.counts.failed));
+    if (queues.isSeen) await showFailed();
+  },
+  unseenAgainMs: UNSEEN_AGAIN_MS,
 });
+
+function showFailedCount(failing) {
+  const total = failing.reduce((sum, queue) => sum + queue.counts.failed, 0);
+  const where = failing.length === 1 ? visibleText(failing[0].name) : counted(failing.length, "queue");
+  byId("attention").hidden = !total;
+  say(byId("attention").firstChild, `${counted(total, "failed job")} in ${where}`);
+}
 
 const member = (one) => [one.process ?? `lease ${one.lease}`, one.value && one.value !== one.process ? `(${one.value})` : ""].join(" ").trim();
 
@@ -103,60 +115,4 @@ const schedules = new Table("schedules", {
 
 export function showApplication() {
   for (const table of [queues, locks, schedules]) table.showIfDue();
-}
-
-let chosen = null;
-
-function choose(queue) {
-  chosen = queue;
-  byId("failed").hidden = false;
-  say(byId("failed").querySelector("h3"), `Failed jobs of ${visibleText(queue.name)}`);
-  byId("failed").querySelector("ul").replaceChildren();
-  tell("");
-  byId("failed").scrollIntoView({ block: "nearest" });
-  showFailed().catch((error) => tell(error.message, "bad"));
-}
-
-function tell(text, level = "") {
-  byId("retried").className = level;
-  say(byId("retried"), text);
-}
-
-async function showFailed() {
-  const queue = chosen;
-  if (!queue) return;
-  const { rows, is_cut: isCut } = await post("/page/failed", { name: queue.key });
-  if (queue !== chosen) return;
-  keep(byId("failed").querySelector("ul"), rows, (job) => `${job.id} ${job.failed_at}`, (job) => failedJob(queue, job));
-  say(byId("failed").querySelector(":scope > .soft"), isCut ? "There are more; raftkv queue list shows all." : rows.length ? "" : "None.");
-}
-
-function failedJob(queue, job) {
-  const facts = [counted(job.attempts, "attempt"), job.failed_at && time(job.failed_at), job.worker].filter(Boolean).join(" · ");
-  return element(
-    "li",
-    {},
-    element("div", {}, element("b", { class: "key" }, visibleText(job.id)), " ", element("span", { class: "soft" }, visibleText(facts))),
-    element("button", { onclick: (event) => retry(queue, job, event.target) }, "Retry"),
-    element(
-      "details",
-      {},
-      element("summary", { class: "bad" }, visibleText(job.error ?? "no error was recorded")),
-      element("pre", {}, visible(fromBase64(job.value))),
-      job.traceback ? element("pre", {}, visibleText(job.traceback)) : null,
-    ),
-  );
-}
-
-async function retry(queue, job, button) {
-  button.disabled = true;
-  try {
-    const { is_retried: isRetried } = await post("/page/retry", { name: queue.key, text: job.id });
-    if (isRetried) tell(`${visibleText(job.id)} is back in its queue.`, "good");
-    else tell(`${visibleText(job.id)} was not retried: it is no longer among the failed jobs, or an unfinished job has the same ID.`, "bad");
-  } catch (error) {
-    tell(failureOf(error), "bad");
-  }
-  button.disabled = false;
-  await queues.show();
 }

@@ -16,7 +16,7 @@ export class Charts {
       writes: new Chart(parent, "writes per second", count),
       reads: new Chart(parent, "reads per second", count),
       read: new Chart(parent, "linearizable read latency", milliseconds),
-      log: new Chart(parent, "log write latency per member", milliseconds),
+      log: new Chart(parent, "log write latency", milliseconds),
     };
   }
 

@@ -1,34 +1,71 @@
-// One key with its versions, which can be compared, restored and edited.
+// One key with its versions, which can be compared, restored, edited and deleted. It follows the changes of others.
 
-import { byId, bytes as sized, count, element } from "./dom.js";
-import { editableText, editor, failureOf, hasDraft, putIfUnchanged } from "./editor.js";
-import { answers, post } from "./server.js";
-import { difference, fromBase64, visible } from "./text.js";
+import { go, place } from "./address.js";
+import { byId, bytes as sized, count, duration, element, say } from "./dom.js";
+import { deleteIfUnchanged, editableText, editor, failureOf, mayDiscard, putIfUnchanged } from "./editor.js";
+import { indented } from "./json.js";
+import { post } from "./server.js";
+import { difference, fromBase64, hasCrlf, textOf, visible, visibleText } from "./text.js";
+import { revisionOf, versionsOf } from "./versions.js";
 
-const VERSIONS = 20;
 const SHOWN_CHARACTERS = 100_000;
+const AGAIN_MS = 2000;
+const article = byId("key");
 
+/**
+ * The key in the article; null while there is none, or an editor. A slow answer for an earlier one is dropped.
+ * Once it is read, it has `versions`, `current` and `chosen`.
+ */
 let shown = null;
+let isAsStored = false;
+let refreshAt = 0;
 
-const keepsDraft = () => hasDraft() && !confirm("Discard the text that you have not saved?");
+const isSameKey = (one, other) => one.key === (other?.key ?? "") && (!one.key || one.revision === other.revision);
 
-export function openKey(key, revision) {
-  if (!keepsDraft()) open(key, revision);
+/** Whether the page may go to another place. */
+export const mayMove = (next, earlier) => isSameKey(next, earlier) || mayDiscard();
+
+/** Show the key of a place, unless it is the one shown. */
+export function showKey(next, earlier) {
+  if (isSameKey(next, earlier)) return;
+  markOpenKey();
+  if (next.key) open(next.section === "keys");
+  else close();
+}
+
+export function openKey(key) {
+  if (key !== place().key) go({ key });
+  else if (mayDiscard() && go({ key })) open();
+}
+
+export function markOpenKey() {
+  for (const button of document.querySelectorAll("#keys .list button.key:not(.folder)")) {
+    if (button.dataset.key === place().key) button.setAttribute("aria-current", "true");
+    else button.removeAttribute("aria-current");
+  }
+}
+
+article.addEventListener("keydown", (event) => {
+  if (event.key !== "Escape" || !shown) return;
+  (document.querySelector("#keys [aria-current]") ?? document.querySelector("#keys ul")).focus();
+});
+
+function close() {
+  shown = null;
+  article.replaceChildren();
+  article.hidden = true;
 }
 
 /** Show the form for a new key whose name begins as `name`. */
-export function createKey(name, onCreated) {
-  if (keepsDraft()) return;
-  const article = byId("key");
-  const onSaved = (key) => {
-    onCreated();
-    saved(key);
-  };
+export function createKey(name) {
+  if (!mayDiscard()) return;
+  close();
+  go({ key: "" });
+  const onSaved = (key) => written(key, "Saved.", { changesList: true });
   const onCancelled = () => {
-    article.replaceChildren();
-    article.hidden = true;
+    close();
+    byId("create").focus();
   };
-  shown = null;
   article.hidden = false;
   article.replaceChildren(element("h3", {}, "New key"), editor({ name, compared, onSaved, onCancelled }));
   const field = article.querySelector("input");
@@ -36,139 +73,171 @@ export function createKey(name, onCreated) {
   field.setSelectionRange(name.length, name.length);
 }
 
-function edit(article, { key, current }) {
-  article.replaceChildren(title(key), editor({ item: current, compared, onSaved: saved, onCancelled: () => open(key) }));
+function edit({ key, current }) {
+  shown = null;
+  article.replaceChildren(title(key), editor({ item: current, compared, onSaved: () => written(key, "Saved."), onCancelled: () => open() }));
   article.querySelector("textarea").focus();
-}
-
-async function saved(key) {
-  await open(key);
-  byId("key").append(element("p", { role: "status", class: "good" }, "Saved."));
 }
 
 function compared(draft, current) {
   return element("div", {}, element("p", { class: "soft" }, "Your text would change the stored value like this:"), valueOf(current, draft));
 }
 
-async function get(key, revision = 0) {
-  const found = await post("/v3/kv/range", { key, revision });
-  return { item: found.kvs?.[0], now: Number(found.header.revision) };
+/** Show the current value of a key after a write, with a message. */
+async function written(key, message, { changesList = false, level = "good" } = {}) {
+  if (!go({ key, revision: 0 })) return;
+  if (changesList) article.dispatchEvent(new Event("written"));
+  await open(true, element("p", { role: "status", class: level }, message));
 }
 
-/** Show a key as it is, or was, with the versions before. */
-async function open(key, revision = 0) {
-  for (const button of document.querySelectorAll("#keys .list button.key")) {
-    if (button.dataset.key === key) button.setAttribute("aria-current", "true");
-    else button.removeAttribute("aria-current");
-  }
-  const article = byId("key");
-  const asked = (shown = {}); // A slow answer must not replace another key, or a text that is being edited.
+/** Show the key of the address as it is, or was, with the versions before. */
+async function open(takesFocus = true, message = null) {
+  const { key, revision } = place();
+  const state = { key, revision, message };
+  shown = state;
   article.hidden = false;
   article.replaceChildren(title(key));
+  if (takesFocus) article.focus({ preventScroll: true });
+  await read(state);
+  if (state === shown && document.activeElement === article) article.scrollIntoView({ block: "nearest" });
+}
+
+/** Read the versions, and draw them. An older version stays chosen. */
+async function read(state) {
   try {
-    const { item: found } = await get(key, revision);
-    const item = found ?? (revision ? undefined : (await lastBeforeDeletions(key)).at(-1));
-    if (asked !== shown) return;
-    if (!item) {
-      article.replaceChildren(title(key), element("p", {}, "The key has been deleted."));
-      return;
-    }
-    const versions = [item, ...(await earlier(key, item))];
-    const current = revision ? (await get(key)).item : found;
-    if (asked === shown) draw(article, { key, versions, current, chosen: versions[0] });
+    const found = await versionsOf(state.key, state.revision);
+    if (state !== shown) return;
+    const older = state.chosen !== state.versions?.[0] && found.versions.find((one) => one.mod_revision === state.chosen.mod_revision);
+    Object.assign(state, found, { chosen: older || found.versions[0] });
+    draw(state);
+    await showExpiry(state);
   } catch (error) {
-    if (asked === shown) article.replaceChildren(title(key), element("p", { class: "bad" }, error.message));
+    if (state !== shown) return;
+    state.mayRetry = !error.isLasting;
+    if (state.versions) say(byId("outdated"), `Not up to date: ${error.message}`);
+    else article.replaceChildren(title(state.key), element("p", { class: "bad" }, error.message));
   }
 }
 
-/** Versions before this one, the newest first, as far as history is kept: those before a deletion, too. */
-async function earlier(key, item) {
-  const found = [];
-  let last = item;
-  let deleted = null;
-  while (found.length < VERSIONS) {
-    if (Number(last.version) > 1) {
-      try {
-        ({ item: last } = await get(key, Number(last.mod_revision) - 1));
-      } catch {
-        break; // Compacted.
-      }
-    } else {
-      deleted ??= await lastBeforeDeletions(key);
-      const created = Number(last.create_revision);
-      last = deleted.findLast((one) => Number(one.mod_revision) < created);
+/** Follow changes of the open key, if that is due. */
+export async function refreshKey() {
+  const state = shown;
+  if (!(state?.versions || state?.mayRetry) || document.hidden || Date.now() < refreshAt) return;
+  refreshAt = Infinity;
+  try {
+    if (!state.versions || (await revisionOf(state.key)) !== state.current?.mod_revision) {
+      state.message = null;
+      await read(state);
+    } else if (state === shown) {
+      say(byId("outdated"), "");
+      await showExpiry(state);
     }
-    if (!last) break;
-    found.push(last);
+  } catch (error) {
+    if (state === shown) say(byId("outdated"), `Not up to date: ${error.message}`);
+  } finally {
+    refreshAt = Date.now() + AGAIN_MS;
   }
-  return found;
 }
 
-/** The last version before each deletion of the key, the oldest first. */
-async function lastBeforeDeletions(key, since = 1) {
-  const found = [];
-  const watch = { create_request: { key, start_revision: since, prev_kv: true, filters: ["NOPUT"] } };
-  for await (const { result } of answers("/v3/watch", watch, { progress_request: {} })) {
-    if (!result) break;
-    if (result.compact_revision) return lastBeforeDeletions(key, result.compact_revision);
-    if (result.created) continue;
-    if (!result.events) break; // The requested progress notification: no more events follow.
-    found.push(...result.events.map((event) => event.prev_kv).filter(Boolean));
-  }
-  return found;
+async function showExpiry(state) {
+  const lease = state.current?.lease;
+  if (!lease || lease === "0") return;
+  const { TTL: seconds = 0 } = await post("/v3/lease/timetolive", { ID: lease });
+  if (state !== shown) return;
+  state.expiry = ` · expires in ${duration(Number(seconds))}`;
+  if (isCurrent(state)) say(byId("expiry"), state.expiry);
 }
 
 const title = (key) => element("h3", { class: "key" }, visible(fromBase64(key)));
+const isCurrent = ({ chosen, current }) => Boolean(chosen) && chosen.mod_revision === current?.mod_revision;
 
-function draw(article, state) {
-  const { key, versions, current, chosen } = state;
+/** Draw the key. The focus stays on the same button, or else in the article. */
+function draw(state) {
+  const focused = article.contains(document.activeElement) ? document.activeElement : null;
+  const absence = state.revision ? `The key did not exist at revision ${count(state.revision)}.` : "The key does not exist.";
+  const parts = state.chosen ? partsOf(state) : [element("p", {}, absence)];
+  const outdated = element("p", { id: "outdated", class: "bad" });
+  article.replaceChildren(...[title(state.key), ...parts, outdated, state.message].filter(Boolean));
+  if (focused) (byId(focused.id) ?? article).focus({ preventScroll: true });
+}
+
+function partsOf(state) {
+  const { versions, current, chosen } = state;
   const bytes = fromBase64(chosen.value);
-  const isCurrent = chosen.mod_revision === current?.mod_revision;
-  const facts = [
-    `revision ${count(chosen.mod_revision)}`,
-    `version ${count(chosen.version)}`,
-    sized(bytes.length),
-    chosen.lease && chosen.lease !== "0" ? `lease ${BigInt(chosen.lease).toString(16)}` : null,
+  const text = textOf(bytes);
+  const facts = [`revision ${count(chosen.mod_revision)}`, `version ${count(chosen.version)}`, sized(bytes.length), hasCrlf(text) && "CRLF"];
+  const lease = isCurrent(state) && chosen.lease && chosen.lease !== "0" ? `lease ${BigInt(chosen.lease).toString(16)}` : null;
+  const button = (id, label, onclick, more = {}) => element("button", { id, onclick, ...more }, label);
+  const toggle = () => {
+    isAsStored = !isAsStored;
+    draw(state);
+  };
+  const actions = [
+    isCurrent(state) && editableText(chosen) !== null && button("edit", "Edit", () => edit(state), { class: "primary" }),
+    !isCurrent(state) && button("restore", "Restore this version", () => restore(state)),
+    laidOut(text) !== text && button("as-stored", isAsStored ? "Show indented" : "Show as stored", toggle),
+    isCurrent(state) && button("delete", "Delete", () => remove(state), { class: "danger" }),
   ];
-  article.replaceChildren(
-    title(key),
-    element("p", { class: "soft" }, facts.filter(Boolean).join(" · ")),
-    element("div", { class: "versions", role: "group", "aria-label": "Versions" }, versions.map((version) => versionButton(article, state, version))),
-    valueOf(chosen, isCurrent ? null : current),
-    element("p", { hidden: isCurrent }, element("button", { id: "restore", onclick: () => restore(article, state) }, "Restore this version")),
-    element("p", { hidden: !isCurrent || editableText(chosen) === null }, element("button", { id: "edit", onclick: () => edit(article, state) }, "Edit")),
-  );
+  return [
+    element("p", { class: "soft" }, facts.filter(Boolean).join(" · "), element("span", { id: "expiry", title: lease }, lease && state.expiry)),
+    current ? null : element("p", { class: "warn" }, "The key has been deleted."),
+    element("p", { class: "actions" }, actions.filter(Boolean)),
+    element("div", { class: "versions", role: "group", "aria-label": "Versions" }, versions.map((version) => versionButton(state, version))),
+    valueOf(chosen, isCurrent(state) ? null : current),
+  ];
 }
 
-function versionButton(article, state, version) {
-  const isChosen = version === state.chosen;
+function versionButton(state, version) {
   const words = version.mod_revision === state.current?.mod_revision ? "now" : `revision ${version.mod_revision}`;
-  return element("button", { "aria-pressed": String(isChosen), onclick: () => draw(article, { ...state, chosen: version }) }, words);
+  const onclick = () => {
+    state.chosen = version;
+    state.message = null;
+    draw(state);
+  };
+  return element("button", { id: `version-${version.mod_revision}`, "aria-pressed": String(version === state.chosen), onclick }, words);
 }
+
+const laidOut = (text) => (text.length <= SHOWN_CHARACTERS ? indented(text) : text);
 
 /** A value, or for an older version its differences from the current one. */
 function valueOf(chosen, current) {
-  const text = readable(chosen);
-  if (!current) return element("pre", { class: "value" }, text);
-  const lines = difference(text, readable(current)).map(([sign, line]) =>
+  const stored = [chosen, current].filter(Boolean).map((item) => textOf(fromBase64(item.value)));
+  const tidy = stored.map((text) => (isAsStored ? text : laidOut(text))).map((text) => (hasCrlf(text) ? text.replaceAll("\r", "") : text));
+  if (!current) return element("pre", { class: "value" }, readable(tidy[0]));
+  const texts = tidy[0] === tidy[1] ? stored : tidy; // Otherwise, a change of white space would not show.
+  const lines = difference(...texts.map(readable)).map(([sign, line]) =>
     element("span", { class: { "+": "added", "-": "removed", " ": "" }[sign] }, `${sign} ${line}\n`),
   );
   return element("pre", { class: "value", "aria-label": "Differences from the current value" }, lines);
 }
 
-function readable(item) {
-  const text = visible(fromBase64(item.value));
+function readable(whole) {
+  const text = visibleText(whole);
   return text.length > SHOWN_CHARACTERS ? `${text.slice(0, SHOWN_CHARACTERS)}\n… ${count(text.length)} characters` : text;
 }
 
 /** Restore an old value, unless the key has changed since it was shown. */
-async function restore(article, { key, chosen, current }) {
+function restore(state) {
+  const { key, chosen, current } = state;
+  const write = async () => (await putIfUnchanged(key, chosen.value ?? "", current)).succeeded;
+  return change(state, write, `The value of revision ${chosen.mod_revision} was restored.`, "Not restored");
+}
+
+/** Delete the key, unless it has changed since it was shown. */
+function remove(state) {
+  const { key, current } = state;
+  if (!confirm(`Delete ${visible(fromBase64(key))}?\n\nYou can restore it here until the history is compacted.`)) return;
+  return change(state, () => deleteIfUnchanged(current), "Deleted.", "Not deleted");
+}
+
+async function change(state, write, done, notDone) {
   try {
-    const { succeeded } = await putIfUnchanged(key, chosen.value ?? "", current);
-    await open(key);
-    const said = succeeded ? `The value of revision ${chosen.mod_revision} was restored.` : "Not restored: the key has changed in the meantime.";
-    article.append(element("p", { role: "status", class: succeeded ? "good" : "bad" }, said));
+    const succeeded = await write();
+    if (state !== shown) return;
+    if (succeeded) await written(state.key, done, { changesList: true });
+    else await written(state.key, `${notDone}: the key has changed in the meantime.`, { level: "bad" });
   } catch (error) {
-    article.append(element("p", { role: "alert", class: "bad" }, failureOf(error)));
+    state.message = element("p", { role: "alert", class: "bad" }, failureOf(error));
+    if (state === shown) draw(state);
   }
 }

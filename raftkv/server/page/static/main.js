@@ -1,11 +1,13 @@
 // Follows the cluster through the node that served the page, and switches to another node if that one fails.
 
-import { byId, duration } from "./dom.js";
+import { followAddress, go } from "./address.js";
+import { byId, duration, say } from "./dom.js";
 import { showApplication } from "./application.js";
 import { showBackup } from "./backup.js";
 import { showDrill } from "./drill.js";
 import { hasDraft } from "./editor.js";
-import { listAgain, openFolders } from "./folders.js";
+import { listAgain, showFolder } from "./folders.js";
+import { mayMove, refreshKey, showKey } from "./keys.js";
 import { showLeases } from "./leases.js";
 import { Charts } from "./charts.js";
 import { showMembers, showState } from "./members.js";
@@ -22,6 +24,7 @@ let lostAt = 0;
 function tell(name, data) {
   if (name === "cluster") {
     lostAt = 0;
+    byId("lost").hidden = true;
     others = data.members.filter((member) => member.name !== data.by && !member.trouble).flatMap((member) => member.client_urls);
     const contact = byId("contact");
     contact.className = "";
@@ -34,7 +37,10 @@ function tell(name, data) {
     showBackup(data.backup);
     showLeases();
     showApplication();
-    if (data.has_quorum) listAgain();
+    if (data.has_quorum) {
+      listAgain();
+      refreshKey();
+    }
   } else if (name === "stories") {
     showStories(data);
   }
@@ -50,19 +56,24 @@ function reachable(url) {
   });
 }
 
+/** Continue at another member. A draft would be lost, so the user can open that member beside it instead. */
 async function goElsewhere() {
+  let found = null;
   for (const url of others) {
-    if (new URL(url).origin !== location.origin && (await reachable(url))) {
-      location.replace(continued(url));
-      return;
-    }
+    if (new URL(url).origin !== location.origin) found ??= await reachable(url);
   }
+  if (found && !hasDraft()) location.replace(continued(found));
+  const button = byId("lost").querySelector("button");
+  button.hidden = !found;
+  button.onclick = () => open(continued(found), "_blank", "noopener");
+  say(byId("lost").firstChild, `This node does not answer. ${hasDraft() ? "Your text stays here until it is back." : "What you see might be outdated."} `);
+  byId("lost").hidden = false;
 }
 
 async function follow() {
   for (;;) {
     try {
-      await listen("/page/live", tell);
+      if (await listen("/page/live", tell)) continue;
     } catch (error) {
       console.debug(error);
     }
@@ -71,21 +82,39 @@ async function follow() {
     contact.className = "lost";
     contact.textContent = `This node has not answered for ${duration((Date.now() - lostAt) / 1000)}.`;
     byId("state").dataset.level = "unknown";
-    if (Date.now() - lostAt > ELSEWHERE_AFTER_MS && !hasDraft()) await goElsewhere();
+    if (Date.now() - lostAt > ELSEWHERE_AFTER_MS) await goElsewhere();
     await new Promise((later) => setTimeout(later, AGAIN_MS));
   }
 }
 
 const SECTIONS = [...document.querySelectorAll("nav a")];
+for (const link of document.querySelectorAll("a[href^='#']")) {
+  link.addEventListener("click", (event) => {
+    if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+    event.preventDefault(); // The link alone would drop the folder and the key from the address.
+    const section = byId(link.hash.slice(1));
+    go({ section: section.id });
+    section.tabIndex = -1;
+    section.focus({ preventScroll: true });
+    section.scrollIntoView();
+  });
+}
 document.addEventListener("keydown", (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey || event.target.closest("input, textarea, dialog")) return;
   if (event.key === "/") {
     event.preventDefault();
     byId("search").focus();
+    byId("search").select();
   } else {
     SECTIONS[[..."1234567890"].indexOf(event.key)]?.click();
   }
 });
 
-openFolders();
+followAddress({
+  mayMove,
+  show(place, earlier) {
+    showFolder(place, earlier);
+    showKey(place, earlier);
+  },
+});
 follow();

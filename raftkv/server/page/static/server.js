@@ -3,14 +3,19 @@
 import { byId } from "./dom.js";
 
 const UNAUTHENTICATED = 16;
-const [, place, brought] = /^#?(.*)&login=(.*)$/.exec(location.hash) ?? [];
+const ANSWER_MS = 30_000;
+const [, place, broughtUser, brought] = /^#?(.*?)(?:&user=([^&]*))?&login=(.*)$/.exec(location.hash) ?? [];
 let token = brought ?? ""; // A token needs no escaping in a URL.
-if (brought) location.replace(`#${place}`);
+let user = new URLSearchParams(`user=${broughtUser ?? ""}`).get("user");
+if (brought) history.replaceState(null, "", `#${place}`);
+
+/** The name of the user; empty without a login. */
+export const userName = () => user;
 
 /** The URL of this page at another member. The token is in the fragment, which is not sent to servers. */
 export function continued(url) {
   const isAsSafe = location.protocol === "http:" || url.startsWith("https:");
-  return token && isAsSafe ? `${url}/${location.hash || "#"}&login=${token}` : `${url}/${location.hash}`;
+  return token && isAsSafe ? `${url}/${location.hash || "#"}&user=${encodeURIComponent(user)}&login=${token}` : `${url}/${location.hash}`;
 }
 
 /** The full URL of a path. `fetch` refuses a relative one if the page's address has a user and a password. */
@@ -22,22 +27,43 @@ function headers(more = {}) {
   return token ? { ...more, Authorization: token } : more;
 }
 
-/** Thrown with the server's error message. If `isLasting`, the request had no effect, and would be refused again. */
+/** The next step after each error. */
+const ADVICE = [
+  [/permission denied/, "An administrator can grant this with raftkv role grant-permission."],
+  [/has been compacted/, "Choose a later revision, or restore from a backup with raftkv revert --from."],
+  [/future revision/, "Choose an earlier revision, or leave the field empty."],
+  [/space exceeded/, "Delete keys or compact the history; raftkv doctor shows how."],
+  [/too large|larger than max/, "Shorten the value; the nodes' --max-request-bytes is the limit."],
+  [/no leader|timed out|too many requests/, "See the findings at the top of the page, and try again."],
+];
+
+function advised(message) {
+  const text = message.trim().replace(/^etcdserver: (mvcc: )?/, "");
+  const advice = ADVICE.find(([pattern]) => pattern.test(text));
+  return advice ? `${text}. ${advice[1]}` : text;
+}
+
+/** Thrown with the server's error message and the next step. If `isLasting`, the request had no effect, and would be refused again. */
 export class Refused extends Error {
   constructor(message, status = 500) {
-    super(message);
+    super(advised(message));
+    this.isDenied = status === 403;
     this.isLasting = status < 500 && status !== 408 && status !== 499;
+  }
+}
+
+async function send(path, request, sentHeaders) {
+  try {
+    return await fetch(onThisNode(path), { method: "POST", headers: sentHeaders, body: JSON.stringify(request), signal: AbortSignal.timeout(ANSWER_MS) });
+  } catch (cause) {
+    throw new Error("this node does not answer. Try again when it is back, or continue at another member.", { cause });
   }
 }
 
 /** POST a JSON request, and return the JSON response. */
 export async function post(path, request) {
   for (;;) {
-    const answer = await fetch(onThisNode(path), {
-      method: "POST",
-      headers: headers({ "Content-Type": "application/json" }),
-      body: JSON.stringify(request),
-    });
+    const answer = await send(path, request, headers({ "Content-Type": "application/json" }));
     const isText = answer.headers.get("Content-Type")?.startsWith("text/plain");
     const found = isText ? { message: await answer.text() } : await answer.json().catch(() => ({}));
     if (answer.ok) return found;
@@ -50,6 +76,18 @@ function needsLogin(answer, found) {
   return answer.status === 401 || found.code === UNAUTHENTICATED || /user name is empty|invalid auth token/.test(found.message ?? "");
 }
 
+const grantOf = (name) => `raftkv role add raftkv-monitor\nraftkv user grant-role ${name} raftkv-monitor`;
+
+function loginAdvice(message, name) {
+  if (/permission denied/.test(message)) {
+    return `permission denied: ${name} lacks the role raftkv-monitor. Log in as another user, or run:\n\n${grantOf(name)}`;
+  }
+  if (/authentication failed/.test(message)) {
+    return `${advised(message)}. The page needs a user with a password, even beside a certificate. To add one, run:\n\nraftkv user add NAME\n${grantOf("NAME")}`;
+  }
+  return /invalid auth token|revision of auth store/.test(message) ? "The login has ended. Log in again." : advised(message);
+}
+
 let asking = null;
 
 /** Ask for a name and a password until the server accepts them. Concurrent callers share one dialog. */
@@ -58,20 +96,17 @@ function logIn(why = "") {
     const dialog = byId("login");
     const form = dialog.querySelector("form");
     const trouble = dialog.querySelector("[role=alert]");
-    trouble.textContent = token ? why : ""; // Show no error before the first login.
+    trouble.textContent = token ? loginAdvice(why, user) : ""; // Show no error before the first login.
     form.onsubmit = async (event) => {
       event.preventDefault();
       const { name, password } = Object.fromEntries(new FormData(form));
-      const answer = await fetch(onThisNode("/v3/auth/authenticate"), {
-        method: "POST",
-        body: JSON.stringify({ name, password }),
-      });
-      const found = await answer.json().catch(() => ({}));
+      const found = await send("/v3/auth/authenticate", { name, password }).then((answer) => answer.json()).catch((error) => error);
       if (!found.token) {
-        trouble.textContent = found.message ?? "Login failed.";
+        trouble.textContent = loginAdvice(found.message ?? "Login failed.", name);
         return;
       }
       token = found.token;
+      user = name;
       form.reset();
       trouble.textContent = "";
       dialog.close();
@@ -106,13 +141,19 @@ export async function* answers(path, ...requests) {
 
 const SILENCE_MS = 4000;
 
-/** Server-sent events, until the connection ends or falls silent. Calls `tell(name, data)` with each. */
+/**
+ * Server-sent events, until the connection ends or falls silent. Calls `tell(name, data)` with each.
+ * Returns true if the user had to log in instead.
+ */
 export async function listen(path, tell) {
   const silence = new AbortController();
   let timer = setTimeout(() => silence.abort(), SILENCE_MS);
   try {
     const answer = await fetch(onThisNode(path), { headers: headers(), signal: silence.signal });
-    if (answer.status === 401) return await logIn(await answer.text());
+    if (answer.status === 401) {
+      await logIn(await answer.text());
+      return true;
+    }
     if (!answer.ok) throw new Refused(await answer.text());
     const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
     let text = "";

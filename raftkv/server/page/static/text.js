@@ -2,6 +2,9 @@
 
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const UNSEEN = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\uffff]/gu;
+/** Emoji, and the scripts of Persian and India, need joiners. In other scripts, they only make two names look the same. */
+const JOINED = String.raw`(?![\p{sc=Latin}\p{sc=Greek}\p{sc=Cyrillic}\p{sc=Han}])[\p{L}\p{M}\p{Extended_Pictographic}\p{Emoji_Modifier}]`;
+const JOINER = new RegExp(String.raw`(?<=${JOINED})[\u200c\u200d](?=${JOINED})`, "uy");
 
 export function fromBase64(text) {
   return Uint8Array.from(atob(text ?? ""), (character) => character.charCodeAt(0));
@@ -30,9 +33,19 @@ export function textOf(bytes) {
 }
 
 /** Escape invisible characters, and those that change the direction of text. */
-export const visibleText = (text) => String(text).replace(UNSEEN, (character) => escaped(new TextEncoder().encode(character)));
+export function visibleText(text) {
+  return String(text).replace(UNSEEN, (character, at, all) => (isSpelling(all, at) ? character : escaped(new TextEncoder().encode(character))));
+}
+
+function isSpelling(text, at) {
+  JOINER.lastIndex = at;
+  return JOINER.test(text);
+}
 
 export const visible = (bytes) => visibleText(textOf(bytes));
+
+/** Whether a text has line breaks, and all of them are CRLF. */
+export const hasCrlf = (text) => text.includes("\r") && !/\r(?!\n)|(?<!\r)\n/.test(text);
 
 /** A name in a list: a line break would look like two names, and a blank at an end like none. */
 export const visibleName = (bytes) => visible(bytes).replace(/[\t\n]|^ | $/g, (blank) => escaped([blank.charCodeAt(0)]));

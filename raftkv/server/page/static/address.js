@@ -1,0 +1,83 @@
+// The address of the page. Its fragment has the section, the folder and the key, so that links, Back and a failover keep them:
+//
+//     #keys?folder=app/&search=db&revision=120&key=app/db/host
+//
+// Names are percent-encoded bytes. Without `folder`, the list shows the folder of the key.
+
+import { byId } from "./dom.js";
+import { fromBase64, toBase64 } from "./text.js";
+
+const SLASH = 0x2f;
+const utf8 = (text) => new TextEncoder().encode(text);
+
+export const folderOf = (bytes) => bytes.subarray(0, bytes.lastIndexOf(SLASH) + 1);
+const folderOfKey = (key) => toBase64(folderOf(fromBase64(key)));
+
+function encoded(bytes) {
+  return String.fromCharCode(...bytes).replace(/[^\w/.:@~-]/g, (byte) => `%${byte.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`);
+}
+
+function decoded(text) {
+  const parts = text.split(/%([0-9a-f]{2})/i);
+  return Uint8Array.from(parts.flatMap((part, at) => (at % 2 ? parseInt(part, 16) : [...utf8(part)])));
+}
+
+/** A place. `folder` and `key` are in base64, as in requests; an empty key means that none is open. */
+function parsed(fragment) {
+  const [, section, query] = /^#?([^?]*)\??(.*)$/s.exec(fragment);
+  const fields = new Map([...query.matchAll(/([^&=]+)=([^&]*)/g)].map(([, name, value]) => [name, decoded(value)]));
+  const text = (name) => new TextDecoder().decode(fields.get(name));
+  const key = toBase64(fields.get("key") ?? []);
+  const folder = fields.has("folder") ? toBase64(fields.get("folder")) : folderOfKey(key);
+  return { section, folder, search: text("search"), revision: /^\d{1,15}$/.test(text("revision")) ? Number(text("revision")) : 0, key };
+}
+
+function fragmentOf({ section, folder, search, revision, key }) {
+  const fields = [
+    folder !== folderOfKey(key) && `folder=${encoded(fromBase64(folder))}`,
+    search && `search=${encoded(utf8(search))}`,
+    revision && `revision=${revision}`,
+    key && `key=${encoded(fromBase64(key))}`,
+  ].filter(Boolean);
+  return `#${section}${fields.length ? "?" : ""}${fields.join("&")}`;
+}
+
+let current = null;
+let follower = null;
+
+export const place = () => current;
+
+/**
+ * Call `show(place, earlier)` now and after each move, also if the place is the same.
+ * `mayMove(place, earlier)` can keep the page where it is.
+ */
+export function followAddress({ show, mayMove }) {
+  follower = { show, mayMove };
+  current = parsed(location.hash);
+  addEventListener("popstate", () => {
+    const next = parsed(location.hash);
+    if (!mayMove(next, current)) {
+      history.pushState(null, "", fragmentOf(current));
+      return;
+    }
+    if (next.section !== current.section) byId(next.section)?.scrollIntoView();
+    arrive(next);
+  });
+  byId(current.section)?.scrollIntoView({ behavior: "instant" });
+  show(current, null);
+}
+
+/** Change parts of the place, with an entry in the browser's history. Returns whether the page has moved. */
+export function go(changes) {
+  const next = { ...current, section: "keys", ...changes };
+  if (!follower.mayMove(next, current)) return false;
+  if (fragmentOf(next) !== fragmentOf(current)) history.pushState(null, "", fragmentOf(next));
+  arrive(next);
+  return true;
+}
+
+function arrive(next) {
+  const earlier = current;
+  current = next;
+  follower.show(next, earlier);
+}

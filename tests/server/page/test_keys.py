@@ -1,0 +1,185 @@
+"""Keys on the page: their addresses, drafts, JSON, changes by others, deletion, and the keyboard."""
+
+from __future__ import annotations
+
+import pytest
+
+import raftkv
+from tests.needs import needs
+from tests.server.process import servers_in
+from tests.support import WAIT_S
+
+pytestmark = [pytest.mark.long, needs("chromium", "chromedriver")]
+TAB, ENTER, ESCAPE = "\ue004", "\ue007", "\ue00c"
+ASKS_BEFORE_LEAVING = "return !dispatchEvent(new Event('beforeunload', {cancelable: true}))"
+
+
+@pytest.fixture(scope="module")
+def kv(tmp_path_factory):
+    with (
+        servers_in(tmp_path_factory.mktemp("keys")) as servers,
+        raftkv.connect(servers.start().ready().endpoint, timeout=WAIT_S) as client,
+    ):
+        yield client
+
+
+@pytest.fixture
+def visit(kv, browser):
+    def visit(query):
+        browser.go("about:blank")
+        browser.go(f"http://{kv.endpoints[0]}/#keys?{query}")
+
+    browser.complaints()
+    yield visit
+    browser.resize(1280, 900)
+    assert browser.complaints() == []
+
+
+def draft(browser):
+    return browser.run("return document.querySelector('#editor textarea').value")
+
+
+def test_folders_and_keys_have_addresses_and_back_returns(kv, browser, visit):
+    kv.put(b"way/to/a&b=%41 \xff#", "found")
+    visit("folder=way/")
+    browser.click("#keys li button", "to/")
+    browser.click("#keys li button", "a&b")
+    browser.click("nav a", "Locks")
+    assert browser.url.endswith("#locks?key=way/to/a%26b%3D%2541%20%FF%23")
+
+    browser.run("history.go(-3)")
+    browser.see("#keys li", "to/")
+    assert browser.texts("#key") == []
+
+    visit("key=way/to/a%26b%3D%2541%20%FF%23")
+    browser.see("#key .value", "found")
+    browser.see("#keys li [aria-current]", "a&b")
+
+
+def test_no_draft_is_lost_without_a_question(kv, browser, visit):
+    kv.put_many({"draft/a": "1", "draft/b": "2"})
+    visit("folder=draft/")
+    browser.click("#keys li button", "a")
+    browser.click("#edit")
+    assert not browser.run(ASKS_BEFORE_LEAVING)
+    browser.type("0")
+
+    for selector, text in (("#keys li button", "b"), ("#editor button", "Cancel"), ("#create", "")):
+        browser.click(selector, text)
+        assert "Discard" in browser.answer(yes=False)
+    browser.run("setTimeout(() => history.back(), 200)")
+    browser.answer(yes=False)
+    browser.click("#path button", "all keys")
+
+    assert (draft(browser), browser.run(ASKS_BEFORE_LEAVING)) == ("10", True)
+    assert browser.url.endswith("key=draft/a")
+    browser.click("#editor button", "Cancel")
+    browser.answer(yes=True)
+    browser.see("#key .value", "^1$")
+
+
+def test_json_is_indented_only_for_display_and_checked_before_a_save(kv, browser, visit):
+    stored = '{"id":12345678901234567890,"a":[1.10,{ }],"a":"x, {\\"y\\": "}'
+    kv.put("json", stored)
+    visit("key=json")
+    assert browser.see("#key .value", "id").splitlines() == [
+        *(
+            "{",
+            '  "id": 12345678901234567890,',
+            '  "a": [',
+            "    1.10,",
+            "    {}",
+            "  ],",
+            '  "a": "x, {\\"y\\": "',
+            "}",
+        )
+    ]
+    browser.click("#edit")
+    browser.click("#save")
+    browser.see("#key [role=status]", "Saved")
+    assert kv.get("json").text == stored
+
+    browser.click("#edit")
+    browser.type(",")
+    browser.click("#save")
+    browser.see("#editor [role=alert]", "the value was JSON")
+    assert kv.get("json").text == stored
+    browser.click("#save", "Save anyway")
+    browser.see("#key [role=status]", "Saved")
+
+    browser.click("#edit")
+    browser.type(",")
+    browser.click("#save")  # The value is no longer JSON, so there is no warning.
+    browser.wait(lambda: kv.get("json").text == stored + ",,", "the second edit")
+
+
+def test_an_open_key_follows_changes_and_shows_its_remaining_time(kv, browser, visit):
+    kv.put("live", "old")
+    visit("key=live")
+    browser.see("#key .value", "old")
+
+    kv.put("live", "new", ttl=5400)
+    browser.see("#key", "(?s)expires in 1 hour.*new")
+    kv.delete("live")
+    browser.see("#key", "has been deleted")
+
+
+def test_a_key_is_deleted_after_a_confirmation_and_can_be_restored(kv, browser, visit):
+    kv.put("doomed/a", "1")
+    visit("key=doomed/a")
+    browser.click("#delete")
+    assert "Delete doomed/a?" in browser.answer(yes=False)
+
+    browser.click("#delete")
+    kv.put("doomed/a", "2")
+    browser.answer(yes=True)
+    browser.see("#key", "Not deleted: the key has changed")
+    browser.click("#delete")
+    browser.answer(yes=True)
+    browser.see("#count", "no keys")
+    assert kv.get("doomed/a") is None
+
+    browser.click("#restore")
+    browser.see("#count", "1 key")
+    assert kv.get("doomed/a").text == "2"
+
+
+def test_on_a_phone_an_opened_key_is_in_view_and_one_tab_from_edit(kv, browser, visit):
+    kv.put_many({f"many/{number:03}": "value" for number in range(100)})
+    browser.resize(390, 600)
+    visit("folder=many/")
+    browser.click("#keys li button", "000")
+
+    browser.see("#key .value", "value")
+    is_in_view = "return document.querySelector('#key .value').getBoundingClientRect().bottom <= innerHeight + 1"
+    browser.wait(lambda: browser.run(is_in_view), "the value on the screen")
+    browser.type(ESCAPE + TAB + ENTER)
+    browser.see("#key", "(?s)many/001.*value")
+    browser.type(f"{TAB}{ENTER}s{TAB}{ENTER}")
+
+    browser.see("#key [role=status]", "Saved")
+    assert kv.get("many/001").text == "values"
+
+
+def test_line_ends_and_joiners_are_text_unless_they_could_mislead(kv, browser, visit):
+    spelled = "\u0645\u06cc\u200c\u0631\u0648\u0645 \U0001f469\u200d\U0001f4bb"
+    kv.put_many({"text/a": f"{spelled}\r\nad\u200dmin\r\n", "text/mixed": "a\r\nb\n"})
+    visit("key=text/a")
+
+    assert browser.see("#key .value", "min") == f"{spelled}\nad\\xe2\\x80\\x8dmin\n"
+    browser.click("#keys li button", "mixed")
+    browser.see("#key .value", r"a\\x0d")
+
+
+def test_a_draft_stays_when_its_node_dies_and_the_page_says_what_to_do(browser, tmp_path):
+    with servers_in(tmp_path) as servers:
+        browser.go(f"http://{servers.start().ready().endpoint}/")
+        browser.click("#create")
+        browser.type(f"a{TAB}mine")
+
+    browser.click("#save")
+
+    browser.see("#editor [role=alert]", "does not answer. Try again")
+    browser.see("#lost", "Your text stays here")
+    assert 0 < browser.run("return document.querySelector('#lost').getBoundingClientRect().top") < 200
+    assert draft(browser) == "mine"
