@@ -111,6 +111,7 @@ def changes_of(
             move.add(key, work, exists=old is not None)
             if old is not None and old.value == value:
                 counts.unchanged += 1
+                move.unchanged_count += 1
             elif old is not None:
                 counts.leave_out_work()
         elif old is None:

@@ -17,7 +17,7 @@ from raftkv.cli.exits import Exit, Failure, bad_arguments
 from raftkv.cli.keys.rows import BadInput, Row
 from raftkv.cli.keys.spelling import counted, shown
 from raftkv.cli.lazy import command, takes
-from raftkv.cli.options import OneOf, Settings, flag, wants_json
+from raftkv.cli.options import ENVIRONMENT_PREFIXES, OneOf, Settings, flag, wants_json
 from raftkv.cli.progress import Progress, bar
 from raftkv.errors import PermissionDenied, RequestError
 
@@ -92,9 +92,12 @@ def import_(
                 progress.describe = lambda: bar("comparing", counts.total - counts.deleted, len(rows))
                 changes.extend(writer.checked(changes_of(rows, added, Stored(kv), folder * prune, counts, move)))
                 progress.show("reading the history of queues and schedules" if move.lacking else "")
-                is_new = added == _folder_of(strip_prefix or "") and not (counts.changed or counts.unchanged)
+                has_settings = counts.changed + counts.unchanged > move.unchanged_count
+                is_renamed = added != _folder_of(strip_prefix or "")
                 with caller_of(settings) as caller:
-                    work = move.chosen(kv, caller, is_forced=with_jobs, is_new=is_new)
+                    work = move.chosen(
+                        kv, caller, is_forced=with_jobs, has_settings=has_settings, is_renamed=is_renamed
+                    )
                 changes.extend(writer.checked(changes_of_work(rows, added, work)))
         except BadInput as error:
             place = ("stdin" if arguments[0] == "-" else arguments[0]) + (f", line {error.line}" if error.line else "")
@@ -103,7 +106,7 @@ def import_(
         counts.leave_out_work(len(move.lacking) - len(work))
         summary = str(counts)
         if move.doubtful_count:
-            summary += f"; --with-jobs adds {move.doubtful_count:,} of them, but they might have run already"
+            summary += f"; --with-jobs adds up to {move.doubtful_count:,} of them, but they might have run already"
         if dry_run and is_json:
             print_with_differences(json.dumps(asdict(counts)), changes)
         elif dry_run:
@@ -204,11 +207,12 @@ def connection_flags(settings: Settings) -> Iterator[str]:
     defaults = asdict(Settings())
     for name, value in asdict(settings).items():
         option = "--" + name.replace("_", "-")
+        has_variable = any(os.environ.get(prefix + name.upper()) for prefix in ENVIRONMENT_PREFIXES)
         if name == "endpoints":  # Also the default, because another shell might have $RAFTKV_ENDPOINTS.
             yield from (option, ",".join(value))
-        elif name in _NOT_IN_UNDO or value == defaults[name]:
+        elif name in _NOT_IN_UNDO or (value == defaults[name] and not has_variable):
             continue
-        elif name in ("cacert", "cert", "key"):
+        elif name in ("cacert", "cert", "key") and value:
             yield from (option, os.path.abspath(value))
         elif name == "user":
             yield from (option, value.partition(":")[0])

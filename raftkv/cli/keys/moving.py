@@ -6,12 +6,13 @@ The store's keys and history tell these apart:
 | the store | what is written |
 |---|---|
 | is empty, or the user has passed --with-jobs | all but the jobs that the history shows as finished |
+| has settings of the file | nothing. The history is not read, because it can be long |
 | shows in its history how the file's first job was created | what it has not had since then |
-| has its whole history, and has never had these queues and settings | all, unless the keys get another prefix |
+| has its whole history, and has never had these queues | all, unless the keys get another prefix |
 | any other | nothing |
 
-The second row continues an interrupted import beside workers, because jobs are written in order. In the store that
-the export came from, it writes nothing: all jobs of the file have existed there after the first one was created.
+The third row continues an interrupted import beside workers: jobs are written in order, before the settings. In the store
+that the export came from, it writes nothing: all jobs of the file have existed there after the first one was created.
 Keys that exist are never overwritten.
 """
 
@@ -59,11 +60,13 @@ class Move:
 
     Attributes:
         lacking: the keys that the store lacks, each with its job or schedule.
-        doubtful_count: number of the keys left out that --with-jobs would write.
+        unchanged_count: number of the keys that the store has with the same value.
+        doubtful_count: number of the keys left out that --with-jobs might write.
     """
 
     def __init__(self) -> None:
         self.lacking: dict[bytes, Work] = {}
+        self.unchanged_count = 0
         self.doubtful_count = 0
         self._past = _Past()
         self._first: Work | None = None
@@ -77,10 +80,12 @@ class Move:
         else:
             self.lacking[key] = work
 
-    def chosen(self, kv: Client, caller: Caller, *, is_forced: bool, is_new: bool) -> dict[bytes, Work]:
+    def chosen(
+        self, kv: Client, caller: Caller, *, is_forced: bool, has_settings: bool, is_renamed: bool
+    ) -> dict[bytes, Work]:
         """Return the part of `lacking` that may be written.
 
-        `is_new` is True if the keys keep their names, and the store has none of the file's settings.
+        `has_settings` is True if the store has one of the file's settings, and `is_renamed` if the keys get another prefix.
 
         Raises:
             RequestError, Failure
@@ -89,6 +94,9 @@ class Move:
         wanted = set(self.lacking.values()) - past.present
         if not wanted:
             return {}
+        if has_settings and not is_forced:
+            self.doubtful_count = sum(work in wanted for work in self.lacking.values())
+            return {}
         is_empty = _is_empty(kv)
         queues = {work.queue for work in (*wanted, *past.present) if work.queue}
         for queue in sorted(queues):
@@ -96,7 +104,9 @@ class Move:
         possible = wanted - past.present - past.finished
         if is_empty or is_forced:
             chosen = possible
-        elif past.arrived_at or (is_new and not past.has_used_queues and _has_whole_history(kv, min(self.lacking))):
+        elif past.arrived_at or (
+            not is_renamed and not past.has_used_queues and _has_whole_history(kv, min(self.lacking))
+        ):
             for schedule in (work for work in possible if not work.queue):
                 self._read_schedule(caller, schedule)
             chosen = {work for work in possible if past.deleted_at.get(work, 0) <= past.arrived_at}

@@ -209,7 +209,18 @@ def test_the_undo_has_the_connection_settings_of_the_environment(raftkv, kv, end
     assert (raftkv(*undo).code, kv.count()) == (0, 0)
 
 
+def test_the_undo_overrides_a_variable_as_its_import_did(call, raftkv, kv, monkeypatch):
+    kv.put("shop/a", "1")
+    monkeypatch.setenv("RAFTKV_NAMESPACE", "shop/")
+    done = call("--namespace", "", "import", "-", stdin=lines(a="1"))
+
+    raftkv(*undo_of(done))
+
+    assert content(kv) == {b"shop/a": b"1"}
+
+
 def test_the_undo_names_default_endpoints_and_whole_paths_but_no_secret(tmp_path, monkeypatch):
+    monkeypatch.setattr("os.environ", {})
     monkeypatch.chdir(tmp_path)
     secrets = {"user": "ann:secret", "password": "secret", "auth_jwt_token": "secret"}
 

@@ -98,6 +98,21 @@ def test_keys_that_only_resemble_work_are_settings(call, kv, raftkv):
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])
+def test_an_export_without_settings_repeats_no_job_in_a_store_with_other_keys(call, kv, app, is_compacted):
+    kv.put("other", "1")
+    kv.queue(app).put_many(["a", "b", "c"])
+    exported = call("export", app).out
+    finish(kv, app, 2)
+    if is_compacted:
+        compact(kv)
+    kv.delete(prefix=app)
+
+    call("import", "-", stdin=exported)
+
+    assert kv.count(prefix=app) == 0
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
 def test_an_edited_export_changes_settings_and_repeats_no_work(call, kv, app, is_compacted):
     fill(kv, app)
     exported = call("export").out
@@ -137,13 +152,13 @@ def test_with_jobs_adds_deleted_jobs_but_no_finished_ones(call, kv, app):
     kv.put("other", "1")
     kv.queue(app).put_many(["a", "b", "c"])
     exported = call("export", app).out
-    finish(kv, app, 1)
+    done = finish(kv, app, 1)
     kv.delete(prefix=app)
-    assert b"--with-jobs adds 2 of them" in call("import", "-", stdin=exported).out
+    assert b"--with-jobs adds up to 2 of them" in call("import", "-", stdin=exported).out
 
     call("import", "-", "--with-jobs", stdin=exported)
 
-    assert (kv.count(prefix=app), finish(kv, app, 2)) == (2, ["b", "c"])
+    assert (kv.count(prefix=app), sorted(done + finish(kv, app, 2))) == (2, ["a", "b", "c"])
 
 
 def test_with_jobs_does_not_add_a_job_that_has_changed_its_state(call, kv, app):
@@ -208,7 +223,8 @@ def test_an_import_that_is_repeated_after_a_hangup_adds_each_job_once(call, kv, 
 
     call("import", "-", stdin=exported)
 
-    assert done + [item.text for item in kv.range(prefix=app)] == list(map(str, range(300)))
+    waiting = [item.text for item in kv.range(prefix=f"{app}/jobs/")]
+    assert sorted(map(int, done + waiting)) == list(range(300))
 
 
 def test_an_undo_neither_deletes_nor_repeats_the_work_of_its_revisions(call, kv, app):
