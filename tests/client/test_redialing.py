@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import signal
 import socket
+import time
 from contextlib import AsyncExitStack
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 import raftkv
 from raftkv.client.scheduling.attempts import REPORT_S
 from raftkv.client.transport.access import Access
+from raftkv.client.transport.channel import Channel
 from raftkv.client.transport.endpoint import Endpoint
 from tests.certificate_files import Authority
 from tests.client.bad_network import network_to
@@ -110,6 +112,26 @@ async def test_a_slow_first_connection_outlasts_later_ones(store, long_attempts,
             network.new_connections = later_ones
 
             assert await get is None
+
+
+@pytest.mark.long
+async def test_a_client_does_not_dial_again_because_its_own_event_loop_was_blocked(node, long_attempts, monkeypatch):
+    monkeypatch.setattr("raftkv.client.transport.endpoint.REDIAL_S", WAIT_S)
+    dials = []
+
+    async def dial(*_):
+        dials.append(None)
+        time.sleep(0.7)  # noqa: ASYNC251 - as by the handshakes of many clients in this process
+        for _ in range(8):
+            await asyncio.sleep(0)
+        return channel
+
+    channel = await Channel.connect(node, None)
+    monkeypatch.setattr(Access, "dial", dial)
+    async with raftkv.aio.connect(node, timeout=WAIT_S) as kv:
+        await kv.get("k")
+
+    assert len(dials) == 1
 
 
 @pytest.mark.long

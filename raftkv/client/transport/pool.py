@@ -40,6 +40,10 @@ HOLD_S: Final = 0.25
 """Maximum time for which new calls wait for the result of a doubt. A write to a hanging server might stay unknown."""
 DIALS_MAX: Final = 3
 """An attempt keeps its first connection and the latest two, so each has at least two seconds to answer."""
+LATE_S: Final = 0.1
+"""An event loop whose timer is this late is busy, so the delay of a dial might be the client's own."""
+GRACE_TURNS: Final = 12
+"""Further turns that a dial gets on a busy event loop, enough for a handshake. A new dial would only add to the work."""
 
 _Dials = dict[asyncio.Task[bool], Connection]
 """The connections of an attempt, oldest first, by the tasks that return whether they have answered."""
@@ -343,17 +347,22 @@ async def _decisive(dials: _Dials, wait_s: float) -> asyncio.Task[bool] | None:
     """
     first = next(iter(dials))
     end = time.monotonic() + wait_s
+    grace_turns = GRACE_TURNS
     while True:
         for dial in dials:
             if dial.done() and dial.result():
                 return dial
         if first.done():
             return first
-        left_s = end - time.monotonic()
-        if left_s <= 0:
+        now = time.monotonic()
+        if now < end:
+            running = [dial for dial in dials if not dial.done()]
+            await asyncio.wait(running, timeout=end - now, return_when=asyncio.FIRST_COMPLETED)
+        elif now - end > LATE_S and grace_turns:
+            grace_turns -= 1
+            await asyncio.sleep(0)
+        else:
             return None
-        running = [dial for dial in dials if not dial.done()]
-        await asyncio.wait(running, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
 
 
 def cannot_connect(addresses: Sequence[str], refusals: Mapping[str, str]) -> str:
