@@ -108,6 +108,7 @@ class Rpc:
             the error. gRPC then repeats it once, at its next endpoint.
         message_bytes_max: maximum size of a gRPC request; None: the maximum of the port.
         goes_first: whether `streaming` gets a request before later calls of the same connection begin.
+        is_paced: whether calls of `unary` count like new streams, of which only some begin in one turn of the event loop.
     """
 
     method: Method
@@ -121,3 +122,4 @@ class Rpc:
     redirects: Callable[[PendingCall], bool] | None = None
     message_bytes_max: int | None = None
     goes_first: bool = False
+    is_paced: bool = False

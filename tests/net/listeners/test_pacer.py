@@ -22,8 +22,12 @@ from raftkv.net.listeners.http2_protocol import Http2Protocol
 from raftkv.net.listeners.pacer import TURN_S, Pacer
 from raftkv.net.listeners.rpc import MethodCounts, Rpc
 from raftkv.net.listeners.tls_server import TlsServer
+from raftkv.pb.services import methods
 from tests.net.listeners.test_http2_protocol import PUT, WATCH, Wire, answer_nothing
 from tests.support import PROGRAM_S, eventually
+
+LOGIN = methods()["etcdserverpb.Auth"]["Authenticate"]
+STREAMS_PER_TURN = int(TURN_S / NEW_STREAM_S) + 1
 
 
 class Turns:
@@ -110,6 +114,7 @@ def connections(count, pacer, note):
     rpcs = {
         WATCH.path: Rpc(method=WATCH, counts=MethodCounts(), streaming=watch, goes_first=True),
         PUT.path: Rpc(method=PUT, counts=MethodCounts(), unary=put),
+        LOGIN.path: Rpc(method=LOGIN, counts=MethodCounts(), unary=put, is_paced=True),
     }
     opened = {
         Http2Protocol(rpcs, answer_nothing, message_bytes_max=99, pacer=pacer): PausingWire() for _ in range(count)
@@ -120,8 +125,8 @@ def connections(count, pacer, note):
     return opened
 
 
-@pytest.mark.parametrize(("method", "most"), [(WATCH, round(TURN_S / NEW_STREAM_S) + 1), (PUT, 200)])
-async def test_new_streams_are_spread_over_turns_but_unary_calls_are_not(turns, method, most):
+@pytest.mark.parametrize(("method", "most"), [(WATCH, STREAMS_PER_TURN), (LOGIN, STREAMS_PER_TURN), (PUT, 200)])
+async def test_new_streams_and_logins_are_spread_over_turns_but_puts_are_not(turns, method, most):
     for protocol in connections(200, Pacer(), lambda _: turns.note()):
         protocol.data_received(request(method, 1))
 
