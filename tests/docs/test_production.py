@@ -62,7 +62,8 @@ def test_the_production_guide_leads_from_empty_hosts_to_a_restored_cluster(tmp_p
         assert "permission denied" in refusal[-1]
 
         # What a browser does with the operator's file and password.
-        curl = "curl -sS --cacert certs/operator/ca.pem --cert-type P12 --cert operator.p12:$PASSWORD https://10.0.0.1:2379"
+        curl = "curl -sS --noproxy '*' --cacert certs/operator/ca.pem --cert-type P12 --cert operator.p12:$PASSWORD"
+        curl += " https://10.0.0.1:2379"
         login = """-d '{"name": "operator", "password": "'$PASSWORD'"}'"""
         token = json.loads("".join(output(bash, f"{curl}/v3/auth/authenticate {login}; echo")))["token"]
         folder = f"""{curl}/page/folder -H 'Authorization: {token}' -d '{{"name": "c2hvcC8="}}'; echo"""  # shop/
