@@ -20,7 +20,7 @@ FEW_CONNECTIONS: Final = 32
 """Other members accept this many clients at once, so they need no handover."""
 CONNECTION_S: Final = 0.007
 """Duration of a handover for each connection."""
-HANDOVER_MAX_S: Final = 5.5
+HANDOVER_MAX_S: Final = 6.5
 """With the rest of a stop, this stays below the 10 s after which Docker kills a container by default."""
 GOAWAY_SHARE: Final = 0.65
 PAUSE_SHARE: Final = 0.1

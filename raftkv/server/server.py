@@ -85,6 +85,8 @@ CATCH_UP_S = 1.0
 """Maximum time for a restarted member to catch up before it serves clients."""
 STOP_S = 1.5
 """Maximum time for a stopping node to transfer leadership and complete its calls. Calls still running then fail."""
+STOP_WITH_HANDOVER_S = HANDOVER_MAX_S + 0.5
+"""Like STOP_S, with a handover of clients. After a long one, the last calls have already had time to complete."""
 DRAIN_MIN_S = 0.05
 """Minimum time for which a stopping node still answers calls that have just arrived."""
 ANSWER_S = 0.5
@@ -407,18 +409,19 @@ class Server:
     async def stop(self) -> None:
         """Transfer leadership, complete the running calls, and close everything. Idempotent.
 
-        This takes up to about STOP_S, and with many clients up to HANDOVER_MAX_S more.
+        This takes up to about STOP_S, and with many clients up to STOP_WITH_HANDOVER_S.
         """
         if self._is_stopping:
             return
         self._is_stopping = True
         self._stopping.set()
         self.node.flight.stopping()
+        loop = asyncio.get_running_loop()
+        began = loop.time()
         clients = self._listeners[0]
         if len(clients.goaways()) > FEW_CONNECTIONS and self._can_hand_over():
             await self._hand_over_clients(clients)
-        loop = asyncio.get_running_loop()
-        stop_at = loop.time() + STOP_S
+        stop_at = min(loop.time() + STOP_S, began + STOP_WITH_HANDOVER_S)
         for task in self._background:
             task.cancel()
         await asyncio.gather(*self._background, return_exceptions=True)

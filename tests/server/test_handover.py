@@ -79,7 +79,7 @@ def test_the_longest_stop_fits_the_time_limits_of_service_managers():
     def seconds(file, before):
         return int(re.search(before + r"(\d+)", (CLUSTER_FILES / file).read_text())[1])
 
-    stop_s = HANDOVER_MAX_S + server.STOP_S + server.ANSWER_S + CUT_OFF_S
+    stop_s = server.STOP_WITH_HANDOVER_S + server.ANSWER_S + CUT_OFF_S
     with_hung_disk_s = stop_s + 2 * server.DISK_WAIT_S
     pod = partial(seconds, "kubernetes/raftkv.yaml")
 
