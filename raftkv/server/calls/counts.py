@@ -1,4 +1,7 @@
-"""Counts each command of a batch as a call of its etcd method, so that the metrics do not depend on the client."""
+"""Counts each command of a batch as a call of its etcd method, so that the metrics do not depend on the client.
+
+The counters of gRPC messages stay those of the wire, where a batch is one message.
+"""
 
 from __future__ import annotations
 
@@ -59,11 +62,8 @@ class CallCounts:
         row = CLIENT_COMMANDS.get(operation or "")
         counts = self.by_path[paths.BATCHES if row is None else row.audited_method]
         counts.started += count
-        counts.received += count
         counts.handled[code] += count
         counts.durations.add(took_s, count)
-        if code is Code.OK:
-            counts.sent += count
 
 
 def status_of(error: BaseException) -> Code:
