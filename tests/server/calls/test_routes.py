@@ -63,7 +63,7 @@ COMMANDS = {
 }
 URLS = {"put": "put", "range": "range", "delete_range": "deleterange", "txn": "txn", "compaction": "compaction"}
 COUNTERS = re.compile(
-    r"^((?:grpc_server_\w+_(?:total|count){.*etcdserverpb.KV.*}|etcd_server_proposals_failed_total)) (\S+)$",
+    r"^((?:grpc_server_(?!msg_)\w+_(?:total|count){.*etcdserverpb.KV.*}|etcd_server_proposals_failed_total)) (\S+)$",
     re.MULTILINE,
 )
 VARYING = {"header", "mod_revision", "create_revision", "version"}
