@@ -29,7 +29,8 @@ MODULES = {
 STORES = {"endpoint", "node", "etcd"}
 OUTSIDERS = {"subprocess", "etcdctl", "servers_in", "LocalCluster", "cluster", "store", "new_store"}
 """A test that uses one of these names has clients without the login, or servers without the user."""
-FOR_ROOT = re.compile(r"\.(compact|hash_kv)\(")
+FOR_ROOT = re.compile(r"\.(compact|hash_kv)\(|KEYS_MAX")
+"""Calls that need root, and full leases, which etcd fills too slowly for another user."""
 
 _logins: dict[str, Login] = {}
 """By endpoint. All clients share one token, because hashing a password takes longer than most tests."""
@@ -47,7 +48,8 @@ def restrict(endpoint: str) -> None:
         side.add_role(USER, (b"shop/", b"shop0", BOTH))
         side.add_user(USER, USER)
         side.switch_on()
-    _logins[endpoint] = Login(USER, PASSWORD.format(name=USER))
+        side.sign_in(USER)
+    _logins[endpoint] = Login(USER, PASSWORD.format(name=USER), side.tokens[USER])
 
 
 def enter_namespace(monkeypatch: pytest.MonkeyPatch, endpoint: str) -> None:
