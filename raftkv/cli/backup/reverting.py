@@ -20,6 +20,8 @@ from raftkv.cli import goformat
 from raftkv.cli.backup.common import confirm, steps_shown
 from raftkv.cli.clients import caller_of, namespace_of_settings
 from raftkv.cli.exits import Failure, bad_arguments
+from raftkv.cli.keys.spelling import counted
+from raftkv.cli.keys.work import Recognizer
 from raftkv.cli.options import Settings, wants_json
 from raftkv.errors import Compacted
 from raftkv.pb import paths
@@ -76,6 +78,7 @@ def revert_prefix(
             plan = _plan_from_history(caller, planner, key, revision)
         if not is_json:
             _show(plan, revision, limit=None if dry_run else SHOWN_MAX)
+        _warn_of_work(plan)
         written = 0
         if plan.steps and not dry_run:
             confirm(f"Put back {len(plan.steps):,} keys?", is_confirmed=yes)
@@ -153,6 +156,18 @@ def _read_restored(machine: StateMachine, namespace: Namespace | None, request: 
     stored = RangeRequest.FromString(namespace.request(paths.RANGE, request.SerializeToString()))
     response = machine.range(stored, THE_NODE)
     return RangeResponse.FromString(namespace.response(paths.RANGE, response.SerializeToString()))
+
+
+def _warn_of_work(plan: Plan) -> None:
+    """Jobs are not left out, because a revert must bring back a queue that was deleted by mistake."""
+    work_of = Recognizer().work_of
+    count = sum(work_of(step.kv.key, step.kv.value) is not None for step in plan.steps)
+    if count:
+        click.echo(
+            f"warning: this includes {counted(count)} of queues and schedules, so jobs and periods that were finished "
+            "since then run again; to keep them out, use a longer prefix, or --until",
+            err=True,
+        )
 
 
 def _show(plan: Plan, revision: int, *, limit: int | None) -> None:

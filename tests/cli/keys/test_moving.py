@@ -241,6 +241,19 @@ def test_an_undo_neither_deletes_nor_repeats_the_work_of_its_revisions(call, kv,
     assert undone.out.endswith(f"({len(before)} of queues and schedules)\n".encode())
 
 
+def test_a_revert_warns_if_it_puts_back_jobs(call, kv, app):
+    kv.queue(f"{app}mails").put("a")
+    revision = str(kv.put(f"{app}ci/jobs/build", "make").revision)
+    finish(kv, f"{app}mails", 1)
+    kv.delete(f"{app}ci/jobs/build")
+
+    with_job = call("revert", "--prefix", app, revision, "--dry-run")
+    without_job = call("revert", "--prefix", f"{app}ci/", revision, "--dry-run")
+
+    assert b"includes 1 key of queues and schedules" in with_job.err
+    assert (b"ci/jobs/build" in without_job.out, without_job.err) == (True, b"")
+
+
 def test_an_undo_that_includes_other_writes_says_so_and_asks(call, kv, monkeypatch, many_transactions):
     def after_another_write(writer, request):
         response = send(writer, request)()
