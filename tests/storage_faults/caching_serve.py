@@ -18,6 +18,8 @@ from tests.support import wait_for
 
 COMMAND = (sys.executable, "-m", "tests.storage_faults.caching_serve")
 RECORDS, RECORDS_MIN = 2_000, 500
+DISK_BYTES = 512 << 20
+"""A disk with room for the log and a cache."""
 USED = "has saved the decoding"
 """A start logs this if it has used the cache."""
 

@@ -24,7 +24,7 @@ from raftkv.lab.cluster import SERVE, LocalCluster
 from raftkv.lab.drill.traffic import Traffic
 from raftkv.lab.errors import LabError
 from tests.failover.load import load, write
-from tests.rigs.disks import Disk, disks_at, missing_for_disks
+from tests.rigs.disks import DISK_BYTES, Disk, disks_at, missing_for_disks
 from tests.storage_faults import caching_serve
 
 NODES = 3
@@ -33,8 +33,6 @@ CUTS_PER_LIFE = 20
 WRITES_BEFORE_CUT = (20, 400)
 FLAGS = ("--snapshot-count", "500")
 """The log keeps few entries, so that compactions and snapshots happen between the cuts."""
-CACHE_FLAGS = ("--watchdog-disk-free", str(1 << 20))
-"""The small disks then have room for a cache."""
 
 
 @dataclass
@@ -80,12 +78,12 @@ def live(
     with_cache: bool = False,
 ) -> None:
     """Run one cluster with a cut of each of these kinds. `with_cache` lets its members renew start caches meanwhile."""
-    command, flags = (caching_serve.COMMAND, FLAGS + CACHE_FLAGS) if with_cache else (SERVE, FLAGS)
+    command, size = (caching_serve.COMMAND, caching_serve.DISK_BYTES) if with_cache else (SERVE, DISK_BYTES)
     cluster = LocalCluster.create(
-        directory / "cluster", nodes=NODES, proxy=False, command=command, flags=flags, with_reaper=True
+        directory / "cluster", nodes=NODES, proxy=False, command=command, flags=FLAGS, with_reaper=True
     )
     names = cluster.names
-    with disks_at([cluster.data_path(name) for name in names], directory / "images") as mounted, cluster:
+    with disks_at([cluster.data_path(name) for name in names], directory / "images", size=size) as mounted, cluster:
         disks = dict(zip(names, mounted, strict=True))
         cluster.up()
         if with_cache:

@@ -12,7 +12,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.state.mvcc.start_cache import CACHE_FILE
 from tests.rigs.disks import disks_at, require_disks
 from tests.rigs.strace import require_strace
-from tests.storage_faults.caching_serve import COMMAND, USED, fill_until_cached
+from tests.storage_faults.caching_serve import COMMAND, DISK_BYTES, USED, fill_until_cached
 from tests.storage_faults.crash_points import fail_renewal
 from tests.storage_faults.power_cuts import Summary, live
 from tests.storage_faults.test_full_disks import fill, has_said
@@ -50,7 +50,7 @@ def test_a_full_disk_drops_the_cache_first(tmp_path: Path, is_running: bool) -> 
     require_disks()
     cluster = alone(tmp_path, "--watchdog-disk-free", str(1 << 20))
     (name,) = cluster.names
-    with disks_at([cluster.data_path(name)], tmp_path / "images") as (disk,), cluster:
+    with disks_at([cluster.data_path(name)], tmp_path / "images", size=DISK_BYTES) as (disk,), cluster:
         cluster.up()
         fill_until_cached(cluster)
 
