@@ -100,21 +100,26 @@ class Registration:
 
 
 class ConfigWatch:
-    """A watch that resumes after its last event, or at the revision of its creation."""
+    """A watch that resumes after its last event, or at the revision of its creation.
 
-    def __init__(self, channel: GoChannel, errors: Counter[str]) -> None:
+    Args:
+        created_at: the watch behaves as if it had been created at this revision, and had been up to date since.
+    """
+
+    def __init__(self, channel: GoChannel, errors: Counter[str], created_at: int) -> None:
         self.sightings = Sightings()
         self.was_created = False
         self._channel = channel
         self._errors = errors
-        self._revision = 0
+        self._revision = created_at
         self._stream: Stream
 
     async def run(self) -> None:
         retry_s = 0.001
         while True:
             self._stream = await self._channel.open_stream(paths.WATCH, self._on_response)
-            create = rpc_pb2.WatchCreateRequest(key=CONFIG, range_end=CONFIG_END, start_revision=self._revision)
+            revision = self._revision if self.was_created else 0
+            create = rpc_pb2.WatchCreateRequest(key=CONFIG, range_end=CONFIG_END, start_revision=revision)
             self._stream.send(rpc_pb2.WatchRequest(create_request=create).SerializeToString())
             end = await self._stream.ended
             retry_s = min(WATCH_RETRY_S_MAX, 1.25 * retry_s)
@@ -131,7 +136,6 @@ class ConfigWatch:
             self._stream.cancel()
         elif response.created:
             self.was_created = True
-            self._revision = self._revision or response.header.revision
         for event in response.events:
             self._revision = event.kv.mod_revision + 1
             self.sightings.add(event.kv.value)
@@ -150,14 +154,15 @@ class Service:
 
     Args:
         errors: counts the errors that the Go client would report to the service, by their text.
+        started_at: the revision at which the service seems to have started.
     """
 
-    def __init__(self, number: int, channel: GoChannel, errors: Counter[str]) -> None:
+    def __init__(self, number: int, channel: GoChannel, errors: Counter[str], started_at: int) -> None:
         self._key = b"shop/up/%d" % number
         self._errors = errors
         self.channel = channel
         self.registration = Registration(channel, self._key)
-        self.watch = ConfigWatch(channel, errors)
+        self.watch = ConfigWatch(channel, errors, started_at)
 
     @property
     def is_up(self) -> bool:

@@ -45,14 +45,14 @@ class ModelClients:
         self._stall_s = 0.0
         tasks.create_task(self._measure_stalls())
 
-    async def add(self, count: int) -> None:
-        """Start clients a few at a time, and with one login for all, as if they had arrived over hours."""
+    async def add(self, revisions: Sequence[int]) -> None:
+        """Start clients as if they had arrived at these revisions: a few at a time, and with one login for all."""
         if self._login and not self._token:
             self._token = await self._first_token()
-        for _ in range(count):
+        for revision in revisions:
             channel = GoChannel(self._dialer, self._addresses, self._login)
             channel.token = self._token
-            service = Service(len(self._services), channel, self._errors)
+            service = Service(len(self._services), channel, self._errors, revision)
             self._services.append(service)
             self._tasks.create_task(service.run())
             if len(self._services) >= ARRIVALS_AT_ONCE:

@@ -25,7 +25,7 @@ from benchmarks.fleet.model_process import ModelProcess, model_process
 from benchmarks.fleet.real_clients import RealClients
 from raftkv.lab.cluster import SERVE
 from raftkv.pb import paths, rpc_pb2
-from raftkv.system.process import ProcessRef
+from raftkv.system.process import ProcessRef, family_of
 from tests.rigs.gauges import cpu_seconds, heap_bytes
 from tests.rigs.production import PASSWORD, Site, production
 from tests.rigs.scratch import scratch_directory
@@ -33,8 +33,8 @@ from tests.rigs.scratch import scratch_directory
 SERVED_SHARE: Final = 0.99
 LIMIT_S: Final = 30.0
 ARRIVAL_S: Final = 240.0
-GENERATIONS: Final = 10
-"""With a history, the clients arrive in so many groups, each followed by its share of the changes."""
+_QUIET_S: Final = 0.5
+_QUIET_CORES: Final = 0.3
 _POLL_S: Final = 0.02
 _SETTLE_POLL_S: Final = 0.25
 
@@ -45,7 +45,7 @@ class Shape:
 
     Attributes:
         clients: modelled ones.
-        history: changes of keys that no client watches.
+        history: changes of keys that no client watches. The clients' watches date from all parts of it.
         with_password: the clients log in with one password, besides having a certificate.
         is_balanced: a modelled client has one connection, as behind a balancer, instead of one to each member.
         python_clients, etcdctl_clients: real ones, which have all endpoints.
@@ -191,6 +191,14 @@ class Fleet:
             other_cores=round(max(0, spent.host - spent.members - spent.model - spent.bystander) / spent.clock, 2),
         )
 
+    async def wait_until_quiet(self) -> None:
+        """Wait until the members have done the work that the history has left, but at most for `LIMIT_S`."""
+        for _ in range(round(LIMIT_S / _QUIET_S)):
+            before_s = self._live_cpu_s()
+            await asyncio.sleep(_QUIET_S)
+            if self._live_cpu_s() - before_s < _QUIET_CORES * _QUIET_S:
+                return
+
     async def _settle(self, limit_s: float, *, since: float) -> None:
         end, mark = time.monotonic() + limit_s, len(self._mark_times) - 1
         while time.monotonic() < end:
@@ -218,10 +226,15 @@ class Fleet:
 
     def _meters(self) -> _Meters:
         ended = resource.getrusage(resource.RUSAGE_CHILDREN)
-        members = ended.ru_utime + ended.ru_stime + sum(cpu_seconds(one.pid) for one in self._processes.values())
+        members = ended.ru_utime + ended.ru_stime + self._live_cpu_s()
         user, nice, system, _idle, _waiting, *interrupts = map(int, Path("/proc/stat").read_text().split()[1:8])
         host = (user + nice + system + sum(interrupts)) / os.sysconf("SC_CLK_TCK")
         return _Meters(time.monotonic(), members, cpu_seconds(self._model.pid), time.process_time(), host)
+
+    def _live_cpu_s(self) -> float:
+        """Return the CPU time of the running members, with that of their running and ended child processes."""
+        family = [process for member in self._processes.values() for process in family_of(member.pid)]
+        return sum(cpu_seconds(process.pid, with_ended_children=True) for process in family)
 
     def _grown_kib(self, clients: int) -> float:
         return round((self._memory_bytes() - self._empty_bytes) / 1024 / clients, 1)
@@ -248,10 +261,6 @@ async def _beside(work: Awaitable[None]) -> AsyncIterator[None]:
         task.result()
 
 
-def _shares(total: int, parts: int) -> list[int]:
-    return [len(range(part, total, parts)) for part in range(parts)]
-
-
 @asynccontextmanager
 async def running_fleet(
     shape: Shape, command: Sequence[str] = SERVE, *, flags: Sequence[str] = ()
@@ -275,15 +284,18 @@ async def running_fleet(
         async with model_process(site.files("shop"), addresses, login) as model:
             fleet = Fleet(site, bystander, model, real)
             async with asyncio.timeout(ARRIVAL_S):
-                await _arrive(shape, site, model, real)
+                await _arrive(shape, fleet, bystander, model, real)
             yield fleet
 
 
-async def _arrive(shape: Shape, site: Site, model: ModelProcess, real: RealClients) -> None:
+async def _arrive(shape: Shape, fleet: Fleet, bystander: Bystander, model: ModelProcess, real: RealClients) -> None:
+    """The real clients live through the history. The modelled ones follow it, which saves their renewals meanwhile."""
     for _ in range(shape.python_clients):
         await real.add_python()
     for _ in range(shape.etcdctl_clients):
         await real.add_etcdctl()
-    for clients, changes in zip(_shares(shape.clients, GENERATIONS), _shares(shape.history, GENERATIONS), strict=True):
-        await model.ask("add", clients)
-        await asyncio.to_thread(site.add_history, changes)
+    first = (await bystander.get(MARK_KEY)).header.revision
+    await asyncio.to_thread(fleet.site.add_history, shape.history)
+    await fleet.wait_until_quiet()
+    last = (await bystander.get(MARK_KEY)).header.revision
+    await model.ask("add", [first + (last - first) * number // shape.clients for number in range(shape.clients)])

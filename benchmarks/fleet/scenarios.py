@@ -72,10 +72,10 @@ SCENARIOS: Final = {
     "history": Scenario("the leader is killed", Shape(clients=100, history=300_000), kill_leader),
     "password": Scenario("the leader is killed", Shape(clients=1000, with_password=True), kill_leader),
     "follower": Scenario("a follower is killed", Shape(clients=1000, with_password=True), kill_follower),
-    "rolling": Scenario("a rolling restart", Shape(clients=1500, is_balanced=True), restart_in_turn),
+    "rolling": Scenario("a rolling restart", Shape(clients=1000, is_balanced=True), restart_in_turn),
     "all-killed": Scenario(
         "all members are killed and started",
-        Shape(clients=1500, is_balanced=True),
+        Shape(clients=1000, is_balanced=True),
         kill_and_start_all,
         may_lose_leases=True,
     ),
