@@ -16,7 +16,7 @@ import click
 
 from benchmarks.failover.faults import FAULTS
 from benchmarks.figures.parts import ZONES, NoResult, check_host, each, run
-from benchmarks.figures.tables import STEADY, Json, spread
+from benchmarks.figures.tables import FLEET, FLEET_TIMES, STEADY, Json, spread
 from benchmarks.harness.release import LAST_RELEASE, release_environment
 from benchmarks.harness.runner import Result, benchmark, option
 from benchmarks.harness.systems import note
@@ -27,11 +27,17 @@ from benchmarks.work.profiled_node import TOTALS
 
 SIDES: Final = ("raftkv", "release")
 PAIRS_MAX: Final = 15
-RUN_S_MAX: Final = 600.0
+RUN_S_MAX: Final = 900.0
 RATE: Final = "per second"
 """More is better for the figures whose title ends with this, and less for all others."""
 ERRORS: Final = {"failed": "failed calls", "ended": "ended waiters", "in_flight": "calls in flight"}
-COUNTS: Final = (*ERRORS.values(), TITLES["refused"], TITLES["errors"])
+COUNTS: Final = (
+    *ERRORS.values(),
+    TITLES["refused"],
+    TITLES["errors"],
+    FLEET["lost_leases"],
+    FLEET["needless_elections"],
+)
 """The endings of the titles of figures that count errors."""
 JOBS: Final = {
     "jobs/s from a backlog": f"backlog: jobs {RATE}",
@@ -48,6 +54,14 @@ def _hiccups(result: Json) -> Samples:
     for cell in result["cells"]:
         if "failure" not in cell:
             yield from ((f"{ROWS[cell['row']].title}: {title}", cell[name]) for name, title in ERRORS.items())
+
+
+def _fleet(result: Json) -> Samples:
+    """Clients that were not served in time count with the limit."""
+    for cell in result["cells"]:
+        names = [name for name in FLEET if cell["scenario"] != "idle" or name not in FLEET_TIMES]
+        for name in [] if "failure" in cell else names:
+            yield f"{cell['scenario']}: {FLEET[name]}", result["limit_s"] if cell[name] is None else cell[name]
 
 
 def _outages(result: Json) -> Samples:
@@ -99,6 +113,14 @@ class Part:
 
 
 PARTS: Final = {
+    "fleet": Part(
+        _fleet,
+        "fleet --column=raftkv --column=release",
+        each("--scenario", "failover password rolling all-killed idle"),
+        "--scenario=failover --clients=200 --history=50000",
+        pairs=(3, 3),
+        has_columns=True,
+    ),
     "hiccups": Part(
         _hiccups,
         "hiccups --column=raftkv --column=release",
@@ -165,7 +187,7 @@ class Figure:
 
 
 def _by_side(result: Json) -> dict[str, Json]:
-    return {side: {"cells": [cell for cell in result["cells"] if cell["system"] == side]} for side in SIDES}
+    return {side: result | {"cells": [cell for cell in result["cells"] if cell["system"] == side]} for side in SIDES}
 
 
 def _run_pair(name: str, number: int, release: Mapping[str, str], *, is_short: bool) -> tuple[Json, list[str]]:

@@ -53,8 +53,8 @@ def measure(names: Sequence[str], results: Path, limit_s: float, repeats: int, *
 def main(names: Sequence[str], is_quick: bool, only_renders: bool, minutes: float, repeats: int | None) -> None:
     """Measure the figures of the manual, or only some parts, and write them into README.md and docs/.
 
-    The part `lasting` runs only if it is named. The host should be quiet. After a failed part, the others still run,
-    and the exit status is 1.
+    The parts `lasting`, `fleet` and `fleet-faults` run only if named. The host should be quiet. After a failed part,
+    the others still run, and the exit status is 1.
     """
     if names and only_renders:
         raise click.UsageError("--render writes all saved results: name no part")

@@ -34,6 +34,9 @@ class Block:
 
 
 BLOCKS: Final = {
+    "fleet-summary": Block(("fleet",), tables.fleet_summary, shows_commands=False),
+    "fleet": Block(("fleet",), tables.fleet),
+    "fleet-faults": Block(("fleet-faults",), tables.fleet),
     "summary": Block(("outages", "hiccups", "zones", "steady", "sustained"), tables.summary, shows_commands=False),
     "outages": Block(("outages",), tables.outages, tables.draw_outages),
     "hiccups": Block(("hiccups",), tables.hiccups),

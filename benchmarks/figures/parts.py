@@ -50,9 +50,12 @@ ZONES: Final = "ordinary.steady --rates=200 --repeats=1 --round-trip-ms"
 _FAULTS: Final = each("--fault", "kill sigstop sigterm disk-stall cut-peers")
 _LASTING: Final = "narrow-link hanging-disk"
 _HICCUPS: Final = each("--row", "pause-leader pause-two disk-follower disk-leader disk-all gap-all move-leader restart")
+_FLEET_FAULTS: Final = each("--scenario", "history password rolling all-killed idle")
+_SMALL_FLEET: Final = "--clients=10 --history=1000"
 _CALLS: Final = each("--call", "range-100 compare-and-put txn-100-puts txn-read-only lease-renewal")
 
 PARTS: Final = {
+    "fleet": Part(120, f"fleet {each('--column', 'raftkv etcd')} --scenario=failover", "", _SMALL_FLEET),
     "outages": Part(55, f"failover --against=etcd --brief --load=idle {_FAULTS} --rounds=1", "", ""),
     "hiccups": Part(150, f"hiccups {each('--column', 'raftkv release etcd')}", _HICCUPS, "--row=move-leader"),
     "steady": Part(25, "ordinary.steady --against=etcd --repeats=1", "--seconds=3", "--seconds=0.5"),
@@ -71,6 +74,9 @@ PARTS: Final = {
         each("--lasting", _LASTING),
         "--lasting=hanging-disk --at=follower --seconds=6.5",
     ),
+    "fleet-faults": Part(
+        650, f"fleet {each('--column', 'raftkv release etcd')}", _FLEET_FAULTS, f"--scenario=idle {_SMALL_FLEET}"
+    ),
     "throughput": Part(
         70,
         "throughput --against=etcd --operation=put --operation=get --generator=h2load --generator=client --repeats=1",
@@ -86,10 +92,17 @@ PARTS: Final = {
     "keys": Part(85, "growth --against=etcd --seconds=1", "--keys=300000", "--keys=1000"),
 }
 """The most important ones come first, in case the time runs out."""
-DEFAULT_PARTS: Final = [name for name in PARTS if name != "lasting"]
+DEFAULT_PARTS: Final = [name for name in PARTS if name not in ("lasting", "fleet", "fleet-faults")]
 """These fit into an hour."""
 
-_PROGRAMS: Final = {"workers": "redis-server", "throughput": "h2load", "calls": "h2load", "outages": "strace"}
+_PROGRAMS: Final = {
+    "workers": "redis-server",
+    "throughput": "h2load",
+    "calls": "h2load",
+    "outages": "strace",
+    "fleet": "etcdctl",
+    "fleet-faults": "etcdctl",
+}
 
 
 def check_host(names: Sequence[str]) -> None:

@@ -29,6 +29,21 @@ STEADY: Final = {
     "write_p99_ms": "compare-and-put, p99 in ms",
     "cpu_percent": "members, % of a core",
 }
+FLEET: Final = {
+    "served_s": "served after, s",
+    "real_served_s": "the slowest real client, s",
+    "write_s": "longest write, s",
+    "lost_leases": "lost leases",
+    "needless_elections": "needless elections",
+    "cpu_s": "members' CPU time, s",
+}
+FLEET_TIMES: Final = ("served_s", "real_served_s", "write_s")
+"""These are measured only after a fault."""
+_FLEET_SUMMARY: Final = {
+    "served_s": "seconds until 99 % of the clients have seen the next put",
+    "write_s": "seconds without a write",
+    "lost_leases": "clients that lose their lease",
+}
 _SUSTAINED: Final = (
     *("per_s", "p99_ms", "quiet_put_p99_ms", "node_cpu_us", "device_bytes", "private_mib"),
     *("elections", "refused", "errors", "flood_per_s", "flood_refused", "flood_refused_p99_ms", "flood_unsent"),
@@ -118,6 +133,31 @@ def _in_flight(cells: Sequence[Json]) -> Cell:
 def _at_highest_rate(result: Json, where: str, *names: str) -> Rows:
     for name in names:
         yield f"{where}: {STEADY[name]}", *(result["rows"][f"{_rates(result)[-1]}: {one}"][name] for one in SYSTEMS)
+
+
+def _fleet_figure(result: Json, cell: Json, name: str) -> Cell:
+    if "failure" in cell:
+        return _FAILED
+    if cell["scenario"] == "idle" and name in FLEET_TIMES:
+        return None
+    return f"over {result['limit_s']:g}" if cell[name] is None else cell[name]
+
+
+def fleet_summary(results: Json) -> Rows:
+    result = results["fleet"]
+    cells = [_where(result["cells"], system=one)[0] for one in SYSTEMS]
+    yield f"[{cells[0]['title']}](docs/benchmarks.md#failover-with-many-clients)", *SYSTEMS
+    for name, title in _FLEET_SUMMARY.items():
+        yield title, *(_fleet_figure(result, cell, name) for cell in cells)
+
+
+def fleet(results: Json) -> Rows:
+    (result,) = results.values()
+    columns = FLEET | {"other_cores": "other programs, cores"}
+    yield "", *columns.values()
+    for cell in result["cells"]:
+        system = name_of(result["release"]) if cell["system"] == "release" else cell["system"]
+        yield f"{cell['title']}: {system}", *(_fleet_figure(result, cell, name) for name in columns)
 
 
 def _outage(row: Json) -> Cell:

@@ -107,6 +107,26 @@ def test_the_report_ends_with_worse_rows_and_failed_runs(monkeypatch):
     ]
 
 
+def test_a_fleet_that_is_not_served_in_time_or_loses_leases_is_worse(monkeypatch):
+    well = {
+        "scenario": "rolling",
+        "served_s": 0.5,
+        "real_served_s": 0.5,
+        "write_s": 0.1,
+        "lost_leases": 0,
+        "needless_elections": 0,
+        "cpu_s": 9,
+    }
+    cells = [well | {"system": "raftkv", "served_s": None, "lost_leases": 4}, well | {"system": "release"}]
+    result = {"cells": cells, "limit_s": 30, "status": 0, "took_s": 1, "versions": {"raftkv": "1"}}
+    monkeypatch.setattr(compare, "run", lambda *_: result)
+
+    figures, _ = compare.measure("fleet", {}, 2, is_short=True)
+
+    worse = [figure.title for figure in figures if figure.verdict == "WORSE"]
+    assert worse == ["fleet: rolling: served after, s", "fleet: rolling: lost leases"]
+
+
 @pytest.mark.long
 def test_todays_benchmarks_can_be_imported_with_the_last_release():
     names = "hiccups.play failover.__main__ soak.__main__ ordinary.steady ordinary.workers ordinary.counted_node"

@@ -7,7 +7,7 @@ import pytest
 
 from benchmarks import compare
 from benchmarks.figures import __main__ as figures
-from benchmarks.figures import pages, parts
+from benchmarks.figures import pages, parts, tables
 
 SETTING = {
     "machine": {"cpu": "Abacus(R) Processor", "cores": 2, "python": "3.11.1"},
@@ -81,6 +81,16 @@ def test_the_harm_and_the_failure_of_single_runs_are_shown(tmp_path):
 
     assert "a clone runs: etcd | 1.00 (0.50-1.00); round failed | 1.00 | 0.00 | 0 (0-3) | 0 | no; yes |" in page
     assert "`lasting` failed a check" in page
+
+
+def test_the_headline_shows_a_fleet_that_was_not_served_within_the_limit(tmp_path):
+    well = dict.fromkeys([*tables.FLEET, "other_cores"], 0) | {"scenario": "failover", "title": "9 clients"}
+    cells = [well | {"system": "raftkv", "served_s": None}, well | {"system": "etcd", "served_s": 1.5}]
+
+    readme, page = written(tmp_path, {"fleet": [ABOUT | {"limit_s": 30.0, "cells": cells}]})
+
+    assert "have seen the next put | over 30 | 1.50 |" in readme
+    assert "| 9 clients: raftkv | over 30 | 0 |" in page
 
 
 @pytest.mark.long
