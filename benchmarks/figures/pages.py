@@ -93,7 +93,7 @@ def _paragraphs(name: str, results: Json, charts: Path) -> Iterator[str]:
 
 
 def _setting(runs: Sequence[Json]) -> str:
-    result, count = runs[0], "One run" if len(runs) == 1 else f"Median (least-most) of {len(runs)} runs"
+    result, count = runs[0], "One run" if len(runs) == 1 else f"Median (min-max) of {len(runs)} runs"
     host, versions = result["machine"], result["versions"]
     build = re.sub(r"\.post\d+\+g", " at ", versions["raftkv"])
     etcd = f", etcd {versions['etcd']}" if "=etcd" in result["command"] else ""

@@ -56,7 +56,7 @@ def _number(value: float, like: float) -> str:
 
 
 def spread(cells: Sequence[Cell]) -> str:
-    """Return the runs of one cell as "median (least-most)", followed by the texts of runs that have no number."""
+    """Return the runs of one cell as "median (min-max)", followed by the texts of runs that have no number."""
     texts = []
     if numbers := sorted(cell for cell in cells if isinstance(cell, int | float)):
         middle = statistics.median(numbers)
@@ -289,7 +289,7 @@ def many_workers(results: Json) -> Rows:
     yield "32 workers", "raftkv"
     for title, value in results["many-workers"]["raftkv"].items():
         if not title.startswith(("ms ", "turns/s")) or ", to " in title:
-            plain = title.replace("ms of processor", "processor time").replace("ms until", "time until")
+            plain = title.replace("ms of processor", "CPU time").replace("ms until", "time until")
             yield plain.replace(", to one worker", ", divided by that with one worker"), value
 
 

@@ -33,7 +33,7 @@ _RATIOS: Final = {
     "rate of cache.incr on one key, to separate keys": ("per_s", "cache-incr-shared", "cache-incr-own"),
     "rate of free locks, to puts": ("per_s", "lock", "put"),
     "rate of puts with a follower first, to the leader first": ("per_s", "put (follower first)", "put"),
-    "client's processor time for a get, to redis-py": ("client_us", "get", "get (Redis)"),
+    "client's CPU time for a get, to redis-py": ("client_us", "get", "get (Redis)"),
 }
 
 
