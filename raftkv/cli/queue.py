@@ -33,7 +33,7 @@ STATE: Final = OneOf("waiting", "running", "delayed", "failed")
 CONCURRENT_CHANGES: Final = 32
 SEARCHED_KEYS_MAX: Final = 50_000
 """Finding the namespaces that have schedules reads all keys. This many take less than a second."""
-HOW_TO_FIND: Final = '"raftkv queue count" shows all queues that have jobs'
+HOW_TO_FIND: Final = '"{program} queue count" shows all queues that have jobs'
 
 COUNT_EXAMPLES = """
 raftkv queue count                              all queues that have jobs
@@ -77,11 +77,12 @@ def queue_count(settings: Settings, arguments: tuple[str, ...]) -> None:
         counts = jobs.counts()
     click.echo(json.dumps(counts) if is_json else ", ".join(f"{count} {state}" for state, count in counts.items()))
     if not any(counts.values()):
-        click.echo(f'the queue "{arguments[0]}" is empty, or its name is wrong; {HOW_TO_FIND}', err=True)
+        advice = HOW_TO_FIND.format(program=settings.program)
+        click.echo(f'the queue "{arguments[0]}" is empty, or its name is wrong; {advice}', err=True)
 
 
 @queue.subcommand("list", "List the jobs of a queue.", examples=LIST_EXAMPLES)
-@takes("QUEUE", f"queue list takes the name of one queue; {HOW_TO_FIND}")
+@takes("QUEUE", f"queue list takes the name of one queue; {HOW_TO_FIND.format(program='raftkv')}")
 @click.option("--state", type=STATE, help="List only the jobs that are waiting, running, delayed or failed.")
 @click.option("--limit", type=Integer(), default=100, show_default=True, help="Maximum number of jobs; 0: no limit.")
 def queue_list(settings: Settings, arguments: tuple[str, ...], state: JobState | None, limit: int) -> None:

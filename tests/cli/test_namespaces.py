@@ -124,6 +124,21 @@ def test_the_printed_undo_of_an_import_names_the_namespace(shop, whole, kv, name
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    ("words", "suggested"),
+    [
+        ("del a c", "revert"),
+        ("import - --format json --prefix c/ --prune", "del --prefix"),
+        ("queue count mails", "queue count"),
+    ],
+)
+def test_a_suggested_command_names_the_namespace(raftkv, kv, name, words, suggested):
+    done = raftkv("--endpoints", kv.endpoints[0], "--namespace", f"{name}/", *words.split(), stdin=b"{}")
+
+    assert f"raftkv --namespace {name}/ {suggested}" in done.err.decode()
+
+
+@pytest.mark.long
 def test_the_command_lock_holds_the_lock_of_the_namespace(shop):
     assert shop("lock", "deploy", "--", "sh", "-c", "echo $ETCD_LOCK_KEY").startswith("deploy/")
 

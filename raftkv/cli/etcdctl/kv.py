@@ -175,14 +175,15 @@ def delete(settings: Settings, arguments: tuple[str, ...], **options: Any) -> No
     is_meant = options.pop("range")
     request = requests.delete_request(arguments, **options)
     if len(arguments) == 2 and request.range_end and not is_meant:
-        _warn_of_range(request)
+        _warn_of_range(settings, request)
     show_answer(settings, "delete", paths.DELETE_RANGE, request)
 
 
-def _warn_of_range(request: rpc_pb2.DeleteRangeRequest) -> None:
+def _warn_of_range(settings: Settings, request: rpc_pb2.DeleteRangeRequest) -> None:
     keys = f"every key from {quote(request.key).decode()} up to before {quote(request.range_end).decode()}"
     if not (sys.stdin and sys.stdin.isatty() and sys.stderr and sys.stderr.isatty()):  # A closed stream is None.
-        click.echo(f"warning: this deletes {keys}; --range confirms that, and `raftkv revert` puts keys back", err=True)
+        undo = f"`{settings.program} revert` puts keys back"
+        click.echo(f"warning: this deletes {keys}; --range confirms that, and {undo}", err=True)
     elif not click.confirm(f"Two arguments are a range. Delete {keys}?", err=True):
         raise Failure("nothing was deleted; delete single keys one by one, or confirm a range with --range")
 

@@ -87,6 +87,9 @@ def import_(
         try:
             with Progress() as progress:
                 added = _read(arguments[0], file_format or "", folder, strip_prefix, rows, progress, prunes=prune)
+                if prune and all(value is None for _, _, value, _ in rows):
+                    advice = f"for that, use: {settings.program} del --prefix"
+                    raise BadInput(0, f"there are no keys, so --prune would delete all; {advice}")
                 kv = stack.enter_context(client_of(settings))
                 writer = Writer(kv)
                 progress.describe = lambda: bar("comparing", counts.total - counts.deleted, len(rows))
@@ -129,8 +132,6 @@ def _read(
 
     with opened(name, file_format, progress) as source:
         rows.extend(_stripped(source.rows, _folder_of(strip)) if strip else source.rows)
-    if prunes and all(value is None for _, _, value, _ in rows):
-        raise BadInput(0, "there are no keys, so --prune would delete all; for that, use: raftkv del --prefix")
     if not (rows and prefix and source.has_whole_keys and strip is None):
         return prefix
     if all(key.startswith(prefix) for key in rows.bounds):
