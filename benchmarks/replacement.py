@@ -33,7 +33,7 @@ MEMBERS = 5
 SETTLE_S = 60.0
 """Time, in seconds, within which the leader must not reverse a change of the voters."""
 WAIT_S = 120.0
-LOOK_S = 0.05
+POLL_INTERVAL_S = 0.05
 WARM_S = 1.0
 HOLD_S = 3.0
 REQUEST_S = 20.0
@@ -68,7 +68,7 @@ class VoterLog:
 
     def _run(self) -> None:
         with raftkv.connect(list(self.cluster.endpoints.values()), timeout=REQUEST_S) as kv:
-            while not self._stopping.wait(LOOK_S):
+            while not self._stopping.wait(POLL_INTERVAL_S):
                 with suppress(RequestError):
                     # The read must be linearizable, because a member that is behind would return an old list.
                     members = kv.members(linearizable=True)
@@ -112,7 +112,7 @@ def wait_for_voters(cluster: LocalCluster, *, without: str = "") -> None:
     while len(voting(cluster) - {without}) != VOTERS:
         if time.monotonic() > end:
             raise AssertionError(f"only {sorted(voting(cluster))} vote after {WAIT_S:.0f} s")
-        time.sleep(LOOK_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
 def lose(cluster: LocalCluster, name: str, *, with_disk: bool) -> None:

@@ -14,7 +14,7 @@ LATE_S = 1.5
 """A quiet leader applies a follower's grant after up to 0.5 s, each deadline has a margin of 0.5 s, and the next advance
 follows within 0.25 s. The rest is for commits.
 """
-LOOK_EVERY_S = 0.25
+POLL_INTERVAL_S = 0.25
 OUTAGE_S = 0.6
 """There was an outage if two successful looks span more time than this, or have different terms."""
 UNWRITTEN_S = 0.6

@@ -32,10 +32,10 @@ LOG_BYTES_MIN: Final = 256 << 20
 restore, and the bases take no more room than the log.
 """
 IMPORT_BYTES: Final = 16 << 20
-"""If the log grows by this much within `LOOK_S`, an import is running. A base would delay the upload of its writes."""
+"""If the log grows by this much within `POLL_INTERVAL_S`, an import is running. A base would delay the upload of its writes."""
 IMPORT_WAIT_MAX_S: Final = 600.0
 """Maximum time for which a base that is due only for the size of the log waits for the end of an import."""
-LOOK_S: Final = 10.0
+POLL_INTERVAL_S: Final = 10.0
 """Interval between checks for a base of another process."""
 REPAIR_S: Final = 600.0
 """Minimum interval between two bases that are stored because of damage."""
@@ -84,10 +84,10 @@ class ImportWatch:
 
     def look(self, log_bytes: int, now_s: float) -> None:
         if not 0 <= log_bytes - self._log_bytes < IMPORT_BYTES:
-            if now_s - self._grown_at > LOOK_S:
+            if now_s - self._grown_at > POLL_INTERVAL_S:
                 self._began_at = now_s
             self._log_bytes, self._grown_at = log_bytes, now_s
-        is_growing = self._began_at < self._grown_at and now_s - self._grown_at <= LOOK_S
+        is_growing = self._began_at < self._grown_at and now_s - self._grown_at <= POLL_INTERVAL_S
         self.is_running = is_growing and now_s - self._began_at < IMPORT_WAIT_MAX_S
 
 
@@ -123,7 +123,7 @@ class BaseKeeper:
             self._timeline_id, self._count = span.timeline.id, span.base_count
             board.base = span.bases[-1] if span.bases else None
             self._retry_at = -math.inf  # Without a base, no write of the new timeline can be restored.
-        if time.monotonic() - self._looked_at > LOOK_S:
+        if time.monotonic() - self._looked_at > POLL_INTERVAL_S:
             self._look(span)
         self._import.look(span.log_bytes, time.monotonic())
         confirmed = board.confirmed()

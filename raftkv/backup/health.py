@@ -20,7 +20,7 @@ from raftkv.pb.backup_pb2 import Base, Stamp
 READ_OBJECTS_MAX: Final = 200
 READ_BYTES_MAX: Final = 32 << 20
 """`examine` reads the newest objects of a timeline up to these limits, and only lists the others."""
-LOOK_S: Final = 30.0
+POLL_INTERVAL_S: Final = 30.0
 """Time between two inspections, for each request that one needs to list the log."""
 NAMES_PER_REQUEST: Final = 1000
 
@@ -164,4 +164,6 @@ class Inspector:
             board.needs_base = board.needs_check = True
         board.set_problem("inspection", text and f"the latest state cannot be restored: {text}")
         self._has_begun, self._base_id = True, base.id
-        self._due_at = time.monotonic() + LOOK_S * (1 + (span.segment_count - base.segment + 1) // NAMES_PER_REQUEST)
+        self._due_at = time.monotonic() + POLL_INTERVAL_S * (
+            1 + (span.segment_count - base.segment + 1) // NAMES_PER_REQUEST
+        )

@@ -20,7 +20,7 @@ from raftkv.net.caller import NoConnection
 from raftkv.net.connect_reason import shows_server
 from raftkv.pb.backup_pb2 import Standby, Timeline
 
-LOOK_S: Final = 1.0
+POLL_INTERVAL_S: Final = 1.0
 CONTACT_S: Final = 0.6
 """A backup process reads from a live cluster about three times within this time."""
 
@@ -79,7 +79,7 @@ def is_still_written(archive: Archive, span: Span, successor: Timeline, progress
     deadline = time.monotonic() + SILENT_MAX_S - silent_s
     while time.monotonic() < deadline:
         progress("waiting up to a minute to see whether another cluster writes to the archive", 0, 0)
-        time.sleep(LOOK_S)
+        time.sleep(POLL_INTERVAL_S)
         now = archive.span(span.number)
         if now.segment_count > span.segment_count or last_seen_at(now) > max(began, last_seen_at(span)):
             return True

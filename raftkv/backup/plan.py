@@ -18,7 +18,7 @@ from raftkv.backup.times import shown
 
 SILENT_MAX_S: Final = IDLE_S + 10
 """A running backup process writes to its archive at least this often."""
-LOOK_S: Final = 0.5
+POLL_INTERVAL_S: Final = 0.5
 BASE_LASTS_S: Final = 0.2
 """A base is the state for this long after its time, like a stamp until the next read."""
 
@@ -91,7 +91,7 @@ def _is_continued(archive: Archive, span: Span, moment: float, deadline: float, 
         if archive.has(segment_name(span.number, span.segment_count + 1)):
             return True
         progress("waiting up to a minute for the backup to reach this time", 0, 0)
-        time.sleep(LOOK_S)
+        time.sleep(POLL_INTERVAL_S)
     return False
 
 

@@ -35,12 +35,12 @@ from raftkv.pb.backup_pb2 import Base, Retention
 
 NEW_KEEP_S: Final = 7 * DAY_S
 """The retention of an archive that is created without `--keep`."""
-LOOK_S: Final = 10.0
-PROPOSAL_S: Final = 2.5 * LOOK_S
+POLL_INTERVAL_S: Final = 10.0
+PROPOSAL_S: Final = 2.5 * POLL_INTERVAL_S
 """A shorter retention counts after this time, in which every other process has looked twice."""
-ABANDONED_S: Final = PROPOSAL_S + LOOK_S
+ABANDONED_S: Final = PROPOSAL_S + POLL_INTERVAL_S
 """After this time, any other process withdraws a proposal, because its author has ended."""
-REPEATED_S: Final = ABANDONED_S + 1.5 * LOOK_S
+REPEATED_S: Final = ABANDONED_S + 1.5 * POLL_INTERVAL_S
 """A proposal of this age shows that no other process runs."""
 UNMEASURED_MAX_S: Final = 2 * DAY_S
 """An interval that only the time of day shows adds at most this much to an age."""
@@ -88,7 +88,7 @@ class RetentionKeeper:
 
     def step(self) -> None:
         # The process of a cluster that was refused must not change the archive.
-        if self._board.confirmed() is None or time.monotonic() - self._looked_at < LOOK_S / 2:
+        if self._board.confirmed() is None or time.monotonic() - self._looked_at < POLL_INTERVAL_S / 2:
             return
         try:
             stored = stored_in(self._archive)

@@ -30,7 +30,7 @@ SEGMENT_BYTES: Final = 8 << 20
 """A segment of this size is shipped before its interval has ended."""
 BUSY_BYTES: Final = 512 << 10
 """After a response of this size, the next read follows at once, so that the log is not compacted first."""
-LOOK_S: Final = 10.0
+POLL_INTERVAL_S: Final = 10.0
 """Interval between checks that the timeline is still the latest one of the archive."""
 RETRY_S: Final = 1.0
 
@@ -99,7 +99,7 @@ class Shipper:
         """
         archive, span = self._archive, self._stored
         assert span is not None, "the shipper is not open"
-        if time.monotonic() - self._looked_at > LOOK_S:
+        if time.monotonic() - self._looked_at > POLL_INTERVAL_S:
             # After a long pause, the next name might be free only because another process has deleted the segment.
             is_overtaken = archive.has(pack_name(span.number, pack_of(span.segment_count + 1)))
             if is_overtaken or archive.timeline(span.number).id != span.timeline.id:

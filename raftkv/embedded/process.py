@@ -63,7 +63,7 @@ single host, the time also runs while the member is stopped, because a script mi
 """
 REPORT_S: Final = 1.0
 """A member that fails to start waits this long, so that its worker can connect and read the reason."""
-LOOK_AGAIN_S: Final = 0.05
+RECHECK_INTERVAL_S: Final = 0.05
 PUBLISH_AGAIN_S: Final = 1.0
 ANSWER_S: Final = 5.0
 EXPIRE_S: Final = 5.0
@@ -251,7 +251,7 @@ class _Member:
                 self._attendance.tell(
                     "starting", text=f"waits for other hosts: {why or f'{voters} of {needed} are voters'}"
                 )
-            await asyncio.sleep(LOOK_AGAIN_S)
+            await asyncio.sleep(RECHECK_INTERVAL_S)
 
     async def _publish_address(self, node: Node) -> None:
         """Update this host's peer URLs in the member table, if its address has changed or it was the only host."""
@@ -303,7 +303,7 @@ async def _wait_for_expiry(node: Node) -> None:
                 clock = await node.read(lambda machine: machine.clock, timeout_s=ANSWER_S)
                 if not clock.is_behind(clock.wall_ms):
                     return
-                await asyncio.sleep(LOOK_AGAIN_S)
+                await asyncio.sleep(RECHECK_INTERVAL_S)
 
 
 async def is_listed_at(urls: Sequence[str], node: Node) -> bool:

@@ -47,8 +47,8 @@ log = logging.getLogger("raftkv.client")
 settings_log = logging.getLogger("raftkv.member")
 """This logger has no handler, so Python prints its warnings also in programs that do not configure logging."""
 
-LOOK_AGAIN_S: Final = 0.02
-LOOK_AGAIN_S_MAX: Final = 0.2
+RECHECK_INTERVAL_S: Final = 0.02
+RECHECK_INTERVAL_S_MAX: Final = 0.2
 """Maximum pause between two attempts to connect to a starting member. Many workers might try at once."""
 PAUSE_MIN_S: Final = 0.5
 PAUSE_MAX_S: Final = 30.0
@@ -280,7 +280,7 @@ class Supervisor:
             _Closed: this worker does not need the member any more.
         """
         end = time.monotonic() + within_s
-        pause_s = LOOK_AGAIN_S
+        pause_s = RECHECK_INTERVAL_S
         self._started = None
         kills = 0
         while True:
@@ -306,7 +306,7 @@ class Supervisor:
             if time.monotonic() > end:
                 raise self._late()
             self._wait(pause_s)
-            pause_s = min(1.5 * pause_s, LOOK_AGAIN_S_MAX)
+            pause_s = min(1.5 * pause_s, RECHECK_INTERVAL_S_MAX)
 
     def _has_failed(self) -> bool:
         """Whether this process has started a member whose end `_reap` has noticed."""

@@ -37,7 +37,7 @@ AMPLE_BYTES = 256 << 20
 """A file is written only if this much stays free. Transfers to a member without a vote end if less is free, and also
 less than half of what was free at their first attempt.
 """
-LOOK_S = 0.1
+POLL_INTERVAL_S = 0.1
 """Interval at which a transfer checks the free space."""
 RETRY_S = 1.0
 """Delay before the next attempt to copy a snapshot after a copy has failed, for example because the disk is full."""
@@ -274,7 +274,7 @@ class SnapshotSender:
         message = InstallSnapshot(sender=self._raft.node_id, receiver=node, term=self._raft.term, snapshot=snapshot)
         stream = transfer.stream = asyncio.ensure_future(self._transport.send_snapshot(message, source))
         try:
-            while not (await asyncio.wait([stream], timeout=LOOK_S))[0]:
+            while not (await asyncio.wait([stream], timeout=POLL_INTERVAL_S))[0]:
                 await self._check_room(node)
         finally:
             stream.cancel()

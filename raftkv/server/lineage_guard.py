@@ -36,7 +36,7 @@ from raftkv.wire import COUNTER_MAX
 log = logging.getLogger("raftkv.server")
 
 ANNOUNCE_S: Final = 1.0
-FOUNDER_LOOK_S: Final = 0.05
+FOUNDER_POLL_INTERVAL_S: Final = 0.05
 SERVING_S: Final = 3.0
 """Time for which a node that never had a leader does not campaign after an unconnected peer has reported one."""
 RECENT_TERMS: Final = 16
@@ -109,7 +109,7 @@ class LineageGuard:
     async def record_founder(self) -> None:
         """Record the cluster's first term outside of the database, so that it is known after the database is damaged."""
         while not self._machine.records.applied.index:  # noqa: ASYNC110 - the apply thread has no event for this
-            await asyncio.sleep(FOUNDER_LOOK_S)
+            await asyncio.sleep(FOUNDER_POLL_INTERVAL_S)
         first = self._machine.records.lineage.term_at(1)
         if first.mark and first != self._data_dir.first_term:
             await asyncio.to_thread(self._data_dir.record_first_term, first)

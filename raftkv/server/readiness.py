@@ -14,7 +14,7 @@ ANSWER_S = 5.0
 """Timeout, in seconds, of one linearizable read, which checks whether the cluster answers."""
 ANNOUNCE_S = 5.0
 """A member that serves is ready after this time even if the member table does not show it, as with a full disk."""
-ANNOUNCE_LOOK_S = 0.01
+ANNOUNCE_POLL_INTERVAL_S = 0.01
 READ_AGAIN_S = 0.1
 
 
@@ -27,7 +27,7 @@ async def wait_until_ready(node: Node, publishing: asyncio.Future[None], version
     while not node.stopped.done() and now() < end:
         if publishing.done() and not awaits_vote(node, voters):
             return
-        await asyncio.wait([node.stopped], timeout=ANNOUNCE_LOOK_S)
+        await asyncio.wait([node.stopped], timeout=ANNOUNCE_POLL_INTERVAL_S)
 
 
 def awaits_vote(node: Node, voters: int) -> bool:

@@ -44,7 +44,7 @@ JOIN_S: Final = 600.0
 """Maximum time to wait until this node is added. The number of learners is limited, so it might have to wait for other
 joining nodes.
 """
-LOOK_AGAIN_S: Final = 1.0
+RECHECK_INTERVAL_S: Final = 1.0
 CALL_S: Final = 5.0
 
 
@@ -102,7 +102,7 @@ async def added(config: ServerConfig, join: str) -> ServerConfig:
                     "--join: the cluster needs a user with the role root in RAFTKV_USER and RAFTKV_PASSWORD "
                     f"({error.message})"
                 ) from None
-            await asyncio.sleep(LOOK_AGAIN_S)
+            await asyncio.sleep(RECHECK_INTERVAL_S)
 
 
 async def with_members(config: ServerConfig, join: str) -> ServerConfig:

@@ -24,7 +24,7 @@ from raftkv.raft import RoleName
 
 log = logging.getLogger("raftkv.server")
 
-LOOK_S = 1.0
+POLL_INTERVAL_S = 1.0
 """Interval, in seconds, at which the node's status is checked."""
 BEATS = 3
 """Number of watchdog messages that a node sends within the watchdog timeout of systemd."""
@@ -41,7 +41,7 @@ class Systemd:
 
     def __init__(self, address: str = "", *, watchdog_s: float = 0.0, extend_every_s: float = EXTEND_EVERY_S) -> None:
         self._address = "\0" + address[1:] if address.startswith("@") else address
-        self._look_s = min(LOOK_S, watchdog_s / BEATS) if watchdog_s else LOOK_S
+        self._look_s = min(POLL_INTERVAL_S, watchdog_s / BEATS) if watchdog_s else POLL_INTERVAL_S
         self._extend_every_s = extend_every_s
         self._status = ""
 

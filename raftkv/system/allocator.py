@@ -28,7 +28,7 @@ M_MMAP_THRESHOLD: Final = -3
 LARGE_BYTES: Final = 1 << 20
 KEPT_BYTES: Final = 16 << 20
 SPARE_BYTES_MAX: Final = 64 << 20
-LOOK_S: Final = 10.0
+POLL_INTERVAL_S: Final = 10.0
 LONG_S: Final = 0.015
 FREEZES_MAX: Final = 10
 
@@ -64,7 +64,7 @@ async def keep_giving_back() -> None:
         return
     library.mallinfo2.restype = _Usage
     while True:
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_INTERVAL_S)
         await asyncio.to_thread(_give_back, library)
 
 

@@ -41,7 +41,7 @@ CHUNK_TIMEOUT_S = 30.0
 the receiver's host still responds.
 """
 SLOW_BYTES_PER_S = 2_000_000
-SLOW_LOOK_S = 0.1
+SLOW_POLL_INTERVAL_S = 0.1
 RESULT_TIMEOUT_S = 60.0
 STORED_BYTES_PER_S = 10_000_000
 """Speed of the slowest supported disk. It extends the timeout for the result, because the receiver syncs and verifies
@@ -75,7 +75,7 @@ async def send_snapshot(
     """Send a snapshot to a member. Returns the index up to which both logs then match.
 
     After the last chunk, the result may take `result_timeout_s`, plus a second per `STORED_BYTES_PER_S` bytes.
-    `on_slow` is called every `SLOW_LOOK_S` while data waits, and the member takes less than `SLOW_BYTES_PER_S`.
+    `on_slow` is called every `SLOW_POLL_INTERVAL_S` while data waits, and the member takes less than `SLOW_BYTES_PER_S`.
 
     Raises:
         PeerError: the peer refused the snapshot or stopped reading, or the stream broke.
@@ -113,8 +113,8 @@ def _watch_speed(stream: PeerStream, on_slow: Callable[[], None], due_bytes: flo
     acked_bytes = tcp_info(stream.socket).acked_bytes
     if 0 < acked_bytes < due_bytes:
         on_slow()
-    due_bytes = min(stream.sent_bytes, acked_bytes + SLOW_BYTES_PER_S * SLOW_LOOK_S)
-    asyncio.get_running_loop().call_later(SLOW_LOOK_S, _watch_speed, stream, on_slow, due_bytes)
+    due_bytes = min(stream.sent_bytes, acked_bytes + SLOW_BYTES_PER_S * SLOW_POLL_INTERVAL_S)
+    asyncio.get_running_loop().call_later(SLOW_POLL_INTERVAL_S, _watch_speed, stream, on_slow, due_bytes)
 
 
 def _sizes(source: SnapshotSource) -> tuple[int, int]:

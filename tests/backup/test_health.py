@@ -56,7 +56,7 @@ def test_verify_fails_without_any_data(own, tmp_path):
 
 @pytest.mark.parametrize("fate", ["altered before the start", "removed later"])
 def test_a_process_withdraws_its_proof_if_the_base_is_broken(own, monkeypatch, fate):
-    monkeypatch.setattr(health, "LOOK_S", 0.0)
+    monkeypatch.setattr(health, "POLL_INTERVAL_S", 0.0)
     span = own.span(1)
     contact, restored = Contact(span.timeline.id, "", span.stamp, 0), (span.timeline.id, span.stamp)
     board = Board(span=span, base=span.bases[0], contact=contact, restored=restored)

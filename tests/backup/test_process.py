@@ -96,7 +96,7 @@ def test_two_processes_share_one_timeline(caller: Caller, archive: Archive, tmp_
 def test_the_spool_is_shipped_after_another_process_has_begun_a_timeline(
     caller: Caller, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(shipping, "LOOK_S", 0.0)
+    monkeypatch.setattr(shipping, "POLL_INTERVAL_S", 0.0)
     archive = Archive(place := Unreliable(tmp_path / "archive"))
     with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
         wait_restored(board)

@@ -41,7 +41,7 @@ class Scripted:
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lease, "RETRY_S", 0.0)
-    monkeypatch.setattr(member_replace, "LOOK_AGAIN_S", 0.0)
+    monkeypatch.setattr(member_replace, "RECHECK_INTERVAL_S", 0.0)
 
 
 @pytest.mark.long

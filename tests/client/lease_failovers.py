@@ -19,7 +19,7 @@ from tests.server.grpc_api import Api, Failed
 TTL_S = 6
 LATE_S = 2.0
 """A lease that is not renewed exists at most this much longer than its TTL."""
-LOOK_S = 0.02
+POLL_INTERVAL_S = 0.02
 CALL_S = 20.0
 
 
@@ -49,7 +49,7 @@ def live_through_kills(cluster: LocalCluster, *, kills: int, late_s: float = LAT
             cluster.kill(leader)
             while kv.get("silent") is not None:
                 lives.least_left_s = min(lives.least_left_s, renewed.remaining())
-                time.sleep(LOOK_S)
+                time.sleep(POLL_INTERVAL_S)
             lives.silent_s.append(time.monotonic() - began)
             assert TTL_S <= lives.silent_s[-1] <= TTL_S + late_s, lives
             renewed.require()

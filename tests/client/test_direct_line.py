@@ -46,7 +46,7 @@ NewStore = Callable[..., Awaitable[FakeStore]]
 
 @pytest.fixture(autouse=True)
 def _early_line(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in {"CALLS_BEFORE": 0, "CALLS_AFTER_FAILURE": 0, "IDLE_S": 1e9, "LOOK_S": 0.1}.items():
+    for name, value in {"CALLS_BEFORE": 0, "CALLS_AFTER_FAILURE": 0, "IDLE_S": 1e9, "POLL_INTERVAL_S": 0.1}.items():
         monkeypatch.setattr(direct_line, name, value)
 
 
@@ -166,7 +166,7 @@ async def test_an_idle_line_is_closed_without_a_further_call(store: FakeStore, m
 
 
 async def test_a_line_closes_with_the_engines_connection(store: FakeStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(direct_line, "LOOK_S", 1e6)
+    monkeypatch.setattr(direct_line, "POLL_INTERVAL_S", 1e6)
     with raftkv.connect(store.address, timeout=WAIT_S) as kv:
         await asyncio.to_thread(warm, kv)
 

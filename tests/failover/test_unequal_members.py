@@ -22,7 +22,7 @@ import pathlib, runpy, sys, time
 from raftkv.system import memory_limit
 from raftkv.server.space import capacity
 process, ahead_s, real_ns = pathlib.Path(sys.argv.pop(1)), int(sys.argv.pop(1)), time.time_ns
-capacity.memory_limit_bytes, capacity.MEMORY_LOOK_S = lambda: memory_limit.memory_limit_bytes(process), 0.1
+capacity.memory_limit_bytes, capacity.MEMORY_POLL_INTERVAL_S = lambda: memory_limit.memory_limit_bytes(process), 0.1
 time.time_ns = lambda: real_ns() + ahead_s * 10**9
 runpy.run_module("raftkv", run_name="__main__")
 """

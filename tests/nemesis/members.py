@@ -22,7 +22,7 @@ CHANGE_S = 3.0
 END_S = 15.0
 """Time for a removed node to stop by itself once it can reach the others."""
 WHOLE_S = 40.0
-LOOK_AGAIN_S = 0.1
+RECHECK_INTERVAL_S = 0.1
 
 
 class Slots:
@@ -82,7 +82,7 @@ class Slots:
                 what = f"{missing} miss a voting member"
             except RequestError as error:
                 what = str(error)
-            threading.Event().wait(LOOK_AGAIN_S)
+            threading.Event().wait(RECHECK_INTERVAL_S)
         raise LabError(f"the members are not whole again within {WHOLE_S:.0f} s: {what}")
 
     def _is_whole(self, name: str) -> bool:
@@ -110,7 +110,7 @@ class Slots:
         while self._cluster.process_state(name) == "running":
             if time.monotonic() > end:
                 raise LabError(f"{name} was removed from the cluster, and still runs after {within_s:.0f} s")
-            threading.Event().wait(LOOK_AGAIN_S)
+            threading.Event().wait(RECHECK_INTERVAL_S)
 
     def _add(self, name: str, *, learner: bool) -> None:
         url = self._cluster.peer_url(name)
@@ -147,7 +147,7 @@ class Slots:
         while not condition():
             if time.monotonic() > end:
                 raise LabError(f"{what}: not within {within_s:.0f} s")
-            threading.Event().wait(LOOK_AGAIN_S)
+            threading.Event().wait(RECHECK_INTERVAL_S)
 
 
 def _first_line(error: Exception) -> str:

@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from raftkv.errors import RequestError
 from raftkv.lab.cluster.access import call
 from raftkv.pb import paths, rpc_pb2
-from tests.lifetimes import LATE_S, LOOK_EVERY_S, Lifetimes
+from tests.lifetimes import LATE_S, POLL_INTERVAL_S, Lifetimes
 
 TTLS_S = (2, 2, 3, 4, 5, 6, 8)
 CALL_S = 1.0
@@ -29,7 +29,7 @@ def watched_ttls(endpoints: Mapping[str, str], seed: str) -> Iterator[Lifetimes]
     lifetimes, is_over, rng = Lifetimes(late_s=LATE_S + BUSY_HOST_S), threading.Event(), random.Random(seed)
 
     def keep_looking() -> None:
-        while not is_over.wait(LOOK_EVERY_S / 2):
+        while not is_over.wait(POLL_INTERVAL_S / 2):
             with suppress(RequestError):  # The next look that succeeds records the outage.
                 _look(lifetimes, rng.sample(list(endpoints.values()), len(endpoints)), rng)
 

@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from tests.rigs.gauges import heap_bytes
 
 CONNECTIONS = 8
-LOOK_S = 0.02
+POLL_INTERVAL_S = 0.02
 OPTIONS = (
     ("grpc.max_receive_message_length", -1),
     ("grpc.use_local_subchannel_pool", 1),  # Otherwise all channels share one connection.
@@ -72,7 +72,7 @@ async def _watched(process: int, found: Burst) -> AsyncIterator[None]:
     async def look() -> None:
         while True:
             found.peak_bytes = max(found.peak_bytes, heap_bytes(process))
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
     looking = asyncio.create_task(look())
     try:

@@ -25,7 +25,7 @@ raftkv move-leader                              choose the most up-to-date healt
 raftkv move-leader --to n2
 raftkv move-leader 8e9e05c52164694d             the syntax of etcdctl, with a member ID
 """
-LOOK_S = 0.5
+POLL_INTERVAL_S = 0.5
 """Timeout for connecting to a member. A member that takes longer is not chosen as the new leader."""
 
 
@@ -69,7 +69,7 @@ def statuses_of(settings: Settings, members: Sequence[rpc_pb2.Member]) -> list[E
     """Return the status of each member that answers at one of the given endpoints or at its client URLs."""
     from raftkv.cli.printers import EndpointStatus
 
-    quick = replace(settings, dial_timeout=min(LOOK_S, settings.dial_timeout))
+    quick = replace(settings, dial_timeout=min(POLL_INTERVAL_S, settings.dial_timeout))
     addresses = list(dict.fromkeys([*settings.endpoints, *(url for member in members for url in member.clientURLs)]))
     found = zip(addresses, call_each(quick, addresses, paths.STATUS), strict=True)
     answers = [EndpointStatus(endpoint=at, response=one) for at, one in found if not isinstance(one, RequestError)]

@@ -43,7 +43,7 @@ raftkv lock deploy -- sh -c 'echo $ETCD_LOCK_KEY $ETCD_LOCK_REV'
 KILLED = 255
 KILL_AFTER_S = 10.0
 """Time between SIGTERM and SIGKILL for a command whose lock is lost."""
-LOOK_S = 0.05
+POLL_INTERVAL_S = 0.05
 PASSED_ON = (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 BYSTANDER_S = 0.5
 """Time in which a signal that is meant for all processes has ended an idle one."""
@@ -204,9 +204,9 @@ def _supervise(process: subprocess.Popen[bytes], held: Lock, next_signal: Callab
             kill_at = math.inf
             ending = _signal_families(ending, signal.SIGKILL)
         if process.returncode is not None:
-            time.sleep(LOOK_S)
+            time.sleep(POLL_INTERVAL_S)
         with suppress(subprocess.TimeoutExpired):
-            process.wait(LOOK_S)
+            process.wait(POLL_INTERVAL_S)
     return process.returncode
 
 

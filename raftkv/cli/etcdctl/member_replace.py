@@ -33,7 +33,7 @@ raftkv member replace n3 --name n4 --peer-urls=http://10.0.0.4:2380
 raftkv member replace n3 --wait 5m              wait up to five minutes until the new member votes
 raftkv member replace s1 --learner              the new member does not vote
 """
-LOOK_AGAIN_S = 1.0
+RECHECK_INTERVAL_S = 1.0
 
 
 @command("replace", examples=EXAMPLES)
@@ -148,4 +148,4 @@ def promote_when_ready(caller: Caller, node: int, wait_s: float) -> None:
             why = f" ({error})"
         if time.monotonic() > end:
             raise Failure(f"member {node:x} is not ready yet{why}; later: raftkv member promote {node:x}")
-        time.sleep(LOOK_AGAIN_S)
+        time.sleep(RECHECK_INTERVAL_S)

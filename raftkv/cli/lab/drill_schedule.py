@@ -26,7 +26,7 @@ SignIn = Callable[[], AbstractContextManager[None]]
 
 ELECTION = "raftkv-drills"
 TTL_S = 30
-LOOK_S = 10.0
+POLL_INTERVAL_S = 10.0
 """Interval at which the due time of the next drill is recomputed, because another process might have run a drill."""
 AGAIN_S = 600.0
 """Pause after a drill that could not start, because the cluster was unhealthy or another drill was running."""
@@ -89,7 +89,7 @@ def keep_drilling(
                 _serve(kv, drill, every_s, window)
             except RequestError as error:
                 _say(f"a request failed, rejoining the election: {error}")
-                time.sleep(LOOK_S)
+                time.sleep(POLL_INTERVAL_S)
 
 
 def _serve(kv: Client, drill: Callable[[], int], every_s: float, window: Window | None) -> None:
@@ -107,10 +107,10 @@ def _serve(kv: Client, drill: Callable[[], int], every_s: float, window: Window 
             if at <= now:
                 _drill_once(drill)
                 continue
-            if at - told > LOOK_S:
+            if at - told > POLL_INTERVAL_S:
                 _say(f"the next drill is due on {time.strftime('%Y-%m-%d at %H:%M', time.localtime(at))}")
                 told = at
-            time.sleep(min(LOOK_S, at - now))
+            time.sleep(min(POLL_INTERVAL_S, at - now))
 
 
 def _drill_once(drill: Callable[[], int]) -> None:

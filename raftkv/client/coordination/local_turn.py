@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
-LOOK_S: Final = 0.5
+POLL_INTERVAL_S: Final = 0.5
 """Interval at which waiting callers check whether the holder's thread has ended. There is no notification for that."""
 
 CONTENDED_S: Final = 1.0
@@ -106,7 +106,7 @@ class LocalTurn:
         self._waiting.append(waiting)
         try:
             while not given.done():
-                await asyncio.wait((given,), timeout=LOOK_S)
+                await asyncio.wait((given,), timeout=POLL_INTERVAL_S)
                 if not given.done() and self.is_free:
                     self._pass_on()
         except BaseException:

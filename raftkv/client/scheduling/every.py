@@ -76,7 +76,7 @@ from raftkv.pb import rpc_pb2
 OnCrash = Literal["repeat", "skip"]
 """What to do if the process that runs a job dies, or if the job raises an exception."""
 
-LOOK_S: Final = 60.0
+POLL_INTERVAL_S: Final = 60.0
 """Maximum time between two checks of the system clock, because an administrator might change the clock."""
 RETRY_S: Final = 1.0
 """Pause after a job's first failure. It doubles after each further one."""
@@ -428,7 +428,7 @@ class PeriodicJob:
         if last > self._periods.after(int(time.time())):
             log.warning("%r waits until %s: the clock of an earlier leader was ahead", self, time_text(last))
         while (at := next_run(last, time.time(), self._periods, self._missed, 2 * self._ttl)) > time.time():
-            await settled(term.lost.wait(min(at - time.time(), LOOK_S)))
+            await settled(term.lost.wait(min(at - time.time(), POLL_INTERVAL_S)))
             term.require()
         return at
 

@@ -42,7 +42,7 @@ IDLE_S: Final = 5.0
 """After a longer pause, the connection is closed. It sends no pings, so a firewall might have dropped it."""
 OPEN_S: Final = 0.25
 """Time limit for each step of opening: the lookup, the connection, the stream, and the session."""
-LOOK_S: Final = 2.0
+POLL_INTERVAL_S: Final = 2.0
 """Interval at which the event loop checks whether an open line is idle."""
 LATE_STEP_S: Final = 0.01
 """Interval at which a thread that waits for a late response checks whether the engine's attempt has ended."""
@@ -115,7 +115,7 @@ class DirectLine:
             connection.call_at_end(self.hang_up)  # A stopping server waits for its clients to disconnect.
             if not connection.is_ready or time.monotonic() - self._used_at > IDLE_S:
                 self.hang_up()
-            connection.loop.call_later(LOOK_S, self._look, channel, connection)
+            connection.loop.call_later(POLL_INTERVAL_S, self._look, channel, connection)
 
     def abort(self) -> None:
         """Close the socket without sending anything. Only the line's user or a forked child may call this."""

@@ -37,7 +37,7 @@ from raftkv.lab.cluster.links import OPEN, PROXY_READY_TEXT, Mode, Rule, rules_f
 from raftkv.lab.cluster.ports import LOOPBACK
 from raftkv.lab.cluster.relay import Side, join
 
-_LOOK_FOR_TARGET_S = 0.02
+_TARGET_POLL_INTERVAL_S = 0.02
 _CONNECT_DEADLINE_S = 5.0
 _PROBE_DEADLINE_S = 0.05
 
@@ -179,7 +179,7 @@ class Link:
         because the proxy notices when its connections end.
         """
         while True:
-            await asyncio.sleep(_LOOK_FOR_TARGET_S)
+            await asyncio.sleep(_TARGET_POLL_INTERVAL_S)
             if self._listener is None:
                 await self._mirror_target()
 

@@ -26,7 +26,7 @@ from raftkv.system.process import ProcessRef, end_all, exit_status, spawn, wait_
 
 RAFTKV: Final = (sys.executable, "-m", "raftkv")
 _TIMEOUTS: Final = Timeouts(call_s=5.0, dial_s=0.1)
-_LOOK_S: Final = 0.05
+_POLL_INTERVAL_S: Final = 0.05
 
 
 class SecondSite:
@@ -75,7 +75,7 @@ class SecondSite:
                 with suppress(RequestError):
                     if any(one.restored_revision >= revision for one in caller.call(paths.NODE_REPORT).backups):
                         return
-                time.sleep(_LOOK_S)
+                time.sleep(_POLL_INTERVAL_S)
         raise LabError(f"the backup has not restored revision {revision}: {self.log_tail('run')}")
 
     def take_over(self) -> dict[str, Any]:

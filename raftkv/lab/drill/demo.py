@@ -32,11 +32,11 @@ _BEFORE_S = 2.0
 _AFTER_S = 1.5
 _RECOVERY_DEADLINE_S = 60.0
 _CATCH_UP_DEADLINE_S = 60.0
-_LOOK_S = 0.1
+_POLL_INTERVAL_S = 0.1
 
 _REVIVED_AFTER_S = 4.0
 """Time before a crashed node is restarted. The delay lets users see the failover and the missing member."""
-_REVIVER_LOOK_S = 0.5
+_REVIVER_POLL_INTERVAL_S = 0.5
 
 
 def run(
@@ -170,7 +170,7 @@ class Story:
             if until():
                 return True
             self.view.state(lambda: board(self.cluster, self.traffic))
-            time.sleep(_LOOK_S)
+            time.sleep(_POLL_INTERVAL_S)
         return False
 
 
@@ -193,7 +193,7 @@ class Reviver:
 
     def _run(self) -> None:
         dead_since: dict[str, float] = {}
-        while not self._is_over.wait(_REVIVER_LOOK_S):
+        while not self._is_over.wait(_REVIVER_POLL_INTERVAL_S):
             now = time.monotonic()
             crashed = [name for name in self._cluster.names if self._cluster.process_state(name) == "crashed"]
             dead_since = {name: dead_since.get(name, now) for name in crashed}

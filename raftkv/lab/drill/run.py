@@ -34,7 +34,7 @@ HOLD_MAX_S = 10.0
 HEALTHY_DEADLINE_S = 30.0
 HASH_DEADLINE_S = 20.0
 CHECK_LIMITS = CheckLimits(seconds=30.0)
-LOOK_S = 0.1
+POLL_INTERVAL_S = 0.1
 LOAD_TIMEOUT_S = 3.0
 FULL_LOAD_S = 2.0
 CLEAN_TIMEOUT_S = 20.0
@@ -244,14 +244,14 @@ class Drill:
             if time.monotonic() > end:
                 told = ", ".join(f"{count} x {kind}" for kind, count in canary.errors.items())
                 raise DrillError(f"the cluster answered too few requests before the fault: {told or 'no errors'}")
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
         await asyncio.sleep(CALM_S)
 
     async def _hold(self, canary: Canary, fault_at: float) -> None:
         """Keep the fault active until reads and writes have succeeded for a while, or until a time limit."""
         good_looks, before = 0, canary.succeeded.copy()
         while (held_s := time.monotonic() - fault_at) < HOLD_MAX_S and (held_s < HOLD_S or good_looks < 5):
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
             canary.check()
             good_looks = good_looks + 1 if all(canary.succeeded[op] > before[op] for op in ("put", "get")) else 0
             before = canary.succeeded.copy()

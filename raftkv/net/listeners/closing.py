@@ -13,7 +13,7 @@ import struct
 import termios
 from typing import Final
 
-LOOK_S: Final = 0.02
+POLL_INTERVAL_S: Final = 0.02
 
 
 def close(transport: asyncio.Transport) -> None:
@@ -26,7 +26,7 @@ def close(transport: asyncio.Transport) -> None:
 
 def _look_soon(transport: asyncio.Transport) -> None:
     """Check again after a short time, because the event loop might not have written the last data yet."""
-    asyncio.get_running_loop().call_later(LOOK_S, _abort_when_taken, transport)
+    asyncio.get_running_loop().call_later(POLL_INTERVAL_S, _abort_when_taken, transport)
 
 
 def _abort_when_taken(transport: asyncio.Transport) -> None:

@@ -50,7 +50,7 @@ from raftkv.state.machine.promised_votes import has_promised_vote
 Change = store_pb2.MemberChange
 Forward = Callable[[NodeId, Change, float], Awaitable[MemberTable]]
 
-LOOK_AGAIN_S = 0.005
+RECHECK_INTERVAL_S = 0.005
 ATTEMPT_MIN_S = 0.001
 """No further attempt is made if less than this time remains until the deadline."""
 TRY_AGAIN_S = 0.05
@@ -185,7 +185,7 @@ class Members:
         while raft.membership.is_joint or raft.membership_index > raft.commit_index:
             if self._node.stopped.done() or (raft.role, raft.term) != (RoleName.LEADER, term):
                 raise Unavailable(LEADER_CHANGED, outcome=Outcome.NOT_APPLIED)
-            await asyncio.sleep(LOOK_AGAIN_S)
+            await asyncio.sleep(RECHECK_INTERVAL_S)
 
     async def exchange(self, promoted: Collection[NodeId], demoted: Collection[NodeId], *, timeout_s: float) -> None:
         """On the leader, turn some learners into voters and some voters into learners, in one membership change.
@@ -220,7 +220,7 @@ class Members:
                     raise Unavailable(LEADER_CHANGED, outcome=Outcome.NOT_APPLIED) from None
                 if asyncio.get_running_loop().time() > end:
                     raise
-            await asyncio.sleep(LOOK_AGAIN_S)
+            await asyncio.sleep(RECHECK_INTERVAL_S)
 
     def _active(self) -> set[NodeId]:
         """Members that are connected to this leader and have recently answered it."""
@@ -286,7 +286,7 @@ class Members:
         while raft.commit_index < index and (raft.term, raft.role) == (term, RoleName.LEADER):
             if self._node.stopped.done():
                 break
-            await asyncio.sleep(LOOK_AGAIN_S)
+            await asyncio.sleep(RECHECK_INTERVAL_S)
         if raft.commit_index < index or raft.term_at(index) != term:
             raise Unavailable(LEADER_CHANGED, outcome=Outcome.UNKNOWN)
 

@@ -18,7 +18,7 @@ from raftkv.node.node import Node
 from raftkv.raft import RoleName
 from raftkv.raft.types import NO_NODE, NodeId
 
-LOOK_AGAIN_S = 0.005
+RECHECK_INTERVAL_S = 0.005
 """Interval between checks whether a transfer has ended. On a quiet host, a transfer takes about 5 ms."""
 
 
@@ -43,7 +43,7 @@ async def move_leader(node: Node, target: NodeId, *, timeout_s: float) -> None:
     while raft.leader != target:
         if _was_given_up(node) or asyncio.get_running_loop().time() > end:
             raise RequestError(TRANSFER_TIMED_OUT, code=Code.UNKNOWN)
-        await asyncio.sleep(LOOK_AGAIN_S)
+        await asyncio.sleep(RECHECK_INTERVAL_S)
 
 
 async def step_down(node: Node, *, timeout_s: float) -> bool:

@@ -21,8 +21,8 @@ from raftkv.raft.types import NodeId
 
 log = logging.getLogger("raftkv.node")
 
-LOOK_S: Final = 0.25
-ANSWER_LOOK_S: Final = 0.002
+POLL_INTERVAL_S: Final = 0.25
+ANSWER_POLL_INTERVAL_S: Final = 0.002
 """Interval at which the leader checks for the answer of a learner that it is about to promote."""
 CHANGE_S: Final = 5.0
 """Time after which the leader stops waiting for a change, and decides again."""
@@ -44,7 +44,7 @@ class VoterKeeper:
         settings: Callable[[], ClusterSettings],
         connected: Callable[[], Collection[NodeId]],
         zones: Callable[[], Mapping[NodeId, str]],
-        look_s: float = LOOK_S,
+        look_s: float = POLL_INTERVAL_S,
     ) -> None:
         self._node = node
         self._members = members
@@ -58,7 +58,7 @@ class VoterKeeper:
             lags=node.load.lags.measured,
             now_s=self._now(),
             step_s=2 * look_s,
-            probation_s=PROBATION_S * look_s / LOOK_S,
+            probation_s=PROBATION_S * look_s / POLL_INTERVAL_S,
         )
 
     async def run(self) -> None:
@@ -85,7 +85,7 @@ class VoterKeeper:
             followers = raft.status().followers
             if all(followers[node].last_contact_tick != before[node].last_contact_tick for node in exchange.promoted):
                 return True
-            await asyncio.sleep(ANSWER_LOOK_S)
+            await asyncio.sleep(ANSWER_POLL_INTERVAL_S)
             self.watch.look(self._now())
         return False
 

@@ -46,7 +46,7 @@ BY_REVISION_S = 300.0
 LOOKS = 10
 """Number of times that a node records the store's revision between two compactions."""
 CHANGE_S = 5.0
-FLAGS_LOOK_S = 1.0
+FLAGS_POLL_INTERVAL_S = 1.0
 SAMPLE_S = 60.0
 RATE_WINDOW_S = 6 * HOUR_S
 """The rate of writes is that of a quarter of the retention, but at most of this time."""
@@ -192,7 +192,7 @@ async def keep_compacting(node: Node, machine: StateMachine, profiles: Profiles,
             if at_s <= now_s + EARLY_S:
                 await compaction.look()
                 due_at[compaction] = time.monotonic() + compaction.look_s
-        await asyncio.sleep(min([now_s + FLAGS_LOOK_S, *due_at.values()]) - time.monotonic())
+        await asyncio.sleep(min([now_s + FLAGS_POLL_INTERVAL_S, *due_at.values()]) - time.monotonic())
 
 
 class AutoCompaction:

@@ -47,7 +47,7 @@ ASK_AGAIN_S = 0.2
 CATCH_UP_S = 10.0
 """Time for a slow member to reach the revision at which the members' data is compared."""
 CHANGE_S = 5.0
-LOOK_S = 1.0
+POLL_INTERVAL_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +150,7 @@ class CorruptionCheck:
         while not self._node.stopped.done():
             began = now()
             while (left_s := began + self._interval_s() - now()) > 0:  # noqa: ASYNC110 - the interval can change
-                await asyncio.sleep(min(LOOK_S, left_s))
+                await asyncio.sleep(min(POLL_INTERVAL_S, left_s))
             if self._node.raft.role is RoleName.LEADER:
                 try:
                     await self.check()

@@ -26,7 +26,7 @@ STARTING: Final = "it has just started"
 OTHERS_S: Final = 1.5
 """Time for the other members to connect, if there is no tie-breaker."""
 CALL_S: Final = 2.0
-LOOK_S: Final = 0.02
+POLL_INTERVAL_S: Final = 0.02
 ASK_AGAIN_S: Final = 1.0
 ADVICE: Final = "start the other members. If they are lost for good, restart this member with --force-new-cluster"
 
@@ -51,7 +51,7 @@ async def confirm_only_voter(
     asking = asyncio.create_task(asyncio.sleep(OTHERS_S) if port is None else _ask_until_granted(node, port, hold))
     try:
         while not (asking.done() or all_connected() or node.raft.leader):
-            await asyncio.wait([asking], timeout=LOOK_S)
+            await asyncio.wait([asking], timeout=POLL_INTERVAL_S)
         if asking.done():
             asking.result()
     finally:

@@ -17,7 +17,7 @@ from raftkv.raft.types import NodeId
 from raftkv.server.background.corruption import outvoted
 from raftkv.state.machine.alarms import Alarms
 
-LOOK_S = 1.0
+POLL_INTERVAL_S = 1.0
 CALL_S = 5.0
 
 
@@ -27,7 +27,7 @@ async def withdraw_while_outvoted(node: Node, alarms: Callable[[], Alarms], with
         withhold(is_wrong := node.raft.node_id in outvoted(alarms(), node.raft.membership))
         if is_wrong:
             await step_down(node, timeout_s=CALL_S)
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_INTERVAL_S)
 
 
 async def leave_when_outvoted(
@@ -49,4 +49,4 @@ async def leave_when_outvoted(
                 await node.read(lambda _: None, timeout_s=CALL_S)
                 if differs():
                     raise DataLostError("the data of this member differs from that of the others")
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_INTERVAL_S)

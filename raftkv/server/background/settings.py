@@ -20,8 +20,8 @@ from raftkv.version import SELF_REPAIR
 
 log = logging.getLogger("raftkv.server")
 
-LOOK_S: Final = 0.2
-CONSENT_LOOK_S: Final = 1.0
+POLL_INTERVAL_S: Final = 0.2
+CONSENT_POLL_INTERVAL_S: Final = 1.0
 SUBMIT_S: Final = 5.0
 
 
@@ -49,7 +49,7 @@ async def set_first(node: Node, versions: ClusterVersion, profiles: Profiles, co
             else:
                 _warn_of_others(wanted, answer)
                 return
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_INTERVAL_S)
 
 
 async def _wait_for_consent(node: Node, profiles: Profiles, voters: int) -> None:
@@ -64,7 +64,7 @@ async def _wait_for_consent(node: Node, profiles: Profiles, voters: int) -> None
         if not has_warned:
             log.warning("--voters %d would demote voters, so it waits until a quorum of them has this flag", voters)
         has_warned = True
-        await asyncio.sleep(CONSENT_LOOK_S)
+        await asyncio.sleep(CONSENT_POLL_INTERVAL_S)
 
 
 def _warn_of_others(wanted: ClusterSettings, answer: SettingsResponse | RequestError) -> None:

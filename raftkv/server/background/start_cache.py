@@ -22,8 +22,8 @@ from raftkv.state.mvcc.start_cache import CACHE_FILE, DRAFT_FILE, discard
 
 log = logging.getLogger("raftkv.server")
 
-LOOK_S: Final = 5.0
-DISK_LOOK_S: Final = 1.0
+POLL_INTERVAL_S: Final = 5.0
+DISK_POLL_INTERVAL_S: Final = 1.0
 PAUSE_FACTOR: Final = 30
 PAUSE_MAX_S: Final = 600.0
 """After a renewal, the next one waits `PAUSE_FACTOR` times as long as it took, but at most this long."""
@@ -59,7 +59,7 @@ class CacheKeeper:
 
     async def keep_room(self) -> None:
         while True:
-            await asyncio.sleep(DISK_LOOK_S)
+            await asyncio.sleep(DISK_POLL_INTERVAL_S)
             is_short = self._space.free_bytes is not None and self._space.free_bytes < self._reserve_bytes
             if is_short and self._has_had_cache:
                 # This measures again, because a drill only pretends that the disk is full.
@@ -67,7 +67,7 @@ class CacheKeeper:
 
     async def keep_current(self) -> None:
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
             has_room = (self._space.free_bytes or 0) >= self._reserve_bytes + INDEX_COPIES * self._machine.index_bytes
             if has_room and self._machine.start_cache.might_be_due:
                 await asyncio.sleep(await self._renew())

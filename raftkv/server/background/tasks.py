@@ -28,7 +28,7 @@ from raftkv.system.allocator import keep_giving_back
 from raftkv.system.disk import PinnedDirectory
 from raftkv.transport.peer_calls import HashMethod, ask_for_hash
 
-PINNED_LOOK_S = 0.5
+PINNED_POLL_INTERVAL_S = 0.5
 
 
 async def publish_member(parts: Parts) -> None:
@@ -98,7 +98,7 @@ async def _confirm_only_voter(parts: Parts) -> None:
 
 async def _watch_directory(directory: PinnedDirectory) -> None:
     while True:
-        await asyncio.sleep(PINNED_LOOK_S)
+        await asyncio.sleep(PINNED_POLL_INTERVAL_S)
         directory.check()
 
 

@@ -22,7 +22,7 @@ from raftkv.transport.peer_calls import remaining_s
 
 log = logging.getLogger("raftkv.server")
 
-LOOK_S: Final = 0.2
+POLL_INTERVAL_S: Final = 0.2
 RETRY_S: Final = 2.0
 """Delay between two attempts to create the record. It is long, because each might leave an unused record behind."""
 SET_S: Final = 10.0
@@ -95,7 +95,7 @@ class TieBreakerKeeper:
         while self._wanted and self._table().tie_breaker is None and not node.stopped.done():
             if node.raft.role is RoleName.LEADER and self._is_ready():
                 await self._set_wanted(node, members)
-            await asyncio.sleep(RETRY_S if self.refusal else LOOK_S)
+            await asyncio.sleep(RETRY_S if self.refusal else POLL_INTERVAL_S)
 
     async def keep_current(self, node: Node, members: Members, *, may_renew: Callable[[], bool]) -> None:
         """As the leader, handle a record whose term is later than this node's. It shows that members have older data.

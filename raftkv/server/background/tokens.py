@@ -14,7 +14,7 @@ from raftkv.state.auth import THE_NODE
 
 log = logging.getLogger("raftkv.server")
 
-LOOK_S: Final = 1.0
+POLL_INTERVAL_S: Final = 1.0
 TELL_S: Final = 5.0
 DIGESTS_MAX: Final = 10_000
 """Maximum number of login tokens that a node reports as used in one log entry."""
@@ -31,7 +31,7 @@ async def tell_of_tokens(node: Node, take_used: Callable[[], list[bytes]], *, ev
     used: dict[bytes, None] = {}
     while True:
         waited_s = 0.0
-        while (step_s := min(LOOK_S, max(1.0, every_ms()) / 1000 - waited_s)) > 0:
+        while (step_s := min(POLL_INTERVAL_S, max(1.0, every_ms()) / 1000 - waited_s)) > 0:
             await asyncio.sleep(step_s)
             waited_s += step_s
         used |= dict.fromkeys(take_used())

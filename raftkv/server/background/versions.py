@@ -21,7 +21,7 @@ from raftkv.version import CLUSTER_VERSION, ONE_HISTORY
 
 log = logging.getLogger("raftkv.server")
 
-LOOK_S: Final = 0.2
+POLL_INTERVAL_S: Final = 0.2
 RAISE_S: Final = 5.0
 FIRST_RAISE_S: Final = 2.0
 FIRST_VERSION: Final = 1
@@ -66,7 +66,7 @@ class ClusterVersion:
         now = asyncio.get_running_loop().time
         end = now() + FIRST_RAISE_S
         while self._present() == FIRST_VERSION < self._common() and now() < end:  # noqa: ASYNC110 - there is no event
-            await asyncio.sleep(LOOK_S / 10)
+            await asyncio.sleep(POLL_INTERVAL_S / 10)
 
     async def run(self) -> None:
         """Raise the cluster version until it is the highest that this program supports, or until the node stops."""
@@ -83,10 +83,10 @@ class ClusterVersion:
                 if self._has_waited(present):
                     await self._raise(common)
                 else:
-                    await asyncio.sleep(LOOK_S)
+                    await asyncio.sleep(POLL_INTERVAL_S)
             else:
                 self._supported_since = None
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(POLL_INTERVAL_S)
 
     def _has_waited(self, present: int) -> bool:
         now = asyncio.get_running_loop().time()
@@ -118,4 +118,4 @@ class ClusterVersion:
             await self._node.submit(commands, 1, caller=THE_NODE, timeout_s=RAISE_S)
         except RequestError as error:
             log.debug("the cluster version cannot be raised yet: %s", error)
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)

@@ -24,7 +24,7 @@ from raftkv.node import Node
 READS_AT_ONCE: Final = 4
 """Maximum number of simultaneous long operations. A write can have to wait for one step of each of them."""
 UNTAKEN_BYTES_MAX: Final = 512 << 20
-LOOK_S: Final = 0.02
+POLL_INTERVAL_S: Final = 0.02
 PAGE_BYTES: Final = 64 << 10
 """After a read of at least this size, the node pauses the reader if writes are waiting (`let_writes_pass`)."""
 PAUSE_S_MAX: Final = 0.05
@@ -93,6 +93,6 @@ class Turn:
                 await self._places.acquire()
                 self._has_come = True
                 while self._untaken_bytes() > UNTAKEN_BYTES_MAX:  # noqa: ASYNC110 - the readers of responses do not notify this object
-                    await asyncio.sleep(LOOK_S)
+                    await asyncio.sleep(POLL_INTERVAL_S)
         except TimeoutError:
             raise ResourceExhausted(TOO_MANY_REQUESTS) from None

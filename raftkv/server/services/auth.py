@@ -46,7 +46,7 @@ NO_PASSWORD_USER: Final = "auth: authentication failed, password was given for n
 MEMBERS_TOO_OLD: Final = "raftkv: all members must support users and roles; too old or unreachable: {older}"
 VERSION_WAIT_S: Final = 3.0
 """Time in seconds within which a new cluster agrees on its version."""
-VERSION_LOOK_S: Final = 0.05
+VERSION_POLL_INTERVAL_S: Final = 0.05
 
 CHANGES: Final = {
     "AuthEnable": "enable",
@@ -247,7 +247,7 @@ class AuthService:
         while self._versions.present < USERS:
             if loop.time() >= deadline:
                 raise FailedPrecondition(MEMBERS_TOO_OLD.format(older=", ".join(self._versions.older())))
-            await asyncio.sleep(VERSION_LOOK_S)
+            await asyncio.sleep(VERSION_POLL_INTERVAL_S)
 
 
 assert set(CHANGES.values()) == {field.name for field in store_pb2.AuthChange.DESCRIPTOR.fields}, (

@@ -35,7 +35,7 @@ from raftkv.state.lease.clock import ADVANCE_EVERY_MS
 
 RENEWALS_MAX: Final = 1024
 """Maximum number of renewals per log entry, because every member applies an entry in one step."""
-LOOK_S: Final = 0.25
+POLL_INTERVAL_S: Final = 0.25
 LEFT_OUT_S: Final = 2.0
 """A follower that reaches a quorum, but knows no leader for this long, has probably missed the end of an election. During
 a slow election, it would campaign. Its clients must then stay, because etcd's client loses half a second by leaving.
@@ -166,7 +166,7 @@ class Renewals:
         batch = store_pb2.BatchRequest()
         for lease_id in leases:
             batch.commands.add().lease_renew.ID = lease_id
-        self._timers[caller] = self._loop.call_later(LOOK_S, self._look, caller, began, LOOK_S)
+        self._timers[caller] = self._loop.call_later(POLL_INTERVAL_S, self._look, caller, began, POLL_INTERVAL_S)
         raw = batch.SerializeToString()
         self._node.submit_then(raw, len(leases), complete, caller=caller, timeout_s=self._timeout_s, is_urgent=True)
 
@@ -176,10 +176,10 @@ class Renewals:
         """
         node, raft = self._node, self._node.raft
         patience_s = node.load.waits.patience_s
-        later_s = waited_s + LOOK_S if patience_s < math.inf else 0.0
+        later_s = waited_s + POLL_INTERVAL_S if patience_s < math.inf else 0.0
         awaits_leader = raft.leader == NO_NODE and raft.role is RoleName.FOLLOWER and not raft.is_cut_off
-        leaderless_s = leaderless_s + LOOK_S if awaits_leader else 0.0
-        self._timers[caller] = self._loop.call_later(LOOK_S, self._look, caller, began, later_s, leaderless_s)
+        leaderless_s = leaderless_s + POLL_INTERVAL_S if awaits_leader else 0.0
+        self._timers[caller] = self._loop.call_later(POLL_INTERVAL_S, self._look, caller, began, later_s, leaderless_s)
         # A member that has had no leader since its start cannot know whether the others have one.
         is_left_out = leaderless_s > LEFT_OUT_S if node.leader_changes else self._loop.time() - began > PATIENCE_S
         if waited_s > patience_s or is_left_out:

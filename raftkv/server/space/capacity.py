@@ -25,7 +25,7 @@ from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import StateMachine
 from raftkv.system.memory_limit import index_bytes_max, memory_limit_bytes
 
-MEMORY_LOOK_S: Final = 10.0
+MEMORY_POLL_INTERVAL_S: Final = 10.0
 """Interval at which the memory limit is read again, because a container can be resized while it runs."""
 RESERVE_SHARE: Final = 0.1
 RESERVE_BYTES_MIN: Final = 32 << 20
@@ -45,7 +45,7 @@ class OwnProfile:
     def __call__(self) -> Profile:
         profile = self._profile
         free_bytes = self._free_bytes()
-        if time.monotonic() >= self._memory_at + MEMORY_LOOK_S:
+        if time.monotonic() >= self._memory_at + MEMORY_POLL_INTERVAL_S:
             profile.memory_bytes = memory_limit_bytes()
             self._memory_at = time.monotonic()
         if free_bytes:

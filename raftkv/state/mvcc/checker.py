@@ -33,7 +33,7 @@ from raftkv.state.mvcc.start_cache import DRAFT_FILE, CopiedIndex, UnusableCache
 from raftkv.system.disk import disk_errors
 
 NICENESS: Final = 10
-PARENT_LOOK_S: Final = 0.2
+PARENT_POLL_INTERVAL_S: Final = 0.2
 SYNC_BYTES: Final = 2 << 20
 """The draft is synced in pieces of this size, because one large sync would delay those of the log."""
 _DAMAGED: Final = 65
@@ -158,7 +158,7 @@ def _cached_groups(directory: Path) -> Groups:
 
 def _end_with(parent: int) -> None:
     while os.getppid() == parent:
-        time.sleep(PARENT_LOOK_S)
+        time.sleep(PARENT_POLL_INTERVAL_S)
     os._exit(1)
 
 

@@ -55,7 +55,7 @@ def app(kv: raftkv.Client, monkeypatch: pytest.MonkeyPatch) -> Deployments:
     app = Deployments(kv)
     clock = SimpleNamespace(time=lambda: app.now, monotonic=time.monotonic)
     monkeypatch.setattr("raftkv.client.scheduling.every.time", clock)
-    monkeypatch.setattr("raftkv.client.scheduling.every.LOOK_S", 0.005)
+    monkeypatch.setattr("raftkv.client.scheduling.every.POLL_INTERVAL_S", 0.005)
     return app
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raftkv.net.listeners.closing import LOOK_S, close
+from raftkv.net.listeners.closing import POLL_INTERVAL_S, close
 
 
 class Gone(asyncio.Transport):
@@ -40,6 +40,6 @@ async def test_closing_a_lost_connection_logs_no_error() -> None:
     asyncio.get_running_loop().set_exception_handler(lambda _loop, trouble: troubles.append(trouble))
 
     close(Gone())
-    await asyncio.sleep(2 * LOOK_S)
+    await asyncio.sleep(2 * POLL_INTERVAL_S)
 
     assert troubles == []

@@ -44,7 +44,7 @@ async def test_the_use_of_a_token_is_reported_again_if_there_was_no_leader() -> 
 async def test_a_member_with_a_long_ttl_reports_the_short_tokens_of_others_in_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("raftkv.server.background.tokens.LOOK_S", 0.01)
+    monkeypatch.setattr("raftkv.server.background.tokens.POLL_INTERVAL_S", 0.01)
     node, intervals_ms = Node(), iter([3_600_000])
 
     telling = asyncio.create_task(tell_of_tokens(node, lambda: [b"token"], every_ms=lambda: next(intervals_ms, 10)))

@@ -20,7 +20,7 @@ from tests.needs import require
 from tests.support import wait_for
 
 WAIT_S = 30.0
-LOOK_S = 0.05
+POLL_INTERVAL_S = 0.05
 CALL_S = 60.0
 _ELEMENT = "element-6066-11e4-a52e-4f735466cecf"
 """The protocol's name for a reference to an element."""
@@ -72,7 +72,7 @@ class Browser:
             assert time.monotonic() < end, (
                 f"not within {WAIT_S:g} s: {what}\n{self.run('return document.body.innerText')}"
             )
-            time.sleep(LOOK_S)
+            time.sleep(POLL_INTERVAL_S)
         return found
 
     def see(self, selector: str, pattern: str) -> str:

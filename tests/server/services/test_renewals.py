@@ -29,7 +29,7 @@ async def test_a_renewal_leaves_only_a_member_that_has_missed_an_election(monkey
     )
 
     def is_late_after(seconds):
-        for _ in range(round(seconds / renewals.LOOK_S)):
+        for _ in range(round(seconds / renewals.POLL_INTERVAL_S)):
             look, *arguments = timers.pop()
             look(*arguments)
         return bool(late)

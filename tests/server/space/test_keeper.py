@@ -12,7 +12,7 @@ import raftkv
 import raftkv.testing
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb.evictable import EVICTABLE_LEASES
-from raftkv.server.space.keeper import LOOK_S
+from raftkv.server.space.keeper import POLL_INTERVAL_S
 from tests.failover.test_unequal_members import limit_memory, serve
 from tests.state.auth.signing_in import PASSWORD, Side
 from tests.support import WAIT_S, wait_for
@@ -42,7 +42,7 @@ def test_history_stays_until_its_removal_frees_space_and_then_only_the_oldest_go
             kv.put(f"own/{number:02}", PERCENT)
         for _ in range(4):
             kv.increment("visits")
-            time.sleep(LOOK_S)
+            time.sleep(POLL_INTERVAL_S)
         assert not compacted(kv)
 
         revisions = [kv.delete(f"own/{number:02}").revision for number in range(40)]
@@ -76,7 +76,7 @@ def test_only_a_worker_that_may_write_makes_a_full_store_remove_its_history():
             with pytest.raises(raftkv.PermissionDenied):
                 as_worker(guest, guest.op.put("a", ""))
             with connect("root") as new, new.lock("clean-up", ttl=600):
-                time.sleep(4 * LOOK_S)
+                time.sleep(4 * POLL_INTERVAL_S)
             assert not compacted(root)
 
             as_worker(root, root.op.put("a", ""))

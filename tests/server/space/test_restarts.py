@@ -15,7 +15,7 @@ from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.pb.paths import WAIT_FOR_JOBS
 from raftkv.pb.store_pb2 import WaitForJobsRequest
 from raftkv.server.space.capacity import OwnProfile
-from raftkv.server.space.keeper import LOOK_S
+from raftkv.server.space.keeper import POLL_INTERVAL_S
 from tests.failover.test_unequal_members import serve
 from tests.server.space.test_keeper import FLAGS, PERCENT, QUOTA, compacted
 from tests.state.auth.signing_in import PASSWORD, Side
@@ -42,7 +42,7 @@ def restart(cluster, *flags):
     cluster.use_command("n1", serve(*flags))
     cluster.restart("n1")
     cluster.wait_for_leader()
-    time.sleep(2 * LOOK_S)
+    time.sleep(2 * POLL_INTERVAL_S)
 
 
 @pytest.mark.long
@@ -114,7 +114,7 @@ def test_a_full_store_recovers_for_an_idle_worker_that_has_not_written_since_the
             wait_for(root.maintenance.alarms, "the alarm")
 
             wait_for_jobs("guest")
-            time.sleep(2 * LOOK_S)
+            time.sleep(2 * POLL_INTERVAL_S)
             assert not compacted(root)
 
             wait_for_jobs("root")

@@ -16,7 +16,7 @@ from raftkv.server import server
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import StateMachine
 from raftkv.version import CLUSTER_VERSION
-from tests.lifetimes import LATE_S, LOOK_EVERY_S, Lifetimes
+from tests.lifetimes import LATE_S, POLL_INTERVAL_S, Lifetimes
 from tests.sim.checkers import Violation
 from tests.sim.tier_four import run as tier_four
 from tests.sim.tier_three.checks import keys_in
@@ -61,7 +61,7 @@ class Run(tier_four.Run):
         more = rng.choices((*outages, self.new_clocks), k=2 * is_long)
         for fault in (rng.choice(outages), *more, rng.choice(elections)):
             await self._strike(fault.__name__, fault)
-        await self._serve(2 * LATE_S if is_long else 2 * LOOK_EVERY_S)
+        await self._serve(2 * LATE_S if is_long else 2 * POLL_INTERVAL_S)
 
     # Faults
 
@@ -127,7 +127,7 @@ class Run(tier_four.Run):
         await self._serve(0.0)
         await self._at_any(partial(self._write, ttls_s=range(max(1, outage_s), outage_s + 5)))
         await self._serve(self._rng.uniform(0.3, 1.2))
-        await asyncio.sleep(self._rng.uniform(0.0, LOOK_EVERY_S))
+        await asyncio.sleep(self._rng.uniform(0.0, POLL_INTERVAL_S))
 
     async def _wait_out(self, outage_s: int) -> None:
         self._say(f"{outage_s} s pass")
@@ -141,9 +141,9 @@ class Run(tier_four.Run):
         """Write and look until the store has served for this time."""
         limit = self._network.time() + HEAL_S
         while self._network.time() < limit:
-            if await self._at_any(self._look) and (for_s := for_s - LOOK_EVERY_S) < 0:
+            if await self._at_any(self._look) and (for_s := for_s - POLL_INTERVAL_S) < 0:
                 return
-            await asyncio.sleep(LOOK_EVERY_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
         raise Violation("the cluster heals", "it does not serve")
 
     async def _at_any(self, work) -> bool:

@@ -9,7 +9,7 @@ from raftkv.pb import paths
 from tests.sim.checkers import Violation
 from tests.sim.tier_four.clients import Clients
 from tests.sim.tier_four.hardware import Wire
-from tests.sim.tier_three.cluster import LOOK_S, Cluster
+from tests.sim.tier_three.cluster import POLL_INTERVAL_S, Cluster
 from tests.sim.tier_three.host import Host
 
 APPLY_BYTES_PER_S = 1_000_000
@@ -69,7 +69,7 @@ class Flood:
         while self._entries_behind(host) > BEHIND_ENTRIES_MAX:
             if network.time() - began > CATCH_UP_S:
                 raise Violation("a returning follower catches up", f"{self._entries_behind(host)} entries behind")
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
     def _entries_behind(self, host: Host) -> int:
         applied = 0 if host.node is None else host.node.raft.applied_index

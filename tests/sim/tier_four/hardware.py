@@ -218,7 +218,7 @@ def on_hardware(network: ShapedNetwork, records: Records, looked_at: Callable[..
     def look_at_space(space: watchdogs.DiskSpace) -> None:
         if not space._is_closed.is_set():
             space.free_bytes = network.here.free_bytes
-            network.call_later(watchdogs.LOOK_S, look_at_space, space)
+            network.call_later(watchdogs.POLL_INTERVAL_S, look_at_space, space)
 
     count_applied = Pacer.applied
 

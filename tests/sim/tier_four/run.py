@@ -17,7 +17,7 @@ from tests.sim.tier_four.faults import DEATHS, KINDS, Faults
 from tests.sim.tier_four.floods import Flood
 from tests.sim.tier_four.hardware import ShapedNetwork, on_hardware
 from tests.sim.tier_three import run as tier_three
-from tests.sim.tier_three.cluster import LOOK_S, Layout
+from tests.sim.tier_three.cluster import POLL_INTERVAL_S, Layout
 from tests.sim.tier_three.host import Host
 
 LASTS_S = LEASE_TTL_S + 0.5
@@ -106,7 +106,7 @@ class Run(tier_three.Run):
                 host.config = replace(host.config, replace_after_s=defaults.replace_after_s)
         await self._start()
         while any(one.machine.records.cluster_version < CLUSTER_VERSION for one in self._cluster.programs()):  # noqa: ASYNC110
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
     def _plan(self, rng: random.Random, sick: list[Host], leader: Host) -> Plan:
         hosts, plan = self._cluster.hosts, []
@@ -151,4 +151,4 @@ class Run(tier_three.Run):
                     raise Violation("no healthy member stops or is refused", f"{host.name}: {error}")
                 if node.raft.node_id not in node.raft.membership.voters:
                     raise Violation("healthy voters keep their votes", host.name)
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)

@@ -23,7 +23,7 @@ from tests.sim.tier_three.host import Disks, Host, Program
 from tests.sim.tier_three.network import Network
 
 HEAL_S = 40.0
-LOOK_S = 0.25
+POLL_INTERVAL_S = 0.25
 
 
 @dataclass(frozen=True)
@@ -207,7 +207,7 @@ class Cluster:
                 writes = [one.run(self.network.create_task, self.write(one)) for one in programs]
                 if all(await asyncio.gather(*writes)) and self.is_whole():
                     return True
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
         return False
 
     async def heal(self, after: str) -> None:

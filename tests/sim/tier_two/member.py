@@ -48,7 +48,7 @@ thread.
 LAST_WORDS = 5 * MS
 """Time between the moment when a node stops by itself and the end of its process."""
 TORN_OPERATIONS_MAX = 5
-KEEPER_LOOK_S = 0.02
+KEEPER_POLL_INTERVAL_S = 0.02
 
 
 class Member:
@@ -211,7 +211,7 @@ class Member:
                 settings=lambda: self._settings,
                 connected=lambda: self.link.connected,
                 zones=dict,
-                look_s=KEEPER_LOOK_S,
+                look_s=KEEPER_POLL_INTERVAL_S,
             )
             self.loop.create_task(keeper.run())
         self.node.start(
