@@ -1,7 +1,7 @@
 """The permissions that each gRPC method needs. The server does not start if the table lacks a method.
 
 They are checked when a call arrives. Methods for keys need only a login here, because the state machine checks the
-permissions for keys (`raftkv.state.auth.judging`, `raftkv.state.machine.read_judge`).
+permissions for keys (`raftkv.state.auth.authorization`, `raftkv.state.machine.read_authorizer`).
 
 Source: etcd 3.7's handlers, and its security advisories.
 """

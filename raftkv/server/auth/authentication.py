@@ -24,8 +24,8 @@ from raftkv.server.audit import AuditLog
 from raftkv.server.auth.access import PREDEFINED_ROLES, Access
 from raftkv.server.auth.logins_without_quorum import UNCONFIRMED_S_MAX, LocalTokens, UserFreshness
 from raftkv.state.auth import NOBODY, Caller, UserTable
+from raftkv.state.auth.authorization import require_root
 from raftkv.state.auth.caller import ALWAYS_VALID, STRANGER
-from raftkv.state.auth.judging import require_root
 from raftkv.state.auth.tokens import Tokens, digest_of
 from raftkv.state.machine import StateMachine
 

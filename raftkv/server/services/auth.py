@@ -34,8 +34,8 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import header, submit_command
 from raftkv.state.auth import Caller, UserTable
+from raftkv.state.auth.authorization import require_root
 from raftkv.state.auth.changes import changed
-from raftkv.state.auth.judging import require_root
 from raftkv.state.auth.passwords import NOBODYS
 from raftkv.state.auth.tokens import digest_of
 from raftkv.state.auth.users import Permission

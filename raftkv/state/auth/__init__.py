@@ -6,16 +6,16 @@
                     Rights: keys to read, keys to write  ◄──  UserTable.rights_of
                               │
                               ▼
-                    `judging`: is the command allowed?
+                    `authorization`: is the command allowed?
 
-The module `judging` has a table with the permissions that each kind of command needs. A check at import ensures that no
+The module `authorization` has a table with the permissions that each kind of command needs. A check at import ensures that no
 kind is missing from it. `raftkv.state.machine` checks the caller's permissions when it applies a write, and when it
 executes a read. A request without a login has the caller `NOBODY`, who has no permissions while authentication is on.
 
     caller     the caller of a request                            changes    UserAdd, RoleGrantPermission, …: etcd's rules
     key_set    sets of keys, as ranges                            tokens     login tokens
     users      the table of users and roles                       passwords  password hashes
-    judging    the permissions that each kind of command needs
+    authorization    the permissions that each kind of command needs
 
 Permissions depend only on replicated state, so they are the same on every member. `raftkv.server.auth.access`
 defines the permissions that API methods need.

@@ -24,7 +24,7 @@ set. Nodes with the same applied index have the same state, which they check wit
     application    applies one entry                   records      the state machine's own records in LMDB
     answers        applies one command                 unflushed    entries since the last LMDB commit
     sessions       deduplication of clients' writes    config       Bootstrap, StoreLimits
-    users          users, roles, tokens                read_judge   checks permissions of reads
+    users          users, roles, tokens                read_authorizer   checks permissions of reads
     snapshot       sealed files, and installing one    members      the member table
     export         a sealed file for a client          alarms       alarms of members
     restoring      a new cluster from a saved snapshot

@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 from raftkv.errors import RequestError, as_result
 from raftkv.pb import rpc_pb2
 from raftkv.state.auth import Caller
-from raftkv.state.machine.read_judge import ReadJudge
+from raftkv.state.machine.read_authorizer import ReadAuthorizer
 from raftkv.state.mvcc.reading import read_key, read_range
 from raftkv.state.mvcc.store import Store
 
@@ -38,7 +38,9 @@ def read_each(requests: Sequence[T], read: Callable[[T], bytes]) -> list[bytes |
     return answers
 
 
-def read_gets(store: Store, judge: ReadJudge, caller: Caller, requests: Sequence[Get]) -> list[bytes | RequestError]:
+def read_gets(
+    store: Store, judge: ReadAuthorizer, caller: Caller, requests: Sequence[Get]
+) -> list[bytes | RequestError]:
     """Read single keys, if the caller has the permission; see `read_each`. Requests without options for the same key
     share one read, because many clients often read the same key at the same time.
     """

@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from raftkv.pb import rpc_pb2
-from raftkv.state.auth import Caller, UserTable, judging
+from raftkv.state.auth import Caller, UserTable, authorization
 from raftkv.state.machine.users import lease_is_in
 from raftkv.state.mvcc.store import Store
 
 
-class ReadJudge:
+class ReadAuthorizer:
     """Checks whether callers may read keys of one store.
 
     A failed check raises PermissionDenied, or the error of `UserTable.rights_of` if the login is missing or outdated.
@@ -23,17 +23,17 @@ class ReadJudge:
 
     def check_range(self, caller: Caller, request: rpc_pb2.RangeRequest) -> None:
         if (users := self._users()).is_on:
-            judging.check_range(users.rights_of(caller), request.key, request.range_end)
+            authorization.check_range(users.rights_of(caller), request.key, request.range_end)
 
     def check_key(self, caller: Caller, key: bytes) -> None:
         if (users := self._users()).is_on:
-            judging.check_range(users.rights_of(caller), key, b"")
+            authorization.check_range(users.rights_of(caller), key, b"")
 
     def check_txn(self, caller: Caller, request: rpc_pb2.TxnRequest) -> None:
         if (users := self._users()).is_on:
-            judging.check_txn(users.rights_of(caller), request, self._lease_is_in)
+            authorization.check_txn(users.rights_of(caller), request, self._lease_is_in)
 
     def check_leases(self, caller: Caller, leases: Callable[[], Iterable[int]]) -> None:
         """Check whether the caller may read the keys that are attached to these leases."""
         if (users := self._users()).is_on:
-            judging.check_lease_keys(users.rights_of(caller), leases(), self._lease_is_in)
+            authorization.check_lease_keys(users.rights_of(caller), leases(), self._lease_is_in)

@@ -8,7 +8,7 @@ from raftkv.errors import InvalidArgument, PermissionDenied
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
 from raftkv.state.auth import NOBODY, THE_NODE, Caller
-from raftkv.state.auth.judging import JUDGES, check_command
+from raftkv.state.auth.authorization import JUDGES, check_command
 from raftkv.state.auth.key_set import KeySet
 from raftkv.state.auth.users import UserTable
 from tests.state.auth.support import BOTH, READ, WRITE, switching_on, table_of, user_with
