@@ -196,11 +196,11 @@ class Run:
     async def _pace(self, turns: asyncio.Semaphore) -> None:
         """Every few milliseconds, let the callers start as many operations as the requested rate allows."""
         rate, begun, due_before, given = self._load.rate, time.perf_counter(), 0, 0
-        untaken_max = max(1, int(rate * _BACKLOG_S))
+        unread_max = max(1, int(rate * _BACKLOG_S))
         while self._going:
             await asyncio.sleep(_PACE_S)
             due = int((time.perf_counter() - begun) * rate)
-            now = min(due - due_before, untaken_max - (given - self._taken))
+            now = min(due - due_before, unread_max - (given - self._taken))
             for _ in range(now):
                 turns.release()
             due_before, given = due, given + max(0, now)

@@ -115,7 +115,7 @@ def plan_revert(
     return plan
 
 
-def carry_out(caller: Caller, steps: Sequence[Step]) -> Iterator[bool]:
+def execute(caller: Caller, steps: Sequence[Step]) -> Iterator[bool]:
     """Write the keys, and yield for each whether it was written. It is not if it has changed, or its lease has ended.
 
     Raises:

@@ -49,7 +49,7 @@ Metadata = Sequence[tuple[str, str]]
 class Call(Stream):
     """One gRPC call. `end` is its status, or None while it is in progress."""
 
-    __slots__ = ("_channel", "_messages", "_read", "_untaken_bytes", "end")
+    __slots__ = ("_channel", "_messages", "_read", "_unread_bytes", "end")
 
     def __init__(self, channel: Channel, carrier: Connection, number: int) -> None:
         super().__init__(carrier, number)
@@ -58,7 +58,7 @@ class Call(Stream):
         self._messages = Messages(MESSAGE_BYTES_MAX)
         self._read: deque[bytes] = deque()
         """Received messages that the caller has not read yet."""
-        self._untaken_bytes = 0
+        self._unread_bytes = 0
 
     def send(self, message: bytes) -> None:
         """Queue a message, which the next call of `read` sends."""
@@ -96,8 +96,8 @@ class Call(Stream):
                 self._end(End(Code.DEADLINE_EXCEEDED, "Deadline Exceeded"))
         message = self._read.popleft()
         if not self._read:
-            untaken, self._untaken_bytes = self._untaken_bytes, 0
-            self.taken(untaken)
+            unread, self._unread_bytes = self._unread_bytes, 0
+            self.taken(unread)
         return message
 
     def cancel(self) -> None:
@@ -118,7 +118,7 @@ class Call(Stream):
             self._end(End(error.code, error.message))
             return
         if messages:
-            self._untaken_bytes += len(piece)
+            self._unread_bytes += len(piece)
             self._read += messages
         else:
             self.taken(len(piece))

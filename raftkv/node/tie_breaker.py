@@ -151,7 +151,7 @@ class TieBreaker:
         self._cancel()
         request, self._next = self._next, None
         self._is_writing = request is not None
-        self._call = self._loop.create_task(self._carry_out(request), name="raftkv-tie-breaker-call")
+        self._call = self._loop.create_task(self._execute(request), name="raftkv-tie-breaker-call")
         self._call.add_done_callback(self._ended)
 
     def _ended(self, call: asyncio.Task[TieBreakerRecord | None]) -> None:
@@ -170,7 +170,7 @@ class TieBreaker:
             delay_s = self._read_s / READS_PER_INTERVAL if self.trouble else self._read_s
             self._timer = self._loop.call_later(delay_s, self.look)
 
-    async def _carry_out(self, request: TieBreak | None) -> TieBreakerRecord | None:
+    async def _execute(self, request: TieBreak | None) -> TieBreakerRecord | None:
         """Send a request, and return the record's new content; None if it is unknown."""
         port = self._port()
         if port is None:

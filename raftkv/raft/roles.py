@@ -130,10 +130,10 @@ class Roles:
         if transition is None:
             return
         while transition is not None:
-            transition = self._carry_out(transition)
+            transition = self._execute(transition)
         self.state.outbox.soft_state = self.soft_state
 
-    def _carry_out(self, transition: Transition) -> Transition | None:
+    def _execute(self, transition: Transition) -> Transition | None:
         state = self.state
         match transition:
             case ToFollower(term, leader, cause, by):

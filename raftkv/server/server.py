@@ -147,7 +147,7 @@ class Server:
         raft, data_dir = self._raft, self._data_dir
         applier = self._open_node(raft, data_dir)
         parts = self._open_cluster(data_dir, start)
-        self._services = AllServices(parts, self._opened, lambda: sum(one.untaken_bytes for one in self._listeners))
+        self._services = AllServices(parts, self._opened, lambda: sum(one.unread_bytes for one in self._listeners))
         self._listeners = self._make_listeners(parts, self._tls)
         for listener in self._listeners:
             self._opened.push_async_callback(listener.close, 0.0)

@@ -67,10 +67,10 @@ class Network:
                     self.ignored_count -= 1
 
     async def _carry(self, reader, writer, direction):
-        under_way = asyncio.Queue()
+        in_flight = asyncio.Queue()
 
         async def deliver():
-            while piece := await under_way.get():
+            while piece := await in_flight.get():
                 await asyncio.sleep(piece[0] - time.monotonic())
                 if not writer.is_closing():
                     writer.write(piece[1])
@@ -83,8 +83,8 @@ class Network:
                         async with self._links[direction]:
                             await asyncio.sleep(len(data) / rate)
                     self.byte_count += len(data)
-                    under_way.put_nowait((time.monotonic() + self.round_trip_s / 2, data))
-            under_way.put_nowait(None)
+                    in_flight.put_nowait((time.monotonic() + self.round_trip_s / 2, data))
+            in_flight.put_nowait(None)
             await delivering
 
 

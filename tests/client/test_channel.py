@@ -109,9 +109,9 @@ async def test_a_stream_sends_no_more_than_its_reader_has_room_for() -> None:
     async with echo() as channel:
         call = channel.begin("/test.Echo/Many")
         call.say(bytes(MEGABYTE // 4))
-        await eventually(lambda: call._untaken_bytes > 0)
+        await eventually(lambda: call._unread_bytes > 0)
         other = await channel.ask(ECHO, b"goes on", WAIT_S)
-        held = call._untaken_bytes
+        held = call._unread_bytes
         call.finish()
         count = 0
         while await call.read() is not None:

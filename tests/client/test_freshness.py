@@ -61,7 +61,7 @@ def test_a_report_of_progress_is_no_change(kv):
         assert mirror.revision == revision
 
 
-def test_the_age_includes_the_time_for_which_a_change_is_under_way(kv, endpoint):
+def test_the_age_includes_the_time_for_which_a_change_is_in_flight(kv, endpoint):
     prefix = uuid.uuid4().hex
     with network_to([endpoint.removeprefix("http://")]) as network, raftkv.connect(network.endpoints) as far:
         mirror = far.mirror(prefix, timeout=WAIT_S)

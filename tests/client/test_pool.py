@@ -19,12 +19,12 @@ from tests.support import WAIT_S
 
 async def test_the_first_of_several_endpoints_that_connect_together_is_used(monkeypatch: pytest.MonkeyPatch) -> None:
     """This happens if the client had no processor time while the connections were established."""
-    under_way: list[Connection] = []
+    in_flight: list[Connection] = []
     all_at_once = asyncio.Event()
 
     async def connect(connection: Connection) -> bool:
-        under_way.append(connection)
-        if len(under_way) == len(addresses):
+        in_flight.append(connection)
+        if len(in_flight) == len(addresses):
             all_at_once.set()
         return await all_at_once.wait()
 

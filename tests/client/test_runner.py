@@ -173,14 +173,14 @@ def test_an_interrupt_at_any_line_of_a_call_leaves_no_coroutine_and_no_lock() ->
     stderr, or a lock that is never released.
     """
     runner = Runner(Access((f"127.0.0.1:{free_port()}",)), raftkv.Limits())
-    under_way: set[int] = set()
+    in_flight: set[int] = set()
 
     async def work(number: int) -> int:
-        under_way.add(number)
+        in_flight.add(number)
         try:
             await asyncio.sleep(0)
         finally:
-            under_way.discard(number)
+            in_flight.discard(number)
         return number
 
     def run(number: int) -> int:
@@ -219,7 +219,7 @@ def test_an_interrupt_at_any_line_of_a_call_leaves_no_coroutine_and_no_lock() ->
     assert [str(warning.message) for warning in told] == []
     assert interrupted > 10, "hardly a line was interrupted"
     assert run(7) == 7
-    assert not under_way
+    assert not in_flight
     runner.close()
 
 

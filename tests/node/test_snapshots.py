@@ -138,13 +138,13 @@ def leading(raft: Raft) -> Raft:
     while raft.role is not RoleName.LEADER:
         asked = raft.role
         answer = PreVoteResponse if asked is RoleName.PRE_CANDIDATE else VoteResponse
-        carried_out(raft)
+        executed(raft)
         raft.step(answer(sender=2, receiver=1, term=raft.term + (answer is PreVoteResponse), granted=True))
-    carried_out(raft)
+    executed(raft)
     return raft
 
 
-def carried_out(raft: Raft) -> list[int]:
+def executed(raft: Raft) -> list[int]:
     """Do at once all that the core wants; who needs a snapshot."""
     wanted: list[int] = []
     while raft.has_ready():
@@ -258,7 +258,7 @@ async def test_the_log_behind_a_snapshot_in_transfer_is_kept(bench: Bench) -> No
 async def test_replication_continues_behind_a_delivered_snapshot(bench: Bench) -> None:
     raft = leading(bench.raft)
     fallen_behind(raft, 2)
-    assert carried_out(raft) == [2]
+    assert executed(raft) == [2]
     bench.duty.send_to(2)
 
     (await bench.courier.stream(0)).set_result(5)
@@ -272,7 +272,7 @@ async def test_replication_continues_behind_a_delivered_snapshot(bench: Bench) -
 async def test_raft_is_notified_of_a_failed_snapshot(bench: Bench, error: Exception) -> None:
     raft = leading(bench.raft)
     fallen_behind(raft, 2)
-    assert carried_out(raft) == [2]
+    assert executed(raft) == [2]
     woken: list[bool] = []
     bench.on_events = lambda: woken.append(True)
     bench.duty.send_to(2)
@@ -290,7 +290,7 @@ async def test_raft_is_notified_of_a_failed_snapshot(bench: Bench, error: Except
 
 async def refused_for_lack_of_room(bench: Bench) -> None:
     fallen_behind(leading(bench.raft), 2)
-    assert carried_out(bench.raft) == [2]
+    assert executed(bench.raft) == [2]
     bench.duty.send_to(2)
     (await bench.courier.stream(0)).set_exception(ResourceExhausted("no space left on device"))
     await eventually(lambda: bench.duty.oldest_index_in_use is None)

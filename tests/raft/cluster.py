@@ -143,7 +143,7 @@ class Group:
 
     # Carrying out
 
-    def carry_out(self, node: int) -> None:
+    def execute(self, node: int) -> None:
         """Do what one node's `Ready` asks for, once."""
         this = self.nodes[node]
         ready = this.raft.ready()
@@ -232,7 +232,7 @@ class Group:
         busy = False
         while this.raft.has_ready():
             busy = True
-            self.carry_out(node)
+            self.execute(node)
             if not this.hold_saves:
                 self.finish_saves(node)
             if not this.hold_apply:

@@ -139,7 +139,7 @@ class Disaster:
     def work(self, node: int) -> None:
         group, rng = self.group, self.rng
         if group[node].has_ready() and rng.random() < 0.9:
-            group.carry_out(node)
+            group.execute(node)
         if rng.random() < 0.6:
             group.finish_saves(node, rng.randrange(1, 4))
         if rng.random() < 0.6:

@@ -78,11 +78,11 @@ def _device_in(pid: str) -> int:
 
 def _forward(devices: Sequence[int], link: Link) -> None:
     by_address = {bytes([10, 0, 0, number]): device for number, device in enumerate(devices, start=1)}
-    under_way: dict[int, deque[tuple[float, bytes]]] = {device: deque() for device in devices}
+    in_flight: dict[int, deque[tuple[float, bytes]]] = {device: deque() for device in devices}
     busy_until = dict.fromkeys(devices, 0.0)
     rng = random.Random(1)
     while True:
-        due = min((packets[0][0] for packets in under_way.values() if packets), default=None)
+        due = min((packets[0][0] for packets in in_flight.values() if packets), default=None)
         readable, _, _ = select.select(devices, [], [], None if due is None else max(0.0, due - time.monotonic()))
         now = time.monotonic()
         for device in readable:
@@ -90,8 +90,8 @@ def _forward(devices: Sequence[int], link: Link) -> None:
             is_routable = packet[0] >> 4 == 4 and packet[16:20] in by_address
             if is_routable and busy_until[device] - now < QUEUE_S and rng.random() >= link.loss:
                 busy_until[device] = max(now, busy_until[device]) + 8 * len(packet) / link.bits_per_s
-                under_way[device].append((busy_until[device] + link.round_trip_s / 2, packet))
-        for packets in under_way.values():
+                in_flight[device].append((busy_until[device] + link.round_trip_s / 2, packet))
+        for packets in in_flight.values():
             while packets and packets[0][0] <= now:
                 _, packet = packets.popleft()
                 os.write(by_address[packet[16:20]], packet)

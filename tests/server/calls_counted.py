@@ -16,7 +16,7 @@ def calls_ended(endpoint: str, method: str) -> int:
     return _sum(endpoint, "grpc_server_handled_total", method)
 
 
-def calls_under_way(endpoint: str, method: str) -> int:
+def calls_in_flight(endpoint: str, method: str) -> int:
     return calls_begun(endpoint, method) - calls_ended(endpoint, method)
 
 

@@ -76,11 +76,11 @@ class Api:
             request_serializer=lambda message: message if isinstance(message, bytes) else message.SerializeToString(),
             response_deserializer=method.response_type.FromString,
         )
-        under_way = rpc.future(request, timeout=timeout_s, metadata=metadata, wait_for_ready=True)
+        in_flight = rpc.future(request, timeout=timeout_s, metadata=metadata, wait_for_ready=True)
 
         def answer() -> Any:
             try:
-                return under_way.result()
+                return in_flight.result()
             except grpc.RpcError as error:
                 return _failed(error)
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftkv.backup.revert import Plan, carry_out, keys_in, plan_revert
+from raftkv.backup.revert import Plan, execute, keys_in, plan_revert
 from raftkv.cli import goformat
 from raftkv.cli.backup.common import confirm, steps_shown
 from raftkv.cli.clients import caller_of, namespace_of_settings
@@ -83,7 +83,7 @@ def revert_prefix(
         if plan.steps and not dry_run:
             confirm(f"Put back {len(plan.steps):,} keys?", is_confirmed=yes)
             with steps_shown() as progress:
-                for done, is_written in enumerate(carry_out(caller, plan.steps)):
+                for done, is_written in enumerate(execute(caller, plan.steps)):
                     progress("writing", done, len(plan.steps))
                     written += is_written
     if is_json:

@@ -158,7 +158,7 @@ class Copy:
         self.looked_at = 0
         source = self._source.range(prefix=self._prefix, revision=revision)
         destination = self._destination.range(prefix=self._prefix)
-        under_way = _UnderWay()
+        in_flight = _UnderWay()
         try:
             changes: list[Change] = []
             size = 0
@@ -166,16 +166,16 @@ class Copy:
                 changes.append(change)
                 size += len(change.key) + len(change.value or b"")
                 if len(changes) == OPERATIONS_MAX or size >= TRANSACTION_BYTES:
-                    await under_way.add(self._write(changes))
+                    await in_flight.add(self._write(changes))
                     changes, size = [], 0
             if changes:
-                await under_way.add(self._write(changes))
-            await under_way.settle()
+                await in_flight.add(self._write(changes))
+            await in_flight.settle()
         except Compacted:
-            await under_way.settle()  # Finish the running transactions before the keys are read again.
+            await in_flight.settle()  # Finish the running transactions before the keys are read again.
             raise
         finally:
-            await under_way.cancel()
+            await in_flight.cancel()
         found.revision = source.revision
         return found
 

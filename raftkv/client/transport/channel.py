@@ -61,7 +61,7 @@ class Call(Stream):
         "_on_message",
         "_on_room",
         "_read",
-        "_untaken_bytes",
+        "_unread_bytes",
         "end",
     )
 
@@ -73,7 +73,7 @@ class Call(Stream):
         self._messages = Messages(MESSAGE_BYTES_MAX)
         self._read: deque[bytes] = deque()
         """Received messages that the caller has not read yet."""
-        self._untaken_bytes = 0
+        self._unread_bytes = 0
         self._news = asyncio.Event()
         self._on_message: Callable[[bytes], None] | None = None
         self._on_end: Callable[[End], None] | None = None
@@ -96,8 +96,8 @@ class Call(Stream):
             await self._news.wait()
         message = self._read.popleft()
         if not self._read:
-            untaken, self._untaken_bytes = self._untaken_bytes, 0
-            self.taken(untaken)
+            unread, self._unread_bytes = self._unread_bytes, 0
+            self.taken(unread)
             self._channel.flush()
         return message
 
@@ -140,7 +140,7 @@ class Call(Stream):
         if self._on_message is not None or not messages:
             self.taken(len(piece))
         else:
-            self._untaken_bytes += len(piece)
+            self._unread_bytes += len(piece)
         if self._on_message is None:
             self._read += messages
             self._news.set()

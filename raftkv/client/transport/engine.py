@@ -365,9 +365,9 @@ class Engine:
         self._arm(call.stalls_at())
         request = batch_request(call.operations) if call.batched else call.operations[0].request
         if not (call.batched and call.connection.send_batch(request, call.latest, partial(self._ended, call))):
-            self.spawn(self._carry_out(call, request))
+            self.spawn(self._execute(call, request))
 
-    async def _carry_out(self, call: InFlightCall, request: bytes) -> None:
+    async def _execute(self, call: InFlightCall, request: bytes) -> None:
         """Make a call that needs its own task: a unary RPC, or a batch that could not go on the open stream at once."""
         timeout = max(call.latest - call.started, _TIMER_GRAIN_S)
         answer: Any

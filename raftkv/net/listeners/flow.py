@@ -17,7 +17,7 @@ class Flow:
     """Buffers the data between a connection and the task that handles its requests.
 
     Attributes:
-        untaken_bytes: size of the response data that the client has not received yet.
+        unread_bytes: size of the response data that the client has not received yet.
     """
 
     def __init__(self, transport: asyncio.Transport) -> None:
@@ -27,7 +27,7 @@ class Flow:
         self._has_room.set()
         self.received = bytearray()
         """Received data that the handler has not read yet."""
-        self.untaken_bytes = 0
+        self.unread_bytes = 0
 
     def add(self, data: bytes) -> None:
         """Add data from the client to the buffer."""
@@ -75,13 +75,13 @@ class Flow:
         for part in parts:
             for start in range(0, len(part), PIECE_BYTES):
                 piece = part[start : start + PIECE_BYTES]
-                self.untaken_bytes = left
+                self.unread_bytes = left
                 left -= len(piece)
                 self.write(piece)
                 await self.room()
                 if left:
                     await asyncio.sleep(0)
-        self.untaken_bytes = 0
+        self.unread_bytes = 0
 
     def hold(self) -> None:
         """Make the handler wait before it sends more data, because the client reads too slowly."""

@@ -72,9 +72,9 @@ class Http1Protocol(asyncio.Protocol):
         self._is_stopping = False
 
     @property
-    def untaken_bytes(self) -> int:
+    def unread_bytes(self) -> int:
         """Number of bytes of the current response that the client has not received yet."""
-        return self._flow.untaken_bytes
+        return self._flow.unread_bytes
 
     def stop(self) -> None:
         """Answer the current request, or one that arrives soon, and close the connection."""

@@ -150,7 +150,7 @@ class Http2Protocol(asyncio.Protocol):
         ending.add_done_callback(lambda _: self.closed.set_result(None))
 
     @property
-    def untaken_bytes(self) -> int:
+    def unread_bytes(self) -> int:
         """Number of bytes of all responses that still wait because the client reads too slowly."""
         return self.carrier.unsent_bytes + self.unsent_pieces_bytes
 

@@ -176,9 +176,9 @@ class Listener:
         return bool(self._connections)
 
     @property
-    def untaken_bytes(self) -> int:
+    def unread_bytes(self) -> int:
         """Total size, in bytes, of responses on all connections that clients have not read yet."""
-        return sum(newcomer.untaken_bytes for newcomer in self._connections)
+        return sum(newcomer.unread_bytes for newcomer in self._connections)
 
     def identify(self, transport: asyncio.Transport) -> Identity | None:
         """Return the identity in the client certificate of a connection. Raises CertificateRefused."""
@@ -262,8 +262,8 @@ class _UnidentifiedConnection(asyncio.Protocol):
         self._listener.gone(self)
 
     @property
-    def untaken_bytes(self) -> int:
-        return 0 if self._served is None else self._served.untaken_bytes
+    def unread_bytes(self) -> int:
+        return 0 if self._served is None else self._served.unread_bytes
 
     @property
     def is_network_client(self) -> bool:

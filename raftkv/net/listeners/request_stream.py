@@ -26,7 +26,7 @@ class RequestStream:
         self._encoding = encoding
         self._messages = Messages(message_bytes_max, may_be_compressed=True)
         self._waiting: deque[bytes] = deque()
-        self._untaken_bytes = 0
+        self._unread_bytes = 0
         self._news: asyncio.Future[None] | None = None
 
     def add(self, stream: Stream, piece: bytes) -> None:
@@ -38,7 +38,7 @@ class RequestStream:
         if piece:
             self._waiting += self._messages.cut(piece)
             if self._waiting:
-                self._untaken_bytes += len(piece)
+                self._unread_bytes += len(piece)
             else:
                 stream.taken(len(piece))
         if self._news is not None and not self._news.done():
@@ -57,9 +57,9 @@ class RequestStream:
                 if isinstance(request, Compressed):
                     request = decompressed(request, self._encoding, self._messages.size_max)
                 yield request
-            if self._untaken_bytes:
-                untaken, self._untaken_bytes = self._untaken_bytes, 0
-                stream.taken(untaken)
+            if self._unread_bytes:
+                unread, self._unread_bytes = self._unread_bytes, 0
+                stream.taken(unread)
             if stream.is_ended_by_peer:
                 return
             self._news = loop.create_future()

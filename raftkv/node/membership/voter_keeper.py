@@ -66,9 +66,9 @@ class VoterKeeper:
         while not self._node.stopped.done():
             self.watch.look(self._now())
             exchange = self.watch.planned()
-            carry_out = self._carry_out if self.watch.voters_wanted else self._keep_promise
+            execute = self._execute if self.watch.voters_wanted else self._keep_promise
             if exchange is not None and not exchange.wait_s and await self._is_confirmed(exchange):
-                await carry_out(exchange)
+                await execute(exchange)
             # If no number of voters is set, this node only measures how long other members have not answered.
             await asyncio.sleep(self._look_s if self.watch.voters_wanted else 2 * self._look_s)
 
@@ -89,7 +89,7 @@ class VoterKeeper:
             self.watch.look(self._now())
         return False
 
-    async def _carry_out(self, exchange: Exchange) -> None:
+    async def _execute(self, exchange: Exchange) -> None:
         gone_s = max((self.watch.gone_s.get(node, 0.0) for node in exchange.demoted), default=0.0)
         try:
             await self._members.exchange(exchange.promoted, exchange.demoted, timeout_s=CHANGE_S)

@@ -36,7 +36,7 @@ class PasswordWork:
 
     def __init__(self) -> None:
         self._threads = ThreadPoolExecutor(AT_ONCE, thread_name_prefix="raftkv-passwords")
-        self._under_way: dict[Hashable, asyncio.Future[Any]] = {}
+        self._in_flight: dict[Hashable, asyncio.Future[Any]] = {}
         self._secret = secrets.token_bytes(32)
         self._remembered: OrderedDict[str, bytes] = OrderedDict()
         """The HMAC of each user's last successful check. It covers the stored hash, which a new password changes."""
@@ -57,7 +57,7 @@ class PasswordWork:
             if user in self._last_checks:
                 await asyncio.wait([self._last_checks[user]])
             return True
-        check = self._under_way.get(digest)
+        check = self._in_flight.get(digest)
         if check is None:
             check = self._last_checks[user] = self._begin(digest, partial(passwords.is_right, password, kept))
             check.add_done_callback(partial(self._checked, user, digest))
@@ -80,16 +80,16 @@ class PasswordWork:
             ResourceExhausted: too many passwords are waiting.
         """
         self._check_room()
-        result: asyncio.Future[T] = self._under_way.get(key) or self._begin(key, work)
+        result: asyncio.Future[T] = self._in_flight.get(key) or self._begin(key, work)
         return await asyncio.shield(result)
 
     def _check_room(self) -> None:
-        if len(self._under_way) >= WAITING_MAX:
+        if len(self._in_flight) >= WAITING_MAX:
             raise ResourceExhausted(TOO_MANY_REQUESTS)
 
     def _begin(self, key: Hashable, work: Callable[[], T]) -> asyncio.Future[T]:
-        result = self._under_way[key] = asyncio.get_running_loop().run_in_executor(self._threads, work)
-        result.add_done_callback(lambda _: self._under_way.pop(key))
+        result = self._in_flight[key] = asyncio.get_running_loop().run_in_executor(self._threads, work)
+        result.add_done_callback(lambda _: self._in_flight.pop(key))
         return result
 
     def close(self) -> None:

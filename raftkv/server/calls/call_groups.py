@@ -66,10 +66,10 @@ class GroupHandler(Generic[T]):
     """The functions that process several requests of one gRPC method together.
 
     Attributes:
-        prepare: converts a request for `carry_out` or `read`. Returns None if the request must be processed alone, and
+        prepare: converts a request for `execute` or `read`. Returns None if the request must be processed alone, and
             raises RequestError if it is invalid.
-        carry_out: processes the converted requests, and responds to them at once or later.
-        read: answers requests from the state. If there is also `carry_out`, that gets those converted to bytes.
+        execute: processes the converted requests, and responds to them at once or later.
+        read: answers requests from the state. If there is also `execute`, that gets those converted to bytes.
         short_reads_max: see `ReadCalls`.
         prepare_plain: like `prepare`, but takes a serialized request. Returns None if the request must be parsed.
         request_bytes_max: maximum size of a request in a group. A larger request is processed alone.
@@ -77,7 +77,7 @@ class GroupHandler(Generic[T]):
     """
 
     prepare: Callable[[Any], T | None]
-    carry_out: Callable[[Together[T], Respond], None] | None = None
+    execute: Callable[[Together[T], Respond], None] | None = None
     read: ReadAll | None = None
     short_reads_max: int = 0
     prepare_plain: Callable[[bytes], T | None] | None = None
@@ -106,7 +106,7 @@ def same_answer(serve: Callable[[Any, Context], Awaitable[Message]], request: Me
         tasks.add(task)
         task.add_done_callback(tasks.discard)
 
-    return GroupHandler(prepare=lambda _: None, prepare_plain=lambda raw: None if raw else raw, carry_out=begin)
+    return GroupHandler(prepare=lambda _: None, prepare_plain=lambda raw: None if raw else raw, execute=begin)
 
 
 @dataclass(slots=True)
@@ -132,14 +132,14 @@ class CallGroups(Generic[T]):
         timeout_s: Callable[[float | None], float],
         is_crowded: Callable[[], bool] = lambda: False,
     ) -> None:
-        assert handler.carry_out is not None, "a method that only reads"
-        self._carry_out = handler.carry_out
+        assert handler.execute is not None, "a method that only reads"
+        self._execute = handler.execute
         self._counts = counts
         self._timeout_s = timeout_s
         self._is_crowded = is_crowded if handler.writes else None
         self._loop = asyncio.get_running_loop()
         self._groups: dict[_Key, _Group[T]] = {}
-        self._under_way = 0
+        self._in_flight = 0
         self._is_lone = False
         """Whether there seems to be only one client: the last group was a single call that overlapped with no other,
         and was not answered at once. If so, a call that arrives while none is in progress is served without grouping.
@@ -148,7 +148,7 @@ class CallGroups(Generic[T]):
     def add(self, request: T, size: int, call: PendingCall, caller: Caller) -> None:
         """Add a call to a group, which is processed and answered soon."""
         connection = call.connection if self._is_crowded is not None and self._is_crowded() else SEVERAL
-        if self._is_lone and not self._under_way and not self._groups:
+        if self._is_lone and not self._in_flight and not self._groups:
             self._serve(_Group([request], [call], size), caller, connection)
             return
         deadline = call.deadline
@@ -168,19 +168,19 @@ class CallGroups(Generic[T]):
         self._serve(group, key[0], key[2])
 
     def _serve(self, group: _Group[T], caller: Caller, connection: str) -> None:
-        count, was_idle = len(group.calls), not self._under_way
-        self._under_way += 1
+        count, was_idle = len(group.calls), not self._in_flight
+        self._in_flight += 1
         self._counts.started += count
         self._counts.received += count
         together = Together(group.requests, caller, self._timeout_s(group.calls[0].deadline), connection)
-        self._carry_out(together, partial(self._answer, group, self._loop.time()))
+        self._execute(together, partial(self._answer, group, self._loop.time()))
         # Calls that are answered at once never overlap, so they would always look like those of a lone caller.
-        self._is_lone = count == 1 and was_idle and self._under_way > 0
+        self._is_lone = count == 1 and was_idle and self._in_flight > 0
 
     def _answer(
         self, group: _Group[T], began: float, answers: Sequence[Response | RequestError] | RequestError
     ) -> None:
-        self._under_way -= 1
+        self._in_flight -= 1
         if isinstance(answers, RequestError):
             answers = [answers] * len(group.calls)
         answer_all(group.calls, answers, self._counts, self._loop.time() - began)

@@ -3,7 +3,7 @@
 Reads and writes share the state machine's thread. If a thousand long reads ran at once, all would finish too late, and
 would delay every write. Running a few at a time lets as many as possible finish in time. An operation that has waited
 for half of its timeout is refused, because under overload every operation would otherwise start too late to finish. To
-bound memory, no operation starts while the responses that clients have not read exceed `UNTAKEN_BYTES_MAX`.
+bound memory, no operation starts while the responses that clients have not read exceed `UNREAD_BYTES_MAX`.
 
 A client that reads one large page after another can keep a whole processor busy. While other clients write,
 `let_writes_pass` pauses after each page, so that the reader gets about half of the time.
@@ -23,7 +23,7 @@ from raftkv.node import Node
 
 READS_AT_ONCE: Final = 4
 """Maximum number of simultaneous long operations. A write can have to wait for one step of each of them."""
-UNTAKEN_BYTES_MAX: Final = 512 << 20
+UNREAD_BYTES_MAX: Final = 512 << 20
 POLL_INTERVAL_S: Final = 0.02
 PAGE_BYTES: Final = 64 << 10
 """After a read of at least this size, the node pauses the reader if writes are waiting (`let_writes_pass`)."""
@@ -40,12 +40,12 @@ class LongReadLimit:
     """Lets a few long operations run at a time. Use it only on the event loop.
 
     Args:
-        untaken_bytes: returns the size of responses that clients have not read.
+        unread_bytes: returns the size of responses that clients have not read.
         at_once: maximum number of simultaneous operations.
     """
 
-    def __init__(self, untaken_bytes: Callable[[], int] = lambda: 0, *, at_once: int = READS_AT_ONCE) -> None:
-        self._untaken_bytes = untaken_bytes
+    def __init__(self, unread_bytes: Callable[[], int] = lambda: 0, *, at_once: int = READS_AT_ONCE) -> None:
+        self._unread_bytes = unread_bytes
         self._places = asyncio.Semaphore(at_once)
 
     @property
@@ -55,15 +55,15 @@ class LongReadLimit:
 
     def turn(self, timeout_s: float) -> Turn:
         """Return a context manager for one long operation. The timeout includes the wait for its start."""
-        return Turn(self._places, self._untaken_bytes, timeout_s)
+        return Turn(self._places, self._unread_bytes, timeout_s)
 
 
 class Turn:
     """A slot for one long operation. `come` waits for a free slot, and the end of the `with` block releases it."""
 
-    def __init__(self, places: asyncio.Semaphore, untaken_bytes: Callable[[], int], timeout_s: float) -> None:
+    def __init__(self, places: asyncio.Semaphore, unread_bytes: Callable[[], int], timeout_s: float) -> None:
         self._places = places
-        self._untaken_bytes = untaken_bytes
+        self._unread_bytes = unread_bytes
         self._now = asyncio.get_running_loop().time
         self._deadline = self._now() + timeout_s
         self._has_come = False
@@ -92,7 +92,7 @@ class Turn:
             async with asyncio.timeout(self.left_s / 2):
                 await self._places.acquire()
                 self._has_come = True
-                while self._untaken_bytes() > UNTAKEN_BYTES_MAX:  # noqa: ASYNC110 - the readers of responses do not notify this object
+                while self._unread_bytes() > UNREAD_BYTES_MAX:  # noqa: ASYNC110 - the readers of responses do not notify this object
                     await asyncio.sleep(POLL_INTERVAL_S)
         except TimeoutError:
             raise ResourceExhausted(TOO_MANY_REQUESTS) from None

@@ -88,7 +88,7 @@ class JsonCall:
         async with asyncio.timeout(stalled_s):
             await self.send(response)
 
-    async def carry_out(self, rpc: Rpc, request: bytes, requests: Callable[[], AsyncIterator[bytes]]) -> None:
+    async def execute(self, rpc: Rpc, request: bytes, requests: Callable[[], AsyncIterator[bytes]]) -> None:
         """Call a gRPC method with `request`, or with all `requests` if it takes a stream. Raises its RequestError."""
         if rpc.admit is not None and not rpc.admit(self.connection):
             raise ResourceExhausted(TOO_MANY_REQUESTS)
@@ -161,7 +161,7 @@ class Rpcs:
         first = await self._next(method, body)
         if first is None and not method.client_streaming:
             first = b""  # As in etcd, an empty HTTP body counts as a request without fields.
-        await call.carry_out(self._rpcs[method.path], first or b"", lambda: self._requests(method, body, first))
+        await call.execute(self._rpcs[method.path], first or b"", lambda: self._requests(method, body, first))
 
     async def _requests(self, method: Method, body: Body, first: bytes | None) -> AsyncIterator[bytes]:
         """Yield the requests in an HTTP body. As in etcd, a malformed one after the first ends the stream silently."""

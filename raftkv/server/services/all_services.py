@@ -57,10 +57,10 @@ class AllServices:
 
     Args:
         opened: receives what must be closed when the node has stopped.
-        untaken_bytes: returns the size of the responses that wait in the connections of clients.
+        unread_bytes: returns the size of the responses that wait in the connections of clients.
     """
 
-    def __init__(self, parts: Parts, opened: AsyncExitStack, untaken_bytes: Callable[[], int]) -> None:
+    def __init__(self, parts: Parts, opened: AsyncExitStack, unread_bytes: Callable[[], int]) -> None:
         config, node, machine = parts.config, parts.node, parts.machine
         self._serving = node.serving
         self.message_bytes_max = config.max_request_bytes + GRPC_OVERHEAD_BYTES
@@ -82,7 +82,7 @@ class AllServices:
             is_undecided=parts.versions.is_undecided,
         )
         maintenance = MaintenanceService(node, parts.snapshot_dir, quota_bytes=lambda: parts.capacity.quota_bytes)
-        turns = LongReadLimit(lambda: self._batches.untaken_bytes + untaken_bytes())
+        turns = LongReadLimit(lambda: self._batches.unread_bytes + unread_bytes())
         ttl_s = min_ttl_s(
             election_timeout_ms=config.election_timeout_ms, heartbeat_interval_ms=config.heartbeat_interval_ms
         )

@@ -1,6 +1,6 @@
 """Serves the batches that a client sends on one gRPC stream. They are processed in parallel, and answered in any order.
 
-    frames ─► reader ─► a task for each batch ─► carry_out ─► its response, one at a time ─► the client
+    frames ─► reader ─► a task for each batch ─► execute ─► its response, one at a time ─► the client
                      └───► a lone get or put ─────► begin_lone ─────────────────────────────────┘
 
 A batch is in progress from its arrival until its response is sent. While a stream has the maximum number in progress,
@@ -38,7 +38,7 @@ from raftkv.server.calls.dispatch import time_budget_s
 from raftkv.server.calls.open_streams import OpenStreams
 from raftkv.state.mvcc.responses import LARGE_BYTES
 
-UNDER_WAY_MAX: Final = 32
+IN_FLIGHT_MAX: Final = 32
 """Maximum number of batches in progress on one stream. raftkv's own client sends at most four at a time."""
 STREAMS_PER_CONNECTION_MAX: Final = 16
 """raftkv's client opens one stream for all small batches, and another one for each large batch."""
@@ -57,8 +57,8 @@ BeginLone = Callable[[bytes, Context, Callable[[list[bytes]], None]], Reply | Re
 class BatchStreams:
     """Serves all streams of batches that clients open to a node."""
 
-    def __init__(self, carry_out: CarryOut, begin_lone: BeginLone = lambda *_: None) -> None:
-        self._carry_out = carry_out
+    def __init__(self, execute: CarryOut, begin_lone: BeginLone = lambda *_: None) -> None:
+        self._execute = execute
         self._begin_lone = begin_lone
         self._streams: OpenStreams[_Stream] = OpenStreams(
             per_connection_max=STREAMS_PER_CONNECTION_MAX,
@@ -68,15 +68,15 @@ class BatchStreams:
 
     async def serve(self, requests: AsyncIterator[bytes], call: Call, context: Context) -> None:
         """Serve one stream of batches."""
-        stream = _Stream(self._carry_out, self._begin_lone, call, context)
+        stream = _Stream(self._execute, self._begin_lone, call, context)
         with self._streams.admitted(call, stream):
             await call.write(_TAKEN)
             await stream.run(requests)
 
     @property
-    def untaken_bytes(self) -> int:
+    def unread_bytes(self) -> int:
         """Total size in bytes of the responses that wait to be sent."""
-        return sum(stream.untaken_bytes for stream in self._streams)
+        return sum(stream.unread_bytes for stream in self._streams)
 
     def endings(self) -> list[Callable[[], None]]:
         """See `OpenStreams.endings`."""
@@ -90,14 +90,14 @@ class BatchStreams:
 class _Stream:
     """One stream of batches, with the batches in progress."""
 
-    def __init__(self, carry_out: CarryOut, begin_lone: BeginLone, call: Call, context: Context) -> None:
-        self._carry_out = carry_out
+    def __init__(self, execute: CarryOut, begin_lone: BeginLone, call: Call, context: Context) -> None:
+        self._execute = execute
         self._begin_lone = begin_lone
         self._call = call
         self._context = context
         self._default_timeout_s = context.timeout_s
-        self.untaken_bytes = 0
-        self._under_way: set[asyncio.Task[None]] = set()
+        self.unread_bytes = 0
+        self._in_flight: set[asyncio.Task[None]] = set()
         self._lone: Reply | Read | None = None
         """The batch without a task. It begins only while no other one is in progress."""
         self._has_room = asyncio.Event()
@@ -121,13 +121,13 @@ class _Stream:
             while self._lone is not None and self._broken_by is None:
                 self._has_room.clear()
                 await self._has_room.wait()
-            if self._under_way and self._broken_by is None:
-                await asyncio.wait(self._under_way, return_when=asyncio.FIRST_EXCEPTION)
+            if self._in_flight and self._broken_by is None:
+                await asyncio.wait(self._in_flight, return_when=asyncio.FIRST_EXCEPTION)
         finally:
             if self._lone is not None:
                 self._lone.cancel()
                 self._lone = None
-            tasks = [reading, *self._under_way]
+            tasks = [reading, *self._in_flight]
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
@@ -151,18 +151,18 @@ class _Stream:
 
     async def _read(self, requests: AsyncIterator[bytes]) -> None:
         """Read batches until the client sends no more, or invalid data. Wait while too many are in progress."""
-        under_way = self._under_way
+        in_flight = self._in_flight
         try:
             async for raw in requests:
                 request = parsed(store_pb2.NumberedRequest.FromString, raw)
                 context = self._context_of(request)
-                is_alone = self._lone is None and not under_way
+                is_alone = self._lone is None and not in_flight
                 respond = partial(self._answer_lone, request.number)
                 if is_alone and (reply := self._begin_lone(request.batch, context, respond)) is not None:
                     self._lone = None if reply.done() else reply
                 else:
                     self._begin(self._answer(request, context))
-                while len(under_way) + (self._lone is not None) >= UNDER_WAY_MAX:
+                while len(in_flight) + (self._lone is not None) >= IN_FLIGHT_MAX:
                     self._has_room.clear()
                     await self._has_room.wait()
         except RequestError as error:
@@ -170,11 +170,11 @@ class _Stream:
 
     def _begin(self, work: Coroutine[None, None, None]) -> None:
         task = _begun(work)
-        self._under_way.add(task)
+        self._in_flight.add(task)
         task.add_done_callback(self._landed)
 
     def _landed(self, task: asyncio.Task[None]) -> None:
-        self._under_way.discard(task)
+        self._in_flight.discard(task)
         self._has_room.set()
         if not task.cancelled() and (error := task.exception()) is not None:
             self._broken_by = self._broken_by or error
@@ -190,7 +190,7 @@ class _Stream:
 
     async def _answer(self, request: store_pb2.NumberedRequest, context: Context) -> None:
         try:
-            encoded, size = _numbered(request.number, await self._carry_out(request.batch, context))
+            encoded, size = _numbered(request.number, await self._execute(request.batch, context))
         except RequestError as error:
             failure = store_pb2.NumberedResponse(number=request.number, failure=wire.encode_error(error))
             encoded, size = failure.SerializeToString(), 0
@@ -198,9 +198,9 @@ class _Stream:
 
     async def _send(self, encoded: Response, size: int) -> None:
         """Raises DeadlineExceeded if the client does not read the response."""
-        self.untaken_bytes += size
+        self.unread_bytes += size
         async with self._writing:
-            self.untaken_bytes -= size  # From now on, the connection counts the bytes of this response.
+            self.unread_bytes -= size  # From now on, the connection counts the bytes of this response.
             try:
                 await self._call.write(encoded, stalled_s=dispatch.STALLED_S)
             except TimeoutError:

@@ -70,12 +70,12 @@ class KvService:
                 prepare_plain=plain_key, prepare=_get_of_one, read=StateMachine.gets, short_reads_max=SHORT_GETS_MAX
             ),
             paths.PUT: GroupHandler(
-                prepare_plain=self._unparsed_put, prepare=self._put_command, carry_out=submit_group, writes=True
+                prepare_plain=self._unparsed_put, prepare=self._put_command, execute=submit_group, writes=True
             ),
-            paths.DELETE_RANGE: GroupHandler(prepare=self._delete_of_one, carry_out=submit_group, writes=True),
+            paths.DELETE_RANGE: GroupHandler(prepare=self._delete_of_one, execute=submit_group, writes=True),
             paths.TXN: GroupHandler(
                 prepare=self._txn_command,
-                carry_out=submit_group,
+                execute=submit_group,
                 read=StateMachine.read_txns,
                 short_reads_max=SHORT_GETS_MAX // GROUPED_READS_MAX,
                 writes=True,

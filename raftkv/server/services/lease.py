@@ -134,11 +134,11 @@ class LeaseService:
     def grouped(self) -> dict[str, GroupHandler[Any]]:
         return {
             paths.LEASE_GRANT: GroupHandler(
-                prepare=self._grant_in_group, carry_out=partial(submit_all, self._node), writes=True
+                prepare=self._grant_in_group, execute=partial(submit_all, self._node), writes=True
             ),
             paths.LEASE_KEEP_ALIVE: GroupHandler(
                 prepare=lambda request: request.ID,
-                carry_out=lambda calls, respond: self._renewals.renew_all(calls.requests, calls.caller, respond),
+                execute=lambda calls, respond: self._renewals.renew_all(calls.requests, calls.caller, respond),
             ),
             paths.LEASE_TIME_TO_LIVE: GroupHandler(prepare=lambda request: request, read=_times_to_live),
         }

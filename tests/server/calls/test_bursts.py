@@ -16,7 +16,7 @@ from raftkv.net.grpc_messages import framed
 from raftkv.net.http2 import frames, hpack
 from raftkv.pb import election_pb2, health_pb2, lock_pb2, rpc_pb2, store_pb2
 from raftkv.pb.services import methods
-from raftkv.server.calls.long_reads import UNTAKEN_BYTES_MAX
+from raftkv.server.calls.long_reads import UNREAD_BYTES_MAX
 from tests.rigs.gauges import heap_bytes
 from tests.server.bursts import burst
 from tests.server.grpc_api import Api, Failed
@@ -161,7 +161,7 @@ def test_responses_to_a_client_that_does_not_read_are_limited(large: Serving, pa
             """On a busy host most of the calls are refused, and the server soon reads no more from this client."""
             ask(1)
             time.sleep(0.2)
-            return heap_bytes(large.process.pid) > UNTAKEN_BYTES_MAX
+            return heap_bytes(large.process.pid) > UNREAD_BYTES_MAX
 
         ask(CALLS)
         wait_for(is_full, "the limit of unread responses")
@@ -169,4 +169,4 @@ def test_responses_to_a_client_that_does_not_read_are_limited(large: Serving, pa
 
         assert_answers_others(large)
         assert heap_bytes(large.process.pid) < MEMORY_BYTES_MAX
-    wait_for(lambda: heap_bytes(large.process.pid) < UNTAKEN_BYTES_MAX / 2)  # The memory returns to the system.
+    wait_for(lambda: heap_bytes(large.process.pid) < UNREAD_BYTES_MAX / 2)  # The memory returns to the system.

@@ -28,10 +28,10 @@ class Echo:
         self.at_once = at_once
         self.sizes = []
         self.counts = MethodCounts()
-        handler = GroupHandler(prepare=lambda request: request, carry_out=self.carry_out)
+        handler = GroupHandler(prepare=lambda request: request, execute=self.execute)
         self.groups = CallGroups(handler, self.counts, timeout_s=lambda _: 1.0)
 
-    def carry_out(self, together, respond):
+    def execute(self, together, respond):
         self.sizes.append(len(together.requests))
         if self.at_once:
             respond(together.requests)
@@ -85,7 +85,7 @@ async def test_grouped_and_refused_calls_are_counted():
 
 async def test_writes_are_grouped_by_connection_while_the_queue_is_crowded():
     seen = []
-    handler = GroupHandler(prepare=lambda request: request, carry_out=lambda group, _: seen.append(group), writes=True)
+    handler = GroupHandler(prepare=lambda request: request, execute=lambda group, _: seen.append(group), writes=True)
     groups = CallGroups(handler, MethodCounts(), timeout_s=lambda _: 1.0, is_crowded=lambda: True)
 
     for connection in "aba":

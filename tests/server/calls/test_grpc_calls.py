@@ -9,7 +9,7 @@ import grpc
 import pytest
 
 from raftkv.pb import health_pb2, lock_pb2, rpc_pb2
-from tests.server.calls_counted import calls_under_way
+from tests.server.calls_counted import calls_in_flight
 from tests.server.grpc_api import Api, Failed
 from tests.server.http2_client import speaking_http2
 from tests.server.process import Servers, Serving
@@ -42,7 +42,7 @@ def test_a_grpc_call_ends_at_its_deadline_and_releases_its_resources(alone: Serv
 
     assert ended.code == "DEADLINE_EXCEEDED"
     assert 0.3 < time.monotonic() - began < 10.0
-    wait_for(lambda: calls_under_way(alone.endpoint, "Lock") == 0)
+    wait_for(lambda: calls_in_flight(alone.endpoint, "Lock") == 0)
     wait_for(lambda: queue_of(api, held) == 1)
 
 
@@ -54,7 +54,7 @@ def test_a_cancelled_grpc_call_releases_its_resources(alone: Serving, api: Api, 
 
     waiting.cancel()
 
-    wait_for(lambda: calls_under_way(alone.endpoint, "Lock") == 0)
+    wait_for(lambda: calls_in_flight(alone.endpoint, "Lock") == 0)
     wait_for(lambda: queue_of(api, held) == 1)
 
 
@@ -67,7 +67,7 @@ def test_the_node_ends_a_grpc_stream_at_its_deadline(alone: Serving) -> None:
 
     assert client.statuses == {1: "4"}
     assert 0.2 < time.monotonic() - began < 10.0
-    assert calls_under_way(alone.endpoint, "Watch") == 0
+    assert calls_in_flight(alone.endpoint, "Watch") == 0
 
 
 @pytest.mark.long
@@ -89,7 +89,7 @@ def test_an_oversized_message_ends_its_stream_for_client_and_server(alone: Servi
         stream.send(bytes(20 * MEGABYTE))
         assert stream.next().code == "RESOURCE_EXHAUSTED"
 
-        wait_for(lambda: calls_under_way(alone.endpoint, "Watch") == 0)
+        wait_for(lambda: calls_in_flight(alone.endpoint, "Watch") == 0)
 
 
 @pytest.mark.parametrize("path", ["/etcdserverpb.KV/Nothing", "/etcdserverpb.KV/100%", "/nobody.Knows/This"])

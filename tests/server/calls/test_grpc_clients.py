@@ -13,7 +13,7 @@ import pytest
 from raftkv.pb import rpc_pb2
 from tests.needs import needs
 from tests.rigs.gauges import MIB, heap_bytes
-from tests.server.calls_counted import calls_ended, calls_under_way
+from tests.server.calls_counted import calls_ended, calls_in_flight
 from tests.server.grpc_api import Api, Failed
 from tests.server.http2_client import speaking_http2
 from tests.server.leasing import granted
@@ -120,11 +120,11 @@ def test_the_node_ends_the_streams_of_a_killed_client(alone: Serving, api: Api) 
         for command in commands
     ]
     for method in ("Watch", "LeaseKeepAlive"):
-        wait_for(lambda method=method: calls_under_way(alone.endpoint, method) == 1)
+        wait_for(lambda method=method: calls_in_flight(alone.endpoint, method) == 1)
 
     for client in clients:
         client.kill()
         client.wait()
 
     for method in ("Watch", "LeaseKeepAlive"):
-        wait_for(lambda method=method: calls_under_way(alone.endpoint, method) == 0)
+        wait_for(lambda method=method: calls_in_flight(alone.endpoint, method) == 0)

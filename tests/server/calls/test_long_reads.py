@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftkv.errors import ResourceExhausted
-from raftkv.server.calls.long_reads import UNTAKEN_BYTES_MAX, LongReadLimit, let_writes_pass
+from raftkv.server.calls.long_reads import UNREAD_BYTES_MAX, LongReadLimit, let_writes_pass
 from tests.node.support import settled
 from tests.support import moved_clock
 
@@ -71,8 +71,8 @@ async def test_a_long_read_does_not_start_after_half_of_its_timeout(monkeypatch:
 
 @pytest.mark.long
 async def test_long_reads_wait_while_too_many_responses_are_unread() -> None:
-    untaken = [UNTAKEN_BYTES_MAX + 1]
-    turns = LongReadLimit(lambda: untaken[0], at_once=1)
+    unread = [UNREAD_BYTES_MAX + 1]
+    turns = LongReadLimit(lambda: unread[0], at_once=1)
     with turns.turn(0.01) as late, pytest.raises(ResourceExhausted, match="too many requests"):
         await late.come()
     with turns.turn(10.0) as turn:
@@ -80,7 +80,7 @@ async def test_long_reads_wait_while_too_many_responses_are_unread() -> None:
         await settled()
         assert not coming.done()
 
-        untaken[0] = 0
+        unread[0] = 0
 
         await coming
 

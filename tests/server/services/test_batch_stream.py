@@ -22,9 +22,9 @@ from raftkv.server.calls import dispatch
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Services
 from raftkv.server.services.batch_stream import (
+    IN_FLIGHT_MAX,
     STREAMS_PER_CONNECTION_MAX,
     TOO_MANY_STREAMS,
-    UNDER_WAY_MAX,
     BatchStreams,
 )
 from tests.server.gates import by_nobody, nobody_signs_in
@@ -213,16 +213,16 @@ async def test_an_unexpected_exception_ends_the_stream_of_batches() -> None:
 async def test_the_number_of_batches_in_progress_on_a_stream_is_limited() -> None:
     work = Work()
     async with stream_of(work) as client:
-        for number in range(UNDER_WAY_MAX + 2):
+        for number in range(IN_FLIGHT_MAX + 2):
             await client.send(number, b"%d" % number)
-        await eventually(lambda: len(work.begun) == UNDER_WAY_MAX)
+        await eventually(lambda: len(work.begun) == IN_FLIGHT_MAX)
         await work.allow(b"7")
         assert (await client.next()).number == 7
-        await eventually(lambda: len(work.begun) == UNDER_WAY_MAX + 1)
+        await eventually(lambda: len(work.begun) == IN_FLIGHT_MAX + 1)
         await work.allow(b"all")
-        numbers = {7} | {(await client.next()).number for _ in range(UNDER_WAY_MAX + 1)}
+        numbers = {7} | {(await client.next()).number for _ in range(IN_FLIGHT_MAX + 1)}
 
-    assert numbers == set(range(UNDER_WAY_MAX + 2))
+    assert numbers == set(range(IN_FLIGHT_MAX + 2))
 
 
 @pytest.mark.long

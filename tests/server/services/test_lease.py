@@ -20,7 +20,7 @@ from raftkv.server.services.renewals import Renewals
 from raftkv.state.auth import NOBODY
 from tests.node.support import member, settled
 from tests.server.beside_etcd import Beside, delete_op, put_op
-from tests.server.calls_counted import calls_under_way
+from tests.server.calls_counted import calls_in_flight
 from tests.server.gates import by_nobody
 from tests.server.grpc_api import Api, Failed
 from tests.server.http2_client import speaking_http2
@@ -226,7 +226,7 @@ def test_a_renewal_that_waits_for_a_leader_fails_when_the_node_stops(servers: Se
 
     with keeping_alive(api) as patient:
         patient.renew(7)
-        wait_for(lambda: calls_under_way(serving.endpoint, "LeaseKeepAlive") == 1)
+        wait_for(lambda: calls_in_flight(serving.endpoint, "LeaseKeepAlive") == 1)
         serving.stop()
         assert patient.next() == Failed("UNAVAILABLE", "etcdserver: server stopped")
     api.close()

@@ -334,7 +334,7 @@ class Member:
         raft = self.raft
         self._pump()
         while (ready := raft.take_ready()) is not None:
-            self._carry_out(ready)
+            self._execute(ready)
             self._pump()
         self.checkers.after(self)
         self._note_configuration()
@@ -374,7 +374,7 @@ class Member:
             self._is_leader_awaited = self._is_cut_short = True
             self._retry_timer.refused()
 
-    def _carry_out(self, ready: Ready) -> None:
+    def _execute(self, ready: Ready) -> None:
         self.checkers.ready(self, ready)
         self._send(ready.messages)
         if ready.install is not None:

@@ -34,7 +34,7 @@ def draw_change(rng: random.Random, asked: Member, members: dict[int, Member]) -
     return None
 
 
-async def carry_out(world: World, asked: Member, change: store_pb2.MemberChange) -> None:
+async def execute(world: World, asked: Member, change: store_pb2.MemberChange) -> None:
     """Request the change from a node. The log shows whether it took effect."""
     try:
         await call(world, asked, lambda member: member.roster.change(change, timeout_s=TIMEOUT_S), TIMEOUT_S)

@@ -22,7 +22,7 @@ from tests.sim.tier_two.loop import VirtualLoop
 from tests.sim.tier_two.member import Member
 from tests.sim.tier_two.nemesis import NodeNemesis
 from tests.sim.tier_two.operations import compaction
-from tests.sim.tier_two.roster import carry_out, draw_change, row
+from tests.sim.tier_two.roster import draw_change, execute, row
 from tests.sim.tier_two.swarm import draw_afflictions, draw_extra_faults, draw_leasing
 from tests.sim.tier_two.watch import StateWatch
 from tests.support import memory_directory
@@ -104,7 +104,7 @@ class Run(Scenario):
         if change is not None:
             if self.world.trace is not None:
                 self.world.say("--", f"{asked} is asked to {str(change).split()[0].rstrip(':')}: {_subject(change)}")
-            self.loop.create_task(carry_out(self.world, asked, change))
+            self.loop.create_task(execute(self.world, asked, change))
 
     def deliver(self, message: Message) -> None:
         self.members[message.receiver].receive(message)

@@ -58,7 +58,7 @@ class Driver:
         self.budget = Budget(self.limits.outboxes_bytes)
         self.log: list[Event] = []
         self._read_on()
-        self._is_live_under_way = False
+        self._is_live_in_flight = False
         self._arriving: deque[Callable[[], None]] = deque()
 
     def begin(self) -> None:
@@ -130,9 +130,9 @@ class Driver:
 
     def read_live(self) -> None:
         """Read the next live slice on the apply thread, if the last one was delivered."""
-        if self._is_live_under_way or self._live.revision > self.store.revision:
+        if self._is_live_in_flight or self._live.revision > self.store.revision:
             return
-        self._is_live_under_way = True
+        self._is_live_in_flight = True
         reader = self._live
         limits = self.limits
         found = reader.read(
@@ -162,7 +162,7 @@ class Driver:
     def step(self) -> bool:
         has_more = self.hub.step()
         if self.hub.wants_live and not self._arriving:
-            self._is_live_under_way = False
+            self._is_live_in_flight = False
         return has_more
 
     def run(self) -> None:
