@@ -31,12 +31,12 @@ class OwnReads:
 
     async def read(self, request: RangeRequest | TxnRequest) -> bytes:
         """Return the serialized response, or raise RequestError."""
-        with self._limit.turn(READ_S) as turn:
+        with self._limit.slot(READ_S) as slot:
             reading = await self._node.read_local(
                 lambda machine: _UncountedReading(machine, request), timeout_s=READ_S, weight=READ_WEIGHT
             )
             if reading.is_long:
-                await reading.read_rest(self._node, turn)
+                await reading.read_rest(self._node, slot)
             return reading.response
 
     async def send(self, operation: Operation[T], timeout: float | None) -> T:

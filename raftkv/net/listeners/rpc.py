@@ -101,7 +101,7 @@ class Rpc:
     """An RPC method, whose handler is in exactly one of the attributes `unary`, `many`, `streaming` and `raw`.
 
     Attributes:
-        gathered: optional handler that executes most requests in batches, which is cheaper than `unary`, or than
+        grouped: optional handler that executes most requests in batches, which is cheaper than `unary`, or than
             `streaming` for calls with one request.
         admit: takes the name of a connection, and returns False if a call must be refused unread because of overload.
         redirects: returns whether a call that is UNAVAILABLE and was not applied should get REFUSED_STREAM instead of
@@ -114,7 +114,7 @@ class Rpc:
     method: Method
     counts: MethodCounts
     unary: Unary | None = None
-    gathered: BatchHandler | None = None
+    grouped: BatchHandler | None = None
     many: ServerStreamHandler | None = None
     streaming: Streaming | None = None
     raw: Raw | None = None

@@ -52,7 +52,7 @@ ReadAll = Callable[[StateMachine, Sequence[Any], Caller], Sequence[bytes | Reque
 
 
 @immutable
-class Together(Generic[T]):
+class RequestGroup(Generic[T]):
     """Requests of one caller that are processed together. `timeout_s` is the timeout of all of them."""
 
     requests: Sequence[T]
@@ -77,7 +77,7 @@ class GroupHandler(Generic[T]):
     """
 
     prepare: Callable[[Any], T | None]
-    execute: Callable[[Together[T], Respond], None] | None = None
+    execute: Callable[[RequestGroup[T], Respond], None] | None = None
     read: ReadAll | None = None
     short_reads_max: int = 0
     prepare_plain: Callable[[bytes], T | None] | None = None
@@ -89,7 +89,7 @@ def same_answer(serve: Callable[[Any, Context], Awaitable[Message]], request: Me
     """Return the handler of a method whose request has no fields, so that simultaneous calls share one response."""
     tasks: set[asyncio.Task[None]] = set()
 
-    async def run(together: Together[bytes], respond: Respond) -> None:
+    async def run(together: RequestGroup[bytes], respond: Respond) -> None:
         answers: Sequence[Response | RequestError] | RequestError
         try:
             response = await serve(request, Context(together.caller, together.timeout_s))
@@ -101,7 +101,7 @@ def same_answer(serve: Callable[[Any, Context], Awaitable[Message]], request: Me
             answers = failed_to_answer()
         respond(answers)
 
-    def begin(together: Together[bytes], respond: Respond) -> None:
+    def begin(together: RequestGroup[bytes], respond: Respond) -> None:
         task = asyncio.get_running_loop().create_task(run(together, respond))
         tasks.add(task)
         task.add_done_callback(tasks.discard)
@@ -172,7 +172,7 @@ class CallGroups(Generic[T]):
         self._in_flight += 1
         self._counts.started += count
         self._counts.received += count
-        together = Together(group.requests, caller, self._timeout_s(group.calls[0].deadline), connection)
+        together = RequestGroup(group.requests, caller, self._timeout_s(group.calls[0].deadline), connection)
         self._execute(together, partial(self._answer, group, self._loop.time()))
         # Calls that are answered at once never overlap, so they would always look like those of a lone caller.
         self._is_lone = count == 1 and was_idle and self._in_flight > 0

@@ -152,8 +152,8 @@ class Limits:
         Raises:
             ResourceExhausted: no slot became free in half of the remaining time.
         """
-        with self.range_deletions.turn(context.timeout_s) as slot:
-            await slot.come()
+        with self.range_deletions.slot(context.timeout_s) as slot:
+            await slot.acquire()
             return await submit(node, commands, count, context, operations=operations)
 
     def note_worker(self) -> None:

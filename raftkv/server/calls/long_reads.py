@@ -46,41 +46,41 @@ class LongReadLimit:
 
     def __init__(self, unread_bytes: Callable[[], int] = lambda: 0, *, at_once: int = READS_AT_ONCE) -> None:
         self._unread_bytes = unread_bytes
-        self._places = asyncio.Semaphore(at_once)
+        self._slots = asyncio.Semaphore(at_once)
 
     @property
     def is_full(self) -> bool:
         """Whether another operation would have to wait for a slot."""
-        return self._places.locked()
+        return self._slots.locked()
 
-    def turn(self, timeout_s: float) -> Turn:
+    def slot(self, timeout_s: float) -> Slot:
         """Return a context manager for one long operation. The timeout includes the wait for its start."""
-        return Turn(self._places, self._unread_bytes, timeout_s)
+        return Slot(self._slots, self._unread_bytes, timeout_s)
 
 
-class Turn:
-    """A slot for one long operation. `come` waits for a free slot, and the end of the `with` block releases it."""
+class Slot:
+    """A slot for one long operation. `acquire` waits for a free slot, and the end of the `with` block releases it."""
 
     def __init__(self, places: asyncio.Semaphore, unread_bytes: Callable[[], int], timeout_s: float) -> None:
-        self._places = places
+        self._slots = places
         self._unread_bytes = unread_bytes
         self._now = asyncio.get_running_loop().time
         self._deadline = self._now() + timeout_s
         self._has_come = False
 
-    def __enter__(self) -> Turn:
+    def __enter__(self) -> Slot:
         return self
 
     def __exit__(self, *_: object) -> None:
         if self._has_come:
-            self._places.release()
+            self._slots.release()
 
     @property
     def left_s(self) -> float:
         """Remaining time in seconds."""
         return max(0.0, self._deadline - self._now())
 
-    async def come(self) -> None:
+    async def acquire(self) -> None:
         """Wait until the operation may start.
 
         Raises:
@@ -90,7 +90,7 @@ class Turn:
             return
         try:
             async with asyncio.timeout(self.left_s / 2):
-                await self._places.acquire()
+                await self._slots.acquire()
                 self._has_come = True
                 while self._unread_bytes() > UNREAD_BYTES_MAX:  # noqa: ASYNC110 - the readers of responses do not notify this object
                     await asyncio.sleep(POLL_INTERVAL_S)

@@ -14,7 +14,7 @@ from raftkv.errors import BATCH_ANSWERS_TOO_LARGE, ResourceExhausted
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2
 from raftkv.pb.fast_parse import begins_with_header
-from raftkv.server.calls.long_reads import Turn
+from raftkv.server.calls.long_reads import Slot
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX
@@ -98,7 +98,7 @@ class RangeReading:
         """Whether a part of the range must still be read."""
         return self._rest is not None
 
-    async def read_rest(self, node: Node, turn: Turn) -> None:
+    async def read_rest(self, node: Node, slot: Slot) -> None:
         """Wait for a turn among the long reads, and then read the rest of the range.
 
         Raises:
@@ -107,9 +107,9 @@ class RangeReading:
             Unavailable, DeadlineExceeded: the node stopped, or the timeout has passed.
         """
         try:
-            await turn.come()
+            await slot.acquire()
             while self.is_long:
-                await node.read_local(self.read_on, timeout_s=turn.left_s, weight=READ_WEIGHT)
+                await node.read_local(self.read_on, timeout_s=slot.left_s, weight=READ_WEIGHT)
         finally:
             self.close(node)
 

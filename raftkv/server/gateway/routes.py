@@ -195,4 +195,4 @@ def with_json_urls(member_list: Rpc, sources: Sources) -> Rpc:
                 member.clientURLs[:] = elsewhere[member.ID]
         return response.SerializeToString()
 
-    return replace(member_list, unary=answer, gathered=None)
+    return replace(member_list, unary=answer, grouped=None)

@@ -94,7 +94,7 @@ class JsonCall:
             raise ResourceExhausted(TOO_MANY_REQUESTS)
         if rpc.unary is not None:
             pending = _PendingJsonCall(self)
-            is_grouped = self.deadline is None and rpc.gathered is not None and rpc.gathered(request, pending)
+            is_grouped = self.deadline is None and rpc.grouped is not None and rpc.grouped(request, pending)
             await self.send(await pending.response if is_grouped else await rpc.unary(request, self))
         elif rpc.many is not None:
             await rpc.many(request, self)

@@ -41,7 +41,7 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.counts import CallCounts
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.limits import Limits, is_from_worker
-from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit, Turn, let_writes_pass
+from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit, Slot, let_writes_pass
 from raftkv.server.calls.ranges import SHORT_GETS_MAX, RangeReading
 from raftkv.server.calls.responses import header, header_bytes, submit, submit_command
 from raftkv.state.auth import Caller
@@ -325,17 +325,17 @@ class StoreService:
         """
         began = time.monotonic()
         has_large_page = False
-        with self._turns.turn(context.timeout_s) as turn:
+        with self._turns.slot(context.timeout_s) as slot:
             while positions:
                 ranges = [request.commands[position].range for position in positions[:JOB_GETS_MAX]]
                 try:
                     job = partial(_ranges, requests=ranges, caller=context.caller, room=room)
                     is_short = len(ranges) <= SHORT_GETS_MAX and not any(one.range_end for one in ranges)
-                    readings = await read(job, timeout_s=turn.left_s, is_short=is_short)
+                    readings = await read(job, timeout_s=slot.left_s, is_short=is_short)
                 except RequestError as error:
                     readings = [as_result(error)] * len(positions)
                 for position, reading in zip(positions, readings, strict=False):
-                    answer = answers[position] = await self._finish(reading, turn)
+                    answer = answers[position] = await self._finish(reading, slot)
                     if type(answer) is bytes and len(answer) >= PAGE_BYTES:
                         has_large_page |= bool(request.commands[position].range.range_end)
                 positions = positions[len(readings) :]
@@ -343,12 +343,12 @@ class StoreService:
         if has_large_page:
             await let_writes_pass(self._node, time.monotonic() - began)
 
-    async def _finish(self, reading: RangeReading | RequestError, turn: Turn) -> bytes | RequestError:
+    async def _finish(self, reading: RangeReading | RequestError, slot: Slot) -> bytes | RequestError:
         if isinstance(reading, RequestError):
             return reading
         try:
             if reading.is_long:
-                await reading.read_rest(self._node, turn)
+                await reading.read_rest(self._node, slot)
             return reading.response
         except RequestError as error:
             return as_result(error)

@@ -98,8 +98,8 @@ class KvService:
             lambda machine: RangeReading(machine, request, context.caller), timeout_s=context.timeout_s, weight=weight
         )
         if reading.is_long:
-            with self._turns.turn(context.timeout_s) as turn:
-                await reading.read_rest(self._node, turn)
+            with self._turns.slot(context.timeout_s) as slot:
+                await reading.read_rest(self._node, slot)
         if reading.size >= PAGE_BYTES:
             await let_writes_pass(self._node, now() - began)
         # The response is already serialized, because the data was never parsed after it was read from the disk.

@@ -68,9 +68,9 @@ class RangeStreamService:
             ResourceExhausted: too many other long reads were running.
         """
         _check(request)
-        with self._sorted_turns.turn(context.timeout_s) as turn:
+        with self._sorted_turns.slot(context.timeout_s) as slot:
             if request.sort_target != rpc_pb2.RangeRequest.KEY:
-                await turn.come()
+                await slot.acquire()
             async with aclosing(self._messages(request, context)) as messages:
                 async for message in messages:
                     yield message
@@ -90,9 +90,9 @@ class RangeStreamService:
                     await let_writes_pass(self._node, now() - began)
                     yield streamed_range(reading.take())
                     began = now()
-                with self._turns.turn(STEP_S) as turn:
-                    await turn.come()
-                    await self._node.read_local(streamed.read_on, timeout_s=turn.left_s, weight=READ_WEIGHT)
+                with self._turns.slot(STEP_S) as slot:
+                    await slot.acquire()
+                    await self._node.read_local(streamed.read_on, timeout_s=slot.left_s, weight=READ_WEIGHT)
         finally:
             reading.close(self._node)
         yield streamed_range(reading.take() + header_bytes(self._node, reading.revision))

@@ -112,7 +112,7 @@ async def test_a_call_that_is_executed_in_a_batch_can_be_answered_in_pieces() ->
         call.answer(list(pieces))
         return True
 
-    async with served(unary=echo, gathered=gather) as (_, channel):
+    async with served(unary=echo, grouped=gather) as (_, channel):
         call = channel.unary_unary(PUT.path)
         responses = [await call(b"", timeout=WAIT_S) for _ in range(3)]
 

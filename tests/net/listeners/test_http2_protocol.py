@@ -222,7 +222,7 @@ async def test_repeated_calls_of_an_unknown_method_leave_nothing_behind():
 async def waiting_calls(wire: Wire, count: int) -> list[PendingCall]:
     """Unary calls on one connection that wait for their responses."""
     calls: list[PendingCall] = []
-    protocol = port(wire, gathered=lambda _, pending: not calls.append(pending))
+    protocol = port(wire, grouped=lambda _, pending: not calls.append(pending))
     for number in range(1, 2 * count, 2):
         protocol.data_received(call(PUT, number) + in_frames(number, framed(b""), 100))
     await settled()

@@ -20,8 +20,8 @@ async def test_long_reads_run_in_order_and_in_limited_number() -> None:
     ends = [asyncio.Event() for _ in range(4)]
 
     async def work(number: int) -> None:
-        with turns.turn(10.0) as turn:
-            await turn.come()
+        with turns.slot(10.0) as slot:
+            await slot.acquire()
             begun.append(number)
             await ends[number].wait()
 
@@ -40,23 +40,23 @@ async def test_long_reads_run_in_order_and_in_limited_number() -> None:
 
 async def test_a_long_read_that_waited_too_long_is_refused() -> None:
     turns = LongReadLimit(at_once=1)
-    with turns.turn(10.0) as first:
-        await first.come()
-        with turns.turn(0.01) as late, pytest.raises(ResourceExhausted, match="too many requests"):
-            await late.come()
+    with turns.slot(10.0) as first:
+        await first.acquire()
+        with turns.slot(0.01) as late, pytest.raises(ResourceExhausted, match="too many requests"):
+            await late.acquire()
 
-    with turns.turn(10.0) as next_one:
-        await next_one.come()
-        await next_one.come()  # Its turn has already come.
+    with turns.slot(10.0) as next_one:
+        await next_one.acquire()
+        await next_one.acquire()  # Its turn has already come.
 
 
 async def test_a_long_read_does_not_start_after_half_of_its_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     pass_time = moved_clock(monkeypatch)
     turns = LongReadLimit(at_once=1)
-    with turns.turn(3600.0) as first:
-        await first.come()
-        with turns.turn(1200.0) as late:
-            coming = asyncio.create_task(late.come())
+    with turns.slot(3600.0) as first:
+        await first.acquire()
+        with turns.slot(1200.0) as late:
+            coming = asyncio.create_task(late.acquire())
             await settled()
             pass_time(500.0)
             await settled()
@@ -73,10 +73,10 @@ async def test_a_long_read_does_not_start_after_half_of_its_timeout(monkeypatch:
 async def test_long_reads_wait_while_too_many_responses_are_unread() -> None:
     unread = [UNREAD_BYTES_MAX + 1]
     turns = LongReadLimit(lambda: unread[0], at_once=1)
-    with turns.turn(0.01) as late, pytest.raises(ResourceExhausted, match="too many requests"):
-        await late.come()
-    with turns.turn(10.0) as turn:
-        coming = asyncio.create_task(turn.come())
+    with turns.slot(0.01) as late, pytest.raises(ResourceExhausted, match="too many requests"):
+        await late.acquire()
+    with turns.slot(10.0) as slot:
+        coming = asyncio.create_task(slot.acquire())
         await settled()
         assert not coming.done()
 

@@ -11,7 +11,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from raftkv.net.listeners.call import whole
 from raftkv.net.listeners.rpc import MethodCounts
 from raftkv.pb import rpc_pb2
-from raftkv.server.calls.call_groups import Together
+from raftkv.server.calls.call_groups import RequestGroup
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
@@ -45,7 +45,7 @@ def test_the_last_header_of_a_write_response_is_complete() -> None:
     node = node_with(submit_then=lambda _raw, _count, complete, **_: complete([written]))
     responses: list[Any] = []
 
-    submit_all(node, Together([b""], NOBODY, 1.0), responses.extend)
+    submit_all(node, RequestGroup([b""], NOBODY, 1.0), responses.extend)
 
     assert [last_header(one) for one in responses] == [COMPLETE]
 
