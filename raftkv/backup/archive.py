@@ -30,7 +30,7 @@ from google.protobuf.message import DecodeError, Message
 
 from raftkv.backup.envelope import read_keys, unwrap, wrap
 from raftkv.backup.errors import BackupError, Damage, Missing, MissingKey, Undecryptable, Unreadable
-from raftkv.backup.places import Place, place_at
+from raftkv.backup.places import ArchiveStore, place_at
 from raftkv.pb.backup_pb2 import Base, Pack, Position, Segment, Stamp, Status, Timeline
 from raftkv.system.daemon_call import DaemonCall
 
@@ -143,7 +143,7 @@ class Archive:
     All methods raise BackupError if the place fails, and Damage if an object that they need is missing or altered.
     """
 
-    def __init__(self, place: Place, keys: Sequence[bytes] = (), *, compresses: bool = True) -> None:
+    def __init__(self, place: ArchiveStore, keys: Sequence[bytes] = (), *, compresses: bool = True) -> None:
         self.place = place
         self._keys = keys
         self._compresses = compresses

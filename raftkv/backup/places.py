@@ -34,7 +34,7 @@ _OF_ONE_FILE: Final = (errno.EACCES, errno.EPERM, errno.EIO, errno.EISDIR, errno
 _S3: Final = re.compile(r"s3://([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])(?:/(.*))?")
 
 
-class Place(Protocol):
+class ArchiveStore(Protocol):
     """Stores objects by name. `str()` returns its address. All methods are thread-safe, and raise BackupError."""
 
     def prepare(self) -> None:
@@ -58,7 +58,7 @@ class Place(Protocol):
         """Close the idle connections."""
 
 
-def place_at(address: str) -> Place:
+def place_at(address: str) -> ArchiveStore:
     """Return the place with this address, without accessing it. Raises ConfigError if the address is malformed."""
     if (found := _S3.fullmatch(address)) and address.isprintable():
         return Bucket(found[1], (found[2] or "").strip("/"))
@@ -70,7 +70,7 @@ def place_at(address: str) -> Place:
 
 
 class Directory:
-    """Implements `Place`. A file gets its name only when it is complete, by a hard link, which is atomic on NFS, too."""
+    """Implements `ArchiveStore`. A file gets its name only when it is complete, by a hard link, which is atomic on NFS, too."""
 
     def __init__(self, root: Path) -> None:
         self._root = root
@@ -173,7 +173,7 @@ def _make_directory(path: Path) -> bool:
 
 
 class Bucket:
-    """Implements `Place` with S3. The server and the credentials are found as for a tie-breaker."""
+    """Implements `ArchiveStore` with S3. The server and the credentials are found as for a tie-breaker."""
 
     def __init__(self, bucket: str, prefix: str) -> None:
         self._bucket = bucket

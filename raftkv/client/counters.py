@@ -49,7 +49,7 @@ The result of an earlier change in the same transaction has the `mod_revision` 0
 _Result = KeyValue | Exception | None
 
 
-class Place(NamedTuple):
+class CounterGroup(NamedTuple):
     """Changes share a transaction only if all of this is equal.
 
     Attributes:
@@ -106,10 +106,10 @@ class Counters:
     def __init__(self, expiry: ExpiryLeases, backoff: Backoff) -> None:
         self._expiry = expiry
         self._backoff = backoff
-        self._waiting: dict[Place, list[Increment]] = {}
+        self._waiting: dict[CounterGroup, list[Increment]] = {}
         self._known: dict[bytes, KeyValue] = {}
 
-    async def change(self, place: Place, change: Change, timeout: float) -> KeyValue | None:
+    async def change(self, place: CounterGroup, change: Change, timeout: float) -> KeyValue | None:
         """Change a key atomically. Returns its new value and version; None if `change` has left it as it was."""
         loop = asyncio.get_running_loop()
         increment = Increment(change, loop.time() + timeout, loop.create_future())
@@ -133,7 +133,7 @@ class Counters:
         finally:
             timer.cancel()
 
-    async def _count(self, place: Place) -> None:
+    async def _count(self, place: CounterGroup) -> None:
         together: list[Increment] = []
         try:
             while any(not increment.counted.done() for increment in self._waiting[place]):
@@ -160,7 +160,7 @@ class Counters:
             if len(self._known) > KNOWN_MAX:
                 self._known.clear()
 
-    async def _swap(self, place: Place, together: list[Increment], until: float) -> list[_Result]:
+    async def _swap(self, place: CounterGroup, together: list[Increment], until: float) -> list[_Result]:
         """Apply changes in one transaction, repeated after conflicts, and return their results."""
         engine, key, conflicts = place.engine, place.key, 0
 

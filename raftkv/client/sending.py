@@ -24,7 +24,7 @@ from raftkv.client.backoff import Backoff
 from raftkv.client.cancelling import take_error as take_error
 from raftkv.client.coordination.local_turn import Caller, Contention, this_task
 from raftkv.client.coordination.loop_tasks import AsyncHome, EngineProvider, outwait
-from raftkv.client.counters import Change, Counters, Place, adding, increment_of
+from raftkv.client.counters import Change, CounterGroup, Counters, adding, increment_of
 from raftkv.client.limits import Limits, checked_timeout
 from raftkv.client.operation import Operation
 from raftkv.client.threads.check_monkeypatching import check_threads
@@ -168,7 +168,7 @@ class Sender:
         """Change a key with compare-and-swap; see `Counters.change`."""
         end = time.monotonic() + self.seconds(timeout)
         return await self.run(
-            lambda engine: self.counters.change(Place(engine, key, lease, reads_first), change, _left_s(end)),
+            lambda engine: self.counters.change(CounterGroup(engine, key, lease, reads_first), change, _left_s(end)),
             _left_s(end),
         )
 

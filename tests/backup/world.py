@@ -28,7 +28,7 @@ EVERYTHING = rpc_pb2.RangeRequest(key=b"\0", range_end=b"\0")
 
 
 class Memory:
-    """Implements `Place`, and counts the requests that S3 would get."""
+    """Implements `ArchiveStore`, and counts the requests that S3 would get."""
 
     def __init__(self):
         self.objects = {}

@@ -60,7 +60,7 @@ class Watcher(Protocol):
         """
 
 
-class Place:
+class Subscription:
     """One watch on one stream. A watch that moves to another stream gets a new place."""
 
     __slots__ = ("_stream", "is_left", "is_pausing", "watch_id", "watcher")
@@ -116,13 +116,13 @@ class WatchStream:
         self._is_shared = is_shared
         self._call = call
         self._on_end = on_end
-        self._unanswered: deque[Place] = deque()
+        self._unanswered: deque[Subscription] = deque()
         """Watches whose create request has no response yet, in the order in which the server will respond."""
-        self._places: dict[Place, None] = {}
-        self._by_id: dict[int, Place] = {}
-        self._asking: set[Place] = set()
+        self._places: dict[Subscription, None] = {}
+        self._by_id: dict[int, Subscription] = {}
+        self._asking: set[Subscription] = set()
         """Watches that wait for the response to the last progress request."""
-        self._asking_next: set[Place] = set()
+        self._asking_next: set[Subscription] = set()
         """Watches that asked after the last progress request was sent. Its response might be too old for them."""
         self._progress_timer: asyncio.TimerHandle | None = None
         call.listen(self._receive, self._finish, lambda: None)
@@ -137,17 +137,17 @@ class WatchStream:
         """Return whether new watches may use this stream, which must belong to the current connection and login."""
         return self.is_open and self.connection is connection and self._token == connection.token
 
-    def add(self, watcher: Watcher, create_request: bytes) -> Place:
+    def add(self, watcher: Watcher, create_request: bytes) -> Subscription:
         """Begin a watch. The caller must check first that the stream is open."""
         assert self.is_open, "a watch for a stream that has ended"
-        place = Place(self, watcher)
+        place = Subscription(self, watcher)
         self._places[place] = None
         self._unanswered.append(place)
         self._call.say(create_request)
         return place
 
-    def left(self, place: Place) -> None:
-        """Called by `Place.leave`."""
+    def left(self, place: Subscription) -> None:
+        """Called by `Subscription.leave`."""
         self._places.pop(place, None)
         self._asking.discard(place)
         self._asking_next.discard(place)
@@ -158,8 +158,8 @@ class WatchStream:
         elif place.watch_id in self._by_id and not place.is_pausing:
             self.cancel(place.watch_id)
 
-    def request_progress(self, place: Place) -> None:
-        """Called by `Place.request_progress`."""
+    def request_progress(self, place: Subscription) -> None:
+        """Called by `Subscription.request_progress`."""
         if not self.is_open:
             return
         self._asking_next.add(place)
@@ -214,7 +214,7 @@ class WatchStream:
         else:
             self._heard(self._by_id.get(response.watch_id), response)
 
-    def _heard(self, place: Place | None, response: rpc_pb2.WatchResponse) -> None:
+    def _heard(self, place: Subscription | None, response: rpc_pb2.WatchResponse) -> None:
         if response.canceled:
             self._by_id.pop(response.watch_id, None)
             if response.compact_revision:  # Otherwise, etcd keeps the watch, and reports no progress on this stream.

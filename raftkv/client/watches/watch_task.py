@@ -15,7 +15,7 @@ from raftkv.client.transport.outcomes import failure_of
 from raftkv.client.transport.rights import Right, name_right
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor, WatchEvent
 from raftkv.client.watches.watch_pool import FINAL, WatchPool
-from raftkv.client.watches.watch_stream import ALL_WATCHES, Place, Sharing, WatchStream
+from raftkv.client.watches.watch_stream import ALL_WATCHES, Sharing, Subscription, WatchStream
 from raftkv.errors import Cancelled, Code, Outcome, RequestError
 from raftkv.net.grpc_status import End
 from raftkv.pb import rpc_pb2
@@ -95,7 +95,7 @@ class WatchTask:
         self._room = asyncio.Event()
         self._pool: WatchPool | None = None
         self._task: asyncio.Task[None] | None = None
-        self._place: Place | None = None
+        self._place: Subscription | None = None
         """The watch on the current server's stream."""
         self._left: asyncio.Future[End | RequestError | None]
         """Completed when the current stream no longer serves the watch. The result is the error that has ended the

@@ -1,6 +1,6 @@
 """The call handling that all gRPC services share.
 
 `dispatch.py` routes calls by path, applies deadlines, and converts errors to gRPC statuses. Each method gets its caller
-and its deadline as an argument (`context.py`). `limits.py` admits writes to the log, `responses.py` completes the
+and its deadline as an argument (`context.py`). `write_checks.py` admits writes to the log, `responses.py` completes the
 results, and `counts.py` holds the counters. These steps are the same for unary calls, JSON and the commands of a batch.
 """

@@ -14,8 +14,8 @@ from raftkv.server.background.corruption import binding, outvoted
 from raftkv.server.backup_reports import BackupReports
 from raftkv.server.calls.counts import CallCounts
 from raftkv.server.calls.dispatch import Services
-from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.drill_faults import links
 from raftkv.server.membership import connected_peers
 from raftkv.server.parts import Parts
@@ -70,7 +70,7 @@ class AllServices:
             node, machine, parts.capacity, parts.profiles, connected=lambda: connected_peers(parts.transport)
         )
         self.space = SpaceKeeper(node, machine, parts.capacity, parts.profiles, alarm)
-        limits = Limits(
+        limits = WriteChecks(
             request_bytes_max=config.max_request_bytes,
             txn_ops_max=config.max_txn_ops,
             is_full=parts.capacity.is_full,

@@ -40,10 +40,10 @@ from raftkv.server.audit import AuditLog
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.counts import CallCounts
 from raftkv.server.calls.dispatch import Serve
-from raftkv.server.calls.limits import Limits, is_from_worker
 from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit, Slot, let_writes_pass
 from raftkv.server.calls.ranges import SHORT_GETS_MAX, RangeReading
 from raftkv.server.calls.responses import header, header_bytes, submit, submit_command
+from raftkv.server.calls.write_checks import WriteChecks, is_from_worker
 from raftkv.state.auth import Caller
 from raftkv.state.lease.validate import granted_ttl_s
 from raftkv.state.machine import StateMachine
@@ -94,7 +94,7 @@ class StoreService:
     def __init__(
         self,
         node: Node,
-        limits: Limits,
+        limits: WriteChecks,
         turns: LongReadLimit,
         audit: AuditLog | None = None,
         *,
@@ -108,7 +108,7 @@ class StoreService:
         self._audit = audit
         self._counts = counts or CallCounts()
         self._limits = limits
-        self._turns = turns
+        self._slots = turns
         self._asked_at = 0.0
 
     def methods(self) -> dict[str, Serve]:
@@ -325,7 +325,7 @@ class StoreService:
         """
         began = time.monotonic()
         has_large_page = False
-        with self._turns.slot(context.timeout_s) as slot:
+        with self._slots.slot(context.timeout_s) as slot:
             while positions:
                 ranges = [request.commands[position].range for position in positions[:JOB_GETS_MAX]]
                 try:
@@ -409,7 +409,7 @@ def _ranges(machine: StateMachine, requests: list[rpc_pb2.RangeRequest], caller:
     return results
 
 
-def _respond(node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any], limits: Limits) -> list[bytes]:
+def _respond(node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any], limits: WriteChecks) -> list[bytes]:
     """Return the pieces of a serialized BatchResponse. Only the batch has a full header; the header of each answer has
     just the revision. Large answers become separate pieces and are not copied, which works because protobuf merges
     concatenated messages.

@@ -18,11 +18,11 @@ from raftkv.pb.fast_parse import has_only_key_and_value, plain_key
 from raftkv.server.calls.call_groups import GroupHandler
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
-from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit, let_writes_pass
 from raftkv.server.calls.pace import Pace
 from raftkv.server.calls.ranges import READ_WEIGHT, SHORT_GETS_MAX, RangeReading
 from raftkv.server.calls.responses import answered, header_bytes, submit, submit_all
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.plain_puts import is_plain
 from raftkv.state.mvcc import validate
@@ -47,7 +47,7 @@ PIECES_MIN_BYTES: Final = 4 << 20
 class KvService:
     """Implements Range, Put, DeleteRange, Txn and Compact."""
 
-    def __init__(self, node: Node, limits: Limits, turns: LongReadLimit) -> None:
+    def __init__(self, node: Node, limits: WriteChecks, turns: LongReadLimit) -> None:
         self._node = node
         self._limits = limits
         self._turns = turns
@@ -136,7 +136,7 @@ class KvService:
         return response
 
     def _valid_command(self, **operation: Message) -> store_pb2.Command:
-        """Convert a request to a command. Raises the errors of `Limits.validate`."""
+        """Convert a request to a command. Raises the errors of `WriteChecks.validate`."""
         try:
             command = store_pb2.Command(**operation)  # type: ignore[arg-type]  # One of the fields of its oneof.
         except DecodeError:

@@ -25,9 +25,9 @@ from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.calls.call_groups import GroupHandler
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
-from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.open_streams import OpenStreams
 from raftkv.server.calls.responses import answered, submit, submit_all, submit_command
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.renewals import Renewals, Routine
 from raftkv.state.auth import Caller
 from raftkv.state.lease.clock import wall_clock_ms
@@ -104,7 +104,7 @@ class LeaseService:
     def __init__(
         self,
         node: Node,
-        limits: Limits,
+        limits: WriteChecks,
         *,
         min_ttl_s: int,
         timeout_s: float,

@@ -50,8 +50,8 @@ class RangeStreamService:
 
     def __init__(self, node: Node, turns: LongReadLimit) -> None:
         self._node = node
-        self._turns = turns
-        self._sorted_turns = LongReadLimit()
+        self._slots = turns
+        self._sorted_slots = LongReadLimit()
 
     def many(self) -> dict[str, ServeMany]:
         return {paths.RANGE_STREAM: self.range_stream}
@@ -68,7 +68,7 @@ class RangeStreamService:
             ResourceExhausted: too many other long reads were running.
         """
         _check(request)
-        with self._sorted_turns.slot(context.timeout_s) as slot:
+        with self._sorted_slots.slot(context.timeout_s) as slot:
             if request.sort_target != rpc_pb2.RangeRequest.KEY:
                 await slot.acquire()
             async with aclosing(self._messages(request, context)) as messages:
@@ -90,7 +90,7 @@ class RangeStreamService:
                     await let_writes_pass(self._node, now() - began)
                     yield streamed_range(reading.take())
                     began = now()
-                with self._turns.slot(STEP_S) as slot:
+                with self._slots.slot(STEP_S) as slot:
                     await slot.acquire()
                     await self._node.read_local(streamed.read_on, timeout_s=slot.left_s, weight=READ_WEIGHT)
         finally:

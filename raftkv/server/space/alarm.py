@@ -1,6 +1,6 @@
 """Raises and clears the alarm NOSPACE when the `plan` asks for it.
 
-The leader itself refuses new data at once (`calls/limits.py`), and the alarm makes the other nodes refuse it, too. In
+The leader itself refuses new data at once (`calls/write_checks.py`), and the alarm makes the other nodes refuse it, too. In
 etcd, any member raises the alarm, and only an operator ends it. Here it ends when deletes and a compaction have freed
 enough space. If an operator disarms it while the database exceeds the limit, it is raised again.
 

@@ -1,7 +1,7 @@
 """Implementations of the tie-breaker record: in another etcd or raftkv cluster, in S3, or in a shared directory.
 
     node/tie_breaker.py ─► Record: decodes, compares, runs on its own thread
-                              └─► Place: reads a small object, and replaces it if its version is still the same
+                              └─► RecordStore: reads a small object, and replaces it if its version is still the same
                                     ├── etcd.py              a key; the version is its mod revision
                                     ├── s3.py                an object; the version is its ETag
                                     └── shared_directory.py  numbered files; the version is the number
@@ -16,6 +16,6 @@ creates a cluster, it looks for a record with the cluster's ID (`raftkv.startup.
 from __future__ import annotations
 
 from raftkv.server.tie_breakers.opening import Credentials, open_record, pattern_of_records, record_name
-from raftkv.server.tie_breakers.record import Place, Record, Stored
+from raftkv.server.tie_breakers.record import Record, RecordStore, Stored
 
-__all__ = ["Credentials", "Place", "Record", "Stored", "open_record", "pattern_of_records", "record_name"]
+__all__ = ["Credentials", "Record", "RecordStore", "Stored", "open_record", "pattern_of_records", "record_name"]

@@ -27,7 +27,7 @@ OWN_CLUSTER: Final = (
 
 
 class EtcdKey:
-    """Implements the interface `Place` with transactions that replace the key only if its mod revision is unchanged.
+    """Implements the interface `RecordStore` with transactions that replace the key only if its mod revision is unchanged.
 
     One connection stays open, so that a new leader can use the record without a handshake.
     """

@@ -10,7 +10,7 @@ from raftkv.errors import ConfigError
 from raftkv.net.client_tls import ClientTls, tls_of
 from raftkv.net.tie_breaker_address import Kind, parse_tie_breaker
 from raftkv.server.tie_breakers.etcd import EtcdKey
-from raftkv.server.tie_breakers.record import Place, Record
+from raftkv.server.tie_breakers.record import Record, RecordStore
 from raftkv.server.tie_breakers.s3 import S3Object
 from raftkv.server.tie_breakers.shared_directory import SharedDirectory
 
@@ -51,7 +51,7 @@ def open_record(text: str, *, cluster_id: int, record_id: int, credentials: Cred
     """
     address = parse_tie_breaker(text)
     name = record_name(cluster_id, record_id)
-    place: Place
+    place: RecordStore
     match address.kind:
         case Kind.ETCD:
             key = f"{address.path}/{name}"

@@ -41,7 +41,7 @@ class Stored:
     version: str
 
 
-class Place(Protocol):
+class RecordStore(Protocol):
     """Stores one small object outside the cluster. The methods block the calling thread, and only one thread calls them
     at a time. Data is durable when `write` returns.
     """
@@ -71,10 +71,10 @@ class Place(Protocol):
 
 
 @runtime_checkable
-class DoubtfulPlace(Place, Protocol):
+class DoubtfulRecordStore(RecordStore, Protocol):
     """A place whose protocol many servers implement, some of them without an atomic compare-and-swap."""
 
-    def rivals(self) -> tuple[Place, Place]:
+    def rivals(self) -> tuple[RecordStore, RecordStore]:
         """Return two places for the same object, with separate connections, for a race. The caller closes both."""
         ...
 
@@ -90,7 +90,7 @@ class Record:
     never has to wait. They run one at a time: even a cancelled request must end before the next one begins.
     """
 
-    def __init__(self, place: Place, *, cluster_id: int, record_id: int) -> None:
+    def __init__(self, place: RecordStore, *, cluster_id: int, record_id: int) -> None:
         self._place = place
         self._ids = {"cluster": f"{cluster_id:x}", "id": f"{record_id:x}"}
         self._known: tuple[TieBreakerRecord, str] | None = None
@@ -162,13 +162,13 @@ class Record:
         try:
             draft = place.write(data + b" ", None)
             if draft is not None:
-                if isinstance(place, DoubtfulPlace):
+                if isinstance(place, DoubtfulRecordStore):
                     draft = _race(place, data, time.monotonic() + RACES_S)
                 self._known = (first, _replace_draft(place, data, draft))
                 return
         except Unavailable:
             # Members need no permission to delete, so the deletion may fail.
-            if isinstance(place, DoubtfulPlace):
+            if isinstance(place, DoubtfulRecordStore):
                 with suppress(Unavailable):
                     place.undo_creation()
             raise
@@ -192,7 +192,7 @@ class Record:
         return record
 
 
-def _replace_draft(place: Place, data: bytes, draft: str) -> str:
+def _replace_draft(place: RecordStore, data: bytes, draft: str) -> str:
     """Replace the version `draft`, and check that writes with outdated conditions fail. Returns the new version."""
     version = place.write(data, draft)
     if version is None or place.write(data, draft) is not None or place.write(data, None) is not None:
@@ -203,7 +203,7 @@ def _replace_draft(place: Place, data: bytes, draft: str) -> str:
 class _Racer:
     """One of the two writers of a race, with its own connection and thread."""
 
-    def __init__(self, place: Place) -> None:
+    def __init__(self, place: RecordStore) -> None:
         self._place = place
         self._thread = ThreadPoolExecutor(1, "raftkv-tie-breaker-race")
 
@@ -219,7 +219,7 @@ class _Racer:
         self._thread.shutdown(wait=False)
 
 
-def _race(place: DoubtfulPlace, data: bytes, end: float) -> str:
+def _race(place: DoubtfulRecordStore, data: bytes, end: float) -> str:
     """Let two connections replace the same version at once, repeatedly until the monotonic time `end`. Some servers
     test the condition and store the object in separate steps, which only concurrent writes can reveal.
 
@@ -242,14 +242,14 @@ def _race(place: DoubtfulPlace, data: bytes, end: float) -> str:
     return _version_of(place)
 
 
-def _version_of(place: Place) -> str:
+def _version_of(place: RecordStore) -> str:
     stored = place.read()
     if stored is None:
         raise Unavailable("the server does not return the record that it has just stored")
     return stored.version
 
 
-def _wins(place: Place, data: bytes, version: str) -> bool:
+def _wins(place: RecordStore, data: bytes, version: str) -> bool:
     try:
         return place.write(data, version) is not None
     except Unavailable as error:

@@ -21,7 +21,7 @@ RIVAL_WAIT_S: Final = 1.0
 
 
 class S3Object:
-    """Implements `DoubtfulPlace` with conditional HTTP requests (`If-Match` and `If-None-Match`).
+    """Implements `DoubtfulRecordStore` with conditional HTTP requests (`If-Match` and `If-None-Match`).
 
     Args:
         start: barrier at which the two writes of a race (`rivals`) wait, so that they are sent together. Some faulty

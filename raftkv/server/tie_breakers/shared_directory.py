@@ -27,7 +27,7 @@ KEPT: Final = 8
 
 
 class SharedDirectory:
-    """Implements `Place`. `directory` is never created, so a missing mount cannot put the record on the local disk."""
+    """Implements `RecordStore`. `directory` is never created, so a missing mount cannot put the record on the local disk."""
 
     def __init__(self, directory: Path, name: str) -> None:
         self._parent = directory

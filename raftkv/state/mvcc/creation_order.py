@@ -44,7 +44,7 @@ Created = tuple[int, bytes]
 """A key, preceded by the revision at which it was created."""
 
 
-class Place(NamedTuple):
+class SearchResult(NamedTuple):
     """Result of a search for the first or the last created key in a range.
 
     Attributes:
@@ -104,16 +104,16 @@ class CreationOrder:
     def oldest(self, count: int) -> list[bytes]:
         return [key for _, key in self._ordered[:count]]
 
-    def place(self, *, is_last: bool, revision_max: int) -> Place:
+    def place(self, *, is_last: bool, revision_max: int) -> SearchResult:
         """Find the key that was created first or last, up to `revision_max` (0: no limit). Of several with the same
         create revision, the alphabetically first one is returned, as in etcd.
         """
         ordered = self._ordered
         matched = bisect_right(ordered, revision_max, key=_revision_of) if revision_max else len(ordered)
         if not matched:
-            return Place(None, 0, len(ordered))
+            return SearchResult(None, 0, len(ordered))
         found = bisect_left(ordered, ordered[matched - 1][0], key=_revision_of) if is_last else 0
-        return Place(ordered[found][1], matched, len(ordered))
+        return SearchResult(ordered[found][1], matched, len(ordered))
 
 
 class CreationOrders:

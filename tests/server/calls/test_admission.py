@@ -12,8 +12,8 @@ from raftkv.node.health.serving import Serving
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.server.calls.counts import CallCounts
-from raftkv.server.calls.limits import DELETES_AT_ONCE, Limits
 from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit
+from raftkv.server.calls.write_checks import DELETES_AT_ONCE, WriteChecks
 from raftkv.server.services import batches
 from raftkv.server.services.batches import StoreService
 from raftkv.server.services.kv import KvService
@@ -47,7 +47,7 @@ class Store:
             admit_small=self._wait,
             wait_for_room=self._wait,
         )
-        limits = Limits(
+        limits = WriteChecks(
             request_bytes_max=1000,
             txn_ops_max=10,
             space=space,

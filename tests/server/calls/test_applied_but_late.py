@@ -11,8 +11,8 @@ import pytest
 from raftkv.errors import Code, Outcome, RequestError
 from raftkv.node.membership.members import Members
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.cluster import ClusterService
 from raftkv.server.services.kv import KvService
 from raftkv.server.services.maintenance import MaintenanceService
@@ -21,7 +21,7 @@ from tests.node.support import TIMEOUT_S, Member, member
 from tests.server.gates import by_nobody
 from tests.support import eventually, moved_clock
 
-LIMITS = Limits(request_bytes_max=1 << 20, txn_ops_max=128)
+LIMITS = WriteChecks(request_bytes_max=1 << 20, txn_ops_max=128)
 
 
 def stands_still(this: Member) -> list[Any]:

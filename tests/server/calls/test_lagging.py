@@ -12,8 +12,8 @@ import pytest
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.server.auth.authentication import Gate
 from raftkv.server.background.outvoted import leave_when_outvoted
-from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.auth import AuthService
 from raftkv.server.services.batches import StoreService
 from raftkv.server.services.kv import KvService
@@ -46,7 +46,7 @@ async def answer_of(this: Member, call: Any) -> Any:
 
 async def write(this: Member, call: str) -> Any:
     """Call a method that an alarm blocks."""
-    limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128, alarms=lambda: this.machine.records.alarms)
+    limits = WriteChecks(request_bytes_max=1 << 20, txn_ops_max=128, alarms=lambda: this.machine.records.alarms)
     put = rpc_pb2.PutRequest(key=b"key")
     if call == "lease":
         lease = LeaseService(this.node, limits, min_ttl_s=1, timeout_s=TIMEOUT_S)

@@ -13,10 +13,10 @@ from raftkv.net.listeners.rpc import MethodCounts
 from raftkv.pb import rpc_pb2
 from raftkv.server.calls.call_groups import RequestGroup
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.calls.read_calls import ReadCalls
 from raftkv.server.calls.responses import submit_all
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.kv import KvService
 from raftkv.state.auth import NOBODY
 from tests.server.calls.test_call_groups import FakeCall
@@ -72,7 +72,7 @@ async def test_the_last_header_of_a_range_response_is_complete() -> None:
     async def read(job: Callable[[Any], Any], **_: Any) -> Any:
         return job(machine)
 
-    limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128)
+    limits = WriteChecks(request_bytes_max=1 << 20, txn_ops_max=128)
     service = KvService(node_with(read=read, read_local=read), limits, LongReadLimit())
 
     response = await service.range(rpc_pb2.RangeRequest(key=b"a", range_end=b"b"), Context(NOBODY, 1.0))

@@ -9,13 +9,13 @@ import pytest
 
 from raftkv.errors import DeadlineExceeded
 from raftkv.pb import rpc_pb2 as rpc
-from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.kv import KvService
 from tests.node.support import TIMEOUT_S, member
 from tests.server.gates import by_nobody
 
-LIMITS = Limits(request_bytes_max=1 << 20, txn_ops_max=128)
+LIMITS = WriteChecks(request_bytes_max=1 << 20, txn_ops_max=128)
 COMPARE = rpc.Compare(key=b"key", target=rpc.Compare.CREATE, result=rpc.Compare.EQUAL, create_revision=0)
 
 

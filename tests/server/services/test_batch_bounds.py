@@ -14,8 +14,8 @@ from raftkv.errors import BATCH_ANSWERS_TOO_LARGE, Code, ConfigError, InvalidArg
 from raftkv.node.requests.proposals import BATCH_COMMANDS_MAX
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
-from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services import batches as of_batches
 from raftkv.server.services.batches import StoreService
 from raftkv.state.auth import NOBODY
@@ -23,7 +23,7 @@ from tests.node.support import TIMEOUT_S, Member, commands, member
 from tests.server.gates import by_nobody
 from tests.state.machine.support import compact, put
 
-LIMITS = Limits(request_bytes_max=1 << 21, txn_ops_max=128)
+LIMITS = WriteChecks(request_bytes_max=1 << 21, txn_ops_max=128)
 
 
 @pytest.fixture
@@ -109,10 +109,10 @@ async def test_a_batch_with_the_maximum_number_of_commands_is_executed(leader: M
 
 def test_client_limits_cannot_exceed_those_of_the_server() -> None:
     assert of_clients.OPERATIONS_MAX == BATCH_COMMANDS_MAX
-    of_clients.Limits(operations_max=BATCH_COMMANDS_MAX)
+    of_clients.WriteChecks(operations_max=BATCH_COMMANDS_MAX)
 
     with pytest.raises(ConfigError, match=r"operations_max is 4097; a server takes 4096 at most"):
-        of_clients.Limits(operations_max=BATCH_COMMANDS_MAX + 1)
+        of_clients.WriteChecks(operations_max=BATCH_COMMANDS_MAX + 1)
 
 
 # Answers

@@ -14,7 +14,7 @@ from raftkv.errors import ResourceExhausted
 from raftkv.lab.cluster import LocalCluster
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.server.calls.limits import Limits
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.lease import REQUESTS_WAITING_MAX, STREAMS_PER_CONNECTION_MAX, LeaseService
 from raftkv.server.services.renewals import Renewals
 from raftkv.state.auth import NOBODY
@@ -277,7 +277,7 @@ def test_a_call_with_a_single_renewal_is_answered(servers: Servers) -> None:
 
 
 def lease_service(node: Node) -> LeaseService:
-    limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128)
+    limits = WriteChecks(request_bytes_max=1 << 20, txn_ops_max=128)
     return LeaseService(node, limits, min_ttl_s=1, timeout_s=10.0)
 
 

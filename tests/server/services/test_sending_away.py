@@ -12,14 +12,14 @@ import pytest
 from raftkv.errors import Outcome, Unavailable
 from raftkv.node import Node
 from raftkv.pb import store_pb2
-from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services import batches as store_service
 from raftkv.server.services.batches import SEND_AWAY_MAX_S, StoreService
 from tests.server.gates import by_nobody
 
 STOPPING = cast(Node, SimpleNamespace(serving=SimpleNamespace(is_stopping=True)))
-LIMITS = Limits(request_bytes_max=1024, txn_ops_max=1)
+LIMITS = WriteChecks(request_bytes_max=1024, txn_ops_max=1)
 EMPTY = store_pb2.BatchRequest().SerializeToString()
 
 

@@ -9,7 +9,7 @@ import pytest
 from raftkv.config import ServerConfig
 from raftkv.errors import ResourceExhausted
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.server.calls.limits import Limits
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.profiles import profile_of
 from raftkv.server.space.keeper import SpaceKeeper
 from tests.server.gates import by_nobody
@@ -88,7 +88,7 @@ async def test_if_room_comes_too_late_only_what_a_full_store_accepts_passes(
 ):
     keeper, capacity = await measured([], None)
     capacity.is_making_room = lambda: True
-    limits = Limits(
+    limits = WriteChecks(
         request_bytes_max=100,
         txn_ops_max=10,
         space=keeper,

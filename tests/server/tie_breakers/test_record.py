@@ -15,7 +15,7 @@ from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.rpc import MethodCounts, Rpc
 from raftkv.node.tie_breaker import TieBreakerRecord
 from raftkv.pb.services import methods
-from raftkv.server.tie_breakers import Place, Record, Stored
+from raftkv.server.tie_breakers import Record, RecordStore, Stored
 from raftkv.server.tie_breakers.etcd import EtcdKey
 from raftkv.server.tie_breakers.s3 import S3Object
 from raftkv.server.tie_breakers.shared_directory import KEPT, SharedDirectory
@@ -34,7 +34,7 @@ Open = Callable[[int], Record]
 
 @pytest.fixture(params=["directory", "s3", "raftkv", pytest.param("etcd", marks=needs("etcd"))])
 def open_record(request: pytest.FixtureRequest, tmp_path: Path) -> Open:
-    def place(name: str) -> Place:
+    def place(name: str) -> RecordStore:
         match request.param:
             case "directory":
                 return SharedDirectory(tmp_path, name)

@@ -17,8 +17,8 @@ from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server import audit
 from raftkv.server.audit import AuditLog
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.limits import Limits
 from raftkv.server.calls.long_reads import LongReadLimit
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.batches import StoreService
 from raftkv.state.auth import NOBODY, Caller
 from tests.server.process import Servers
@@ -176,7 +176,7 @@ async def test_the_audit_log_has_writes_whose_client_has_disconnected(tmp_path: 
     """They might be applied nevertheless."""
     noting = AuditLog(str(tmp_path / "audit"))
     busy_node: Any = SimpleNamespace(serving=Serving(timeout_s=1), submit=lambda *_, **__: asyncio.Event().wait())
-    limits = Limits(request_bytes_max=1 << 20, txn_ops_max=128)
+    limits = WriteChecks(request_bytes_max=1 << 20, txn_ops_max=128)
     store = StoreService(busy_node, limits, LongReadLimit(), noting)
     command = store_pb2.Command(put=rpc_pb2.PutRequest(key=b"a", value=b"v"))
     batch = store_pb2.BatchRequest(commands=[command]).SerializeToString()

@@ -56,7 +56,7 @@ writes, and must be applied even if its client has disconnected.
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Limits:
+class WriteChecks:
     """The rules for the writes of clients. Use this class only on the event loop."""
 
     request_bytes_max: int
