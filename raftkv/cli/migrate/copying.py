@@ -158,7 +158,7 @@ class Copy:
         self.looked_at = 0
         source = self._source.range(prefix=self._prefix, revision=revision)
         destination = self._destination.range(prefix=self._prefix)
-        in_flight = _UnderWay()
+        in_flight = _InFlight()
         try:
             changes: list[Change] = []
             size = 0
@@ -307,7 +307,7 @@ class Copy:
                 await self._try_again(error)
 
 
-class _UnderWay:
+class _InFlight:
     """Runs several transactions concurrently, at most TRANSACTIONS_IN_FLIGHT."""
 
     def __init__(self) -> None:
