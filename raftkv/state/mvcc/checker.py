@@ -1,7 +1,7 @@
 """Checks a commit of an open data file in a child process, so that no request waits for Python's interpreter lock.
 
     member:  pins the commit ──► its meta page, and for a new cache a copy of the index ──► child
-             ◄── the exit status, and the reason of a failure ──
+             ◄── a last line: sound, damaged, or the reason of a failure ──
 
 The child reads every page, and decodes the groups that the `start_cache` lacks. It has a low priority, and ends
 with the member. The store never waits for it: if a map must grow or be closed, the check is aborted.
@@ -36,8 +36,9 @@ NICENESS: Final = 10
 PARENT_POLL_INTERVAL_S: Final = 0.2
 SYNC_BYTES: Final = 2 << 20
 """The draft is synced in pieces of this size, because one large sync would delay those of the log."""
-_DAMAGED: Final = 65
-"""The exit status for a damaged data file (EX_DATAERR)."""
+_SOUND: Final = "sound"
+_DAMAGED: Final = "damaged: "
+"""The child's results. Its exit status is not one: a member that has inherited an ignored SIGCHLD always gets 0."""
 
 
 class Draft(NamedTuple):
@@ -80,12 +81,12 @@ class FileCheck:
                 with ours.makefile("rb") as output:
                     said = output.read().decode(errors="replace").strip().rpartition("\n")[2]
             finally:
-                child.kill()  # It has already exited, unless the check was aborted.
+                child.kill()  # It has finished, unless the check was aborted.
                 child.wait()
-            if child.returncode == _DAMAGED:
-                raise CorruptionError(said)
-            if child.returncode:
-                raise StorageError(said or f"the checking process has ended with status {child.returncode}")
+            if said.startswith(_DAMAGED):
+                raise CorruptionError(said.removeprefix(_DAMAGED))
+            if said != _SOUND:
+                raise StorageError(said or f"the checking process has ended early, with status {child.returncode}")
 
     def _start(self, channel: socket.socket, draft: Draft | None) -> subprocess.Popen[bytes]:
         descriptors = [] if draft is None else [draft.file.fileno()]
@@ -162,7 +163,7 @@ def _end_with(parent: int) -> None:
     os._exit(1)
 
 
-def _main(job: str) -> int:
+def _main(job: str) -> str:
     parent, directory, (page_bytes, free, main, last_page, transaction), descriptors = json.loads(job)
     meta = Meta(page_bytes, Tree(*free), Tree(*main), last_page, transaction)
     for number in (signal.SIGINT, signal.SIGTERM):  # They are meant for the member, which then aborts the check.
@@ -177,10 +178,10 @@ def _main(job: str) -> int:
     except StorageError as error:
         while sys.stdin.buffer.read(SYNC_BYTES):  # Otherwise, the parent would only see a broken pipe.
             pass
-        os.write(1, f"\n{error}".encode(errors="replace"))
-        return _DAMAGED if isinstance(error, CorruptionError) else 1
-    return 0
+        return f"{_DAMAGED}{error}" if isinstance(error, CorruptionError) else str(error)
+    return _SOUND
 
 
 if __name__ == "__main__":
-    os._exit(_main(sys.argv[1]))  # A normal exit closes the output earlier, and the parent would kill this process.
+    os.write(1, f"\n{_main(sys.argv[1])}".encode(errors="replace"))
+    os._exit(0)  # A normal exit could write warnings after the result.

@@ -6,6 +6,7 @@ import logging
 import os
 import random
 import shutil
+import signal
 import sys
 import threading
 from collections.abc import Callable, Iterator
@@ -301,6 +302,24 @@ def test_a_comparison_finds_a_damaged_value_in_a_cached_group(check, store, stat
 
     with pytest.raises(CorruptionError):
         check()
+
+
+@pytest.fixture
+def _without_exit_statuses() -> Iterator[None]:
+    """A member inherits this from an application or a supervisor that avoids zombies."""
+    before = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    yield
+    signal.signal(signal.SIGCHLD, before)
+
+
+@pytest.mark.usefixtures("_without_exit_statuses")
+@pytest.mark.parametrize("program", [sys.executable, shutil.which("false")], ids=["finished", "failed"])
+def test_a_comparison_finds_damage_if_sigchld_is_ignored(store, state, program, monkeypatch) -> None:
+    monkeypatch.setattr(sys, "executable", program)
+    damage_old_value(state)
+
+    with pytest.raises(CorruptionError):
+        check_committed(store, store.revision, records_min=1)()
 
 
 def test_the_hash_of_a_comparison_does_not_depend_on_the_progress_of_compaction(store) -> None:
