@@ -48,11 +48,6 @@ class LongReadLimit:
         self._unread_bytes = unread_bytes
         self._slots = asyncio.Semaphore(at_once)
 
-    @property
-    def is_full(self) -> bool:
-        """Whether another operation would have to wait for a slot."""
-        return self._slots.locked()
-
     def slot(self, timeout_s: float) -> Slot:
         """Return a context manager for one long operation. The timeout includes the wait for its start."""
         return Slot(self._slots, self._unread_bytes, timeout_s)

@@ -15,9 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
-from functools import partial
-from typing import Any, Final
+from dataclasses import dataclass
 
 from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import (
@@ -38,8 +36,6 @@ from raftkv.node import Node
 from raftkv.pb import key_queue_requests, rpc_pb2, store_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES, SMALL_BYTES_MAX
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.long_reads import LongReadLimit
-from raftkv.server.calls.responses import submit
 from raftkv.server.space.keeper import SpaceKeeper
 from raftkv.state.machine import Alarms
 from raftkv.state.mvcc import validate
@@ -49,10 +45,6 @@ from raftkv.version import LONG_KEYS
 
 EVICTION_WAIT_MAX_S = 5.0
 WITH_RESERVE = ("lock", "claim")  # Jobs might take locks.
-DELETES_AT_ONCE: Final = 16
-"""Maximum number of calls or batches with range deletions in flight. Once a deletion is in the log, it delays all later
-writes, and must be applied even if its client has disconnected.
-"""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -72,7 +64,6 @@ class WriteChecks:
     """Returns whether this node's data is wrong, while a quorum of the others serves."""
     is_undecided: Callable[[int], bool] = lambda _: False
     """Returns whether this node does not know yet if all members support a cluster version."""
-    range_deletions: LongReadLimit = field(default_factory=partial(LongReadLimit, at_once=DELETES_AT_ONCE))
 
     def admits(self, size: int) -> bool:
         """Return whether valid commands of this size may skip `try_admit`. A txn with `usesReserve` never may."""
@@ -143,18 +134,6 @@ class WriteChecks:
             except RequestError as error:
                 errors.append(as_result(error))
         return errors
-
-    async def submit_deletions(
-        self, node: Node, commands: bytes, count: int, context: Context, *, operations: int = 0
-    ) -> Sequence[Any]:
-        """Like `submit`, for admitted commands that include a range deletion. They first wait for a slot.
-
-        Raises:
-            ResourceExhausted: no slot became free in half of the remaining time.
-        """
-        with self.range_deletions.slot(context.timeout_s) as slot:
-            await slot.acquire()
-            return await submit(node, commands, count, context, operations=operations)
 
     def note_worker(self) -> None:
         """Call this when a command for which `is_from_worker` holds has succeeded."""

@@ -3,6 +3,9 @@
 The writes of a batch are copied to the log without being converted. The reads of a batch share one ReadIndex round and
 a size limit. The operations of a batch run concurrently, as if different callers had sent them. A caller that needs a
 certain order must wait for each response before it sends the next operation.
+
+A batch has one response. It therefore neither pauses after a large page nor waits for a slot for range deletions, as a
+unary call does: that would delay its other callers, too.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ from raftkv.server.audit import AuditLog
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.counts import CallCounts
 from raftkv.server.calls.dispatch import Serve
-from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit, Slot, let_writes_pass
+from raftkv.server.calls.long_reads import LongReadLimit, Slot
 from raftkv.server.calls.ranges import SHORT_GETS_MAX, RangeReading
 from raftkv.server.calls.responses import header, header_bytes, submit, submit_command
 from raftkv.server.calls.write_checks import WriteChecks, is_from_worker
@@ -74,8 +77,6 @@ class _Steps:
     writes: list[int] = field(default_factory=list)
     waiting_writes: list[int] = field(default_factory=list)
     """Not admitted yet. They must not delay the other writes."""
-    waiting_deletions: list[int] = field(default_factory=list)
-    """Admitted range deletions for which no slot is free."""
     of_workers: list[int] = field(default_factory=list)
 
 
@@ -85,7 +86,6 @@ class _Part:
 
     positions: list[int] = field(default_factory=list)
     weight: int = 0
-    deletes_range: bool = False
 
 
 class StoreService:
@@ -212,8 +212,6 @@ class StoreService:
             work.append(self._write(request, steps.writes, answers, context))
         if steps.waiting_writes:
             work.append(self._write_later(request, steps.waiting_writes, answers, context))
-        if steps.waiting_deletions:
-            work.append(self._write(request, steps.waiting_deletions, answers, context))
         if steps.reads:
             work.append(self._read(request, steps.reads, answers, context, room, self._node.read))
         if steps.local_reads:
@@ -243,12 +241,7 @@ class StoreService:
                 if uses_reserve and is_from_worker(command):
                     steps.of_workers.append(position)
                 is_admitted = (admits_all and not uses_reserve) or limits.try_admit(command)
-                if not is_admitted:
-                    steps.waiting_writes.append(position)
-                elif operation == "delete_range" and command.delete_range.range_end and limits.range_deletions.is_full:
-                    steps.waiting_deletions.append(position)
-                else:
-                    steps.writes.append(position)
+                (steps.writes if is_admitted else steps.waiting_writes).append(position)
             except RequestError as error:
                 answers[position] = as_result(error)
         return steps
@@ -300,9 +293,9 @@ class StoreService:
             batch = request
         else:
             batch = store_pb2.BatchRequest(commands=[request.commands[position] for position in positions])
-        send = self._limits.submit_deletions if part.deletes_range else submit
         try:
-            results = await send(self._node, batch.SerializeToString(), len(positions), context, operations=part.weight)
+            commands = batch.SerializeToString()
+            results = await submit(self._node, commands, len(positions), context, operations=part.weight)
         except RequestError as error:
             results = [as_result(error)] * len(positions)
         for position, result in zip(positions, results, strict=True):
@@ -323,8 +316,6 @@ class StoreService:
         could wait for each other forever. Only the first step needs a confirmation by a quorum, because later steps
         read the same state or a newer one.
         """
-        began = time.monotonic()
-        has_large_page = False
         with self._slots.slot(context.timeout_s) as slot:
             while positions:
                 ranges = [request.commands[position].range for position in positions[:JOB_GETS_MAX]]
@@ -335,13 +326,9 @@ class StoreService:
                 except RequestError as error:
                     readings = [as_result(error)] * len(positions)
                 for position, reading in zip(positions, readings, strict=False):
-                    answer = answers[position] = await self._finish(reading, slot)
-                    if type(answer) is bytes and len(answer) >= PAGE_BYTES:
-                        has_large_page |= bool(request.commands[position].range.range_end)
+                    answers[position] = await self._finish(reading, slot)
                 positions = positions[len(readings) :]
                 read = self._node.read_local
-        if has_large_page:
-            await let_writes_pass(self._node, time.monotonic() - began)
 
     async def _finish(self, reading: RangeReading | RequestError, slot: Slot) -> bytes | RequestError:
         if isinstance(reading, RequestError):
@@ -385,8 +372,6 @@ def _parts(request: store_pb2.BatchRequest, positions: list[int]) -> list[_Part]
             parts.append(part)
         part.positions.append(position)
         part.weight += weight
-        if operation == "delete_range" and command.delete_range.range_end:
-            part.deletes_range = True
     return parts
 
 

@@ -40,6 +40,10 @@ LARGE_TXNS_AT_ONCE: Final = 16
 """Maximum number of large transactions that are checked in one iteration of the event loop, each in up to 0.5 ms."""
 GROUPED_READS_MAX: Final = 4
 """A transaction that reads more keys than this is answered separately, because its response can be large."""
+DELETES_AT_ONCE: Final = 16
+"""Maximum number of range deletions in flight. Once a deletion is in the log, it delays all later writes, and must be
+applied even if its client has disconnected.
+"""
 PIECES_MIN_BYTES: Final = 4 << 20
 """A response above this size is not joined in memory, but sent in the pieces in which it was read."""
 
@@ -51,6 +55,7 @@ class KvService:
         self._node = node
         self._limits = limits
         self._turns = turns
+        self._range_deletions = LongReadLimit(at_once=DELETES_AT_ONCE)
         self._pace = Pace(LARGE_TXNS_AT_ONCE)
 
     def methods(self) -> dict[str, Serve]:
@@ -111,7 +116,12 @@ class KvService:
         return await self._write(self._valid_command(put=request), context)
 
     async def delete_range(self, request: rpc_pb2.DeleteRangeRequest, context: Context) -> Any:
-        return await self._write(self._valid_command(delete_range=request), context)
+        command = self._valid_command(delete_range=request)
+        if not request.range_end:
+            return await self._write(command, context)
+        with self._range_deletions.slot(context.timeout_s) as slot:
+            await slot.acquire()
+            return await self._write(command, context)
 
     async def txn(self, request: rpc_pb2.TxnRequest, context: Context) -> Any:
         weight = txn_weight(request)
@@ -146,8 +156,7 @@ class KvService:
 
     async def _write(self, command: store_pb2.Command, context: Context, *, operations: int = 1) -> Any:
         await self._limits.admit(self._node, command, context)
-        send = self._limits.submit_deletions if command.delete_range.range_end else submit
-        (answer,) = await send(self._node, as_batch(command.SerializeToString()), 1, context, operations=operations)
+        (answer,) = await submit(self._node, as_batch(command.SerializeToString()), 1, context, operations=operations)
         return answered(self._node, answer)
 
     # Groups -----------------------------------------------------------------------------------------------------------

@@ -11,12 +11,12 @@ from raftkv.errors import TOO_MANY_REQUESTS, Code, RequestError
 from raftkv.node.health.serving import Serving
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES
+from raftkv.server.calls import long_reads
 from raftkv.server.calls.counts import CallCounts
 from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit
-from raftkv.server.calls.write_checks import DELETES_AT_ONCE, WriteChecks
-from raftkv.server.services import batches
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.batches import StoreService
-from raftkv.server.services.kv import KvService
+from raftkv.server.services.kv import DELETES_AT_ONCE, KvService
 from tests.server.gates import by_nobody
 from tests.support import eventually
 
@@ -143,20 +143,19 @@ async def test_a_group_takes_no_evictable_value_that_must_wait():
     assert groups[paths.PUT].prepare(PUT.put) is not None
 
 
-async def test_range_deletions_of_all_routes_share_one_limit(route):
+async def test_only_unary_range_deletions_wait_for_a_slot():
     store = Store()
     store.applies.clear()
-    routes = [store.unary, store.batch] * (DELETES_AT_ONCE // 2)
-    in_flight = asyncio.gather(*(send(RANGE_DELETION) for send in routes))
+    in_flight = asyncio.gather(*(store.unary(RANGE_DELETION) for _ in range(DELETES_AT_ONCE)))
     await eventually(lambda: len(store.keys) == DELETES_AT_ONCE)
 
-    refused = await route(store, RANGE_DELETION, timeout_s=0.02)
-    mixed = asyncio.create_task(store.batch(RANGE_DELETION, PUT))
-    await eventually(lambda: store.keys[DELETES_AT_ONCE:] == [b"put"])
+    refused = await store.unary(RANGE_DELETION, timeout_s=0.02)
+    mixed = asyncio.gather(*(store.batch(RANGE_DELETION, PUT) for _ in range(2 * DELETES_AT_ONCE)))
+    await eventually(lambda: store.keys.count(b"a") == 3 * DELETES_AT_ONCE)
     store.applies.set()
 
     assert refused == [TOO_MANY_REQUESTS]
-    assert await mixed == ["", ""]
+    assert await mixed == [["", ""]] * 2 * DELETES_AT_ONCE
     assert await in_flight == [[""]] * DELETES_AT_ONCE
 
 
@@ -191,15 +190,13 @@ async def test_a_malformed_batch_counts_as_a_failed_call():
     assert store.counts.by_path[paths.BATCHES].handled == {Code.INTERNAL: 1}
 
 
-@pytest.mark.parametrize(("size", "pauses"), [(PAGE_BYTES, 1), (10, 0)])
-async def test_a_batch_lets_writes_pass_after_a_large_page(monkeypatch, size, pauses):
-    paused = []
-    monkeypatch.setattr(batches, "let_writes_pass", lambda *_: asyncio.sleep(0, paused.append(True)))
-    page = rpc_pb2.RangeResponse(kvs=[{"value": bytes(size)}]).SerializeToString()
+async def test_a_batch_does_not_pause_after_a_large_page(monkeypatch):
+    monkeypatch.setattr(long_reads, "asyncio", SimpleNamespace(**vars(asyncio) | {"sleep": pytest.fail}))
+    page = rpc_pb2.RangeResponse(kvs=[{"value": bytes(PAGE_BYTES)}]).SerializeToString()
     machine = SimpleNamespace(revision=1, range_slices=lambda *_: iter([page]))
     store = Store()
+    store.node.proposals_pending = 1
     store.node.read = lambda job, **_: asyncio.sleep(0, job(machine))
     store.node.read_local = store.node.read
 
     assert await store.batch(store_pb2.Command(range={"key": b"a", "range_end": b"b"})) == [""]
-    assert len(paused) == pauses
