@@ -62,8 +62,12 @@ class DiskWaits:
         return now < self._allowed_at
 
     def end(self) -> None:
-        self.must_stop()
+        assert self._clock is not None, "the event loop does not have the state"
+        now = self._clock()
         self._clock = None
+        self._worked_s += now - self._counted_at
+        if self._worked_s >= SAMPLE_S:
+            self._sample(now)
 
     def _sample(self, now: float) -> None:
         faults = major_faults()
