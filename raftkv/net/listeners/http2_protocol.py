@@ -100,11 +100,16 @@ class Http2Protocol(asyncio.Protocol):
         self.carrier.write_last = self._write_last
         self.carrier.greet()
 
-    def data_received(self, data: bytes) -> None:
-        if self._delayed or self.pacer.is_behind:
+    def data_received(self, data: bytes, *, was_delayed: bool = False) -> None:
+        if not was_delayed and (self._delayed or self.pacer.is_behind):
             self._delay(data)
-        else:
-            self._receive(data)
+            return
+        self._traffic.received_bytes += len(data)
+        try:
+            self.carrier.receive(data)
+        except Http2Error as error:
+            log.debug("%s: %s", self.name, error)
+            self._close()
 
     def _delay(self, data: bytes) -> None:
         """Delay the whole connection instead of its new streams, so that its requests keep their order."""
@@ -119,20 +124,12 @@ class Http2Protocol(asyncio.Protocol):
         if not pieces or self._transport.is_closing():
             return
         try:
-            self._receive(b"".join(pieces))
+            self.data_received(b"".join(pieces), was_delayed=True)
         except Exception:
             self.abort()  # As the event loop does after a bug in `data_received`.
             raise
         if len(pieces) > 1 and not self._transport.is_closing():
             self._transport.resume_reading()
-
-    def _receive(self, data: bytes) -> None:
-        self._traffic.received_bytes += len(data)
-        try:
-            self.carrier.receive(data)
-        except Http2Error as error:
-            log.debug("%s: %s", self.name, error)
-            self._close()
 
     def pause_writing(self) -> None:
         self.carrier.pause()
