@@ -109,10 +109,10 @@ async def test_a_batch_with_the_maximum_number_of_commands_is_executed(leader: M
 
 def test_client_limits_cannot_exceed_those_of_the_server() -> None:
     assert of_clients.OPERATIONS_MAX == BATCH_COMMANDS_MAX
-    of_clients.WriteChecks(operations_max=BATCH_COMMANDS_MAX)
+    of_clients.Limits(operations_max=BATCH_COMMANDS_MAX)
 
     with pytest.raises(ConfigError, match=r"operations_max is 4097; a server takes 4096 at most"):
-        of_clients.WriteChecks(operations_max=BATCH_COMMANDS_MAX + 1)
+        of_clients.Limits(operations_max=BATCH_COMMANDS_MAX + 1)
 
 
 # Answers
