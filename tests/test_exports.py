@@ -94,6 +94,7 @@ def test_the_client_imports_no_dependency_of_the_server_or_the_command() -> None
         "aio",
         "client",
         "system",
+        "durations",
         "embedded",
         "errors",
         "net.client_tls",
@@ -103,6 +104,7 @@ def test_the_client_imports_no_dependency_of_the_server_or_the_command() -> None
         "net.grpc_messages",
         "net.grpc_status",
         "net.lookup",
+        "net.namespace",
         "net.http2",
         "pb",
     }
