@@ -13,9 +13,9 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
-from raftkv.client.transport import channel
+from raftkv.client.transport import channel, endpoint
 from raftkv.errors import Unavailable
-from raftkv.net.listeners import listener
+from raftkv.net.listeners import listener, pacer
 from raftkv.node import ApplyQueue
 from raftkv.node.health.flight_record import FlightRecord
 from raftkv.raft.tie_breaker import TieBreakerRecord
@@ -144,6 +144,8 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
         ranges: {"monotonic": network.time},
         set_aside: {"time": SimpleNamespace(strftime=time.strftime, gmtime=lambda: time.gmtime(network.time()))},
         wal: {"WalOptions": lambda: LOG},
+        endpoint: {"_random": random.Random(0)},
+        pacer: {"time": SimpleNamespace(perf_counter=network.time)},
         secrets: {"randbits": rng.getrandbits, "randbelow": rng.randrange},
         listener: {"bound_sockets": network.bound_sockets},
         # The simulated network connects to a host by its name, and its round trip never changes.
