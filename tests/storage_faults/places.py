@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from raftkv.state.mvcc.lmdb_file import PageFile
-from raftkv.state.mvcc.start_cache import read_cache
+from raftkv.state.mvcc.start_cache import CACHE_FILE, read_cache
 from raftkv.storage import format as fmt
 from tests.storage_faults.donor import SEALED
 
@@ -44,11 +44,18 @@ def places_of(member: Path) -> list[Place]:
     for path in sorted((member / "wal").iterdir()):
         places += _log_places(member, path)
     places += _state_places(member)
-    cache = read_cache(member / "state")
-    name, border = str(cache.path.relative_to(member)), cache.index.size_bytes
-    places += Place("cached index", name, 0, border), Place("cached groups", name, border, cache.path.stat().st_size)
+    places += _cache_places(member)
     assert all(place.begin < place.end for place in places), places
     return places
+
+
+def _cache_places(member: Path) -> list[Place]:
+    """A small store has no start cache."""
+    if not (member / "state" / CACHE_FILE).exists():
+        return []
+    cache = read_cache(member / "state")
+    name, border = str(cache.path.relative_to(member)), cache.index.size_bytes
+    return [Place("cached index", name, 0, border), Place("cached groups", name, border, cache.path.stat().st_size)]
 
 
 def _whole(kind: str, member: Path, path: Path) -> Place:
