@@ -183,3 +183,11 @@ def test_a_draft_stays_when_its_node_dies_and_the_page_says_what_to_do(browser, 
     browser.see("#lost", "Your text stays here")
     assert 0 < browser.run("return document.querySelector('#lost').getBoundingClientRect().top") < 200
     assert draft(browser) == "mine"
+
+
+def test_pages_in_the_history_of_the_browser_leave_connections_for_the_current_one(kv, browser, visit):
+    """A browser opens six connections to a node, and keeps earlier pages for its Back button."""
+    kv.put("again", "here")
+    for _ in range(8):
+        visit("key=again")
+        browser.see("#key .value", "here")

@@ -119,9 +119,16 @@ function logIn(why = "") {
   return asking;
 }
 
+/** Controls a stream that ends with the page. Pages that the browser keeps for Back would use up its six connections. */
+function streamControl() {
+  const control = new AbortController();
+  addEventListener("pagehide", () => control.abort(), { signal: control.signal });
+  return control;
+}
+
 /** Yield the responses of a streaming call until the caller stops reading. */
 export async function* answers(path, ...requests) {
-  const enough = new AbortController();
+  const enough = streamControl();
   try {
     const body = requests.map((request) => JSON.stringify(request)).join("\n");
     const answer = await fetch(onThisNode(path), { method: "POST", headers: headers(), body, signal: enough.signal });
@@ -146,7 +153,7 @@ const SILENCE_MS = 4000;
  * Returns true if the user had to log in instead.
  */
 export async function listen(path, tell) {
-  const silence = new AbortController();
+  const silence = streamControl();
   let timer = setTimeout(() => silence.abort(), SILENCE_MS);
   try {
     const answer = await fetch(onThisNode(path), { headers: headers(), signal: silence.signal });
