@@ -83,16 +83,20 @@ class PreCandidate(_Campaign):
 
     If only half of them would, it starts an election after a delay, provided that the tie-breaker can decide for this
     half.
+
+    Attributes:
+        has_yielded: this node leaves the election to a rival, until its election timer expires.
     """
 
     name = RoleName.PRE_CANDIDATE
     prize = ToCandidate()
     is_pre_vote = True
-    __slots__ = ("_has_explained",)
+    __slots__ = ("_has_explained", "has_yielded")
 
     def __init__(self) -> None:
         super().__init__()
         self._has_explained = False
+        self.has_yielded = False
 
     def start(self, state: State) -> Transition | None:
         for peer in state.peers:
@@ -107,8 +111,17 @@ class PreCandidate(_Campaign):
             )
         return self._decide(state, state.node_id, granted=True)
 
+    def pre_vote_granted(self, state: State, rival: NodeId) -> None:
+        """Yield to a rival with a lower ID.
+
+        Two pre-candidates whose requests cross grant each other's. If both continued, each would vote for itself, and
+        the split vote would cost an election timeout.
+        """
+        if rival < state.node_id:
+            self.has_yielded = True
+
     def tick(self, state: State, ticks: int) -> Transition | None:
-        is_tied = vote_result(state.membership, self._votes) is VoteResult.TIED
+        is_tied = not self.has_yielded and vote_result(state.membership, self._votes) is VoteResult.TIED
         return (self._on_tie(state) if is_tied else None) or super().tick(state, ticks)
 
     def _on_tie(self, state: State) -> Transition | None:
@@ -126,6 +139,8 @@ class PreCandidate(_Campaign):
 
     def step(self, state: State, message: Message) -> Transition | None:
         match message:
+            case PreVoteResponse() if self.has_yielded:
+                pass
             case PreVoteResponse() if not message.granted or message.term == state.term + 1:
                 return self._decide(state, message.sender, granted=message.granted)
             case ProposeRejected():

@@ -104,7 +104,8 @@ class Roles:
                     cause = Loss.LEADER_FOUND
                     self.change_role(ToFollower(message.term, message.sender, cause=cause, by=message.sender))
             case PreVoteRequest():
-                answer_pre_vote(state, message)
+                if answer_pre_vote(state, message) and isinstance(self.role, PreCandidate):
+                    self.role.pre_vote_granted(state, message.sender)
                 return
             case VoteRequest():
                 if answer_vote(state, message):

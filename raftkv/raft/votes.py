@@ -71,7 +71,7 @@ def answer_vote(state: State, message: VoteRequest) -> bool:
     return True
 
 
-def answer_pre_vote(state: State, message: PreVoteRequest) -> None:
+def answer_pre_vote(state: State, message: PreVoteRequest) -> bool:
     """Tell whether this node would vote for the sender, which is not a promise (dissertation §9.6)."""
     refusal = Refusal.HAS_LEADER if state.in_lease else _objection(state, message)
     trace_vote(state, message, refusal)
@@ -85,6 +85,7 @@ def answer_pre_vote(state: State, message: PreVoteRequest) -> None:
             has_leader=refusal is Refusal.HAS_LEADER,
         )
     )
+    return granted
 
 
 def refuse_stale_leader(state: State, message: AppendRequest | HeartbeatRequest | InstallSnapshot) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from raftkv.raft import (
@@ -223,3 +225,42 @@ def test_a_leader_elected_after_a_death_refuses_pre_votes() -> None:
 
     (answer,) = (m for m in group[2].ready().messages if isinstance(m, PreVoteResponse))
     assert not answer.granted
+
+
+def test_two_followers_of_a_dead_leader_never_split_the_vote():
+    """Both campaign repeatedly, as in a fast failover, and each can be late. Links keep the order of messages."""
+    for seed in range(300):
+        rng, group = random.Random(seed), cluster(3).elect(3).crash(3)
+        for node in rng.choices((1, 2), k=100):
+            arrived = [message for message in group.network if message.receiver == node]
+            if arrived and rng.random() < 0.8:
+                group.network.remove(arrived[0])
+                group.deliver(arrived[0])
+            elif group[node].term == 1:
+                group[node].leader_gone()
+                group[node].campaign()
+            group.run_node(node)
+
+        group.settle()
+
+        assert {group[1].role, group[2].role} == {RoleName.LEADER, RoleName.FOLLOWER}, seed
+        assert group.leader.term == 2, seed
+
+
+def test_a_pre_candidate_does_not_yield_to_a_rival_with_a_shorter_log():
+    group = cluster(3, logs={1: "1@1", 2: "1@1 2@1"}).crash(3)
+    group[1].campaign()
+    group[2].campaign()
+
+    assert group.settle().leader.node_id == 2
+
+
+def test_a_pre_candidate_that_has_yielded_campaigns_again_if_its_rival_cannot_win():
+    group = cluster(3, election_timeout_ticks=10, heartbeat_interval_ticks=2).cut((2, 1), (3, 1))
+    group[1].campaign()
+    group[2].campaign()
+    assert group.settle()[2].role is RoleName.PRE_CANDIDATE
+
+    group.tick(10, nodes=(1, 2))
+
+    assert (group.leader.node_id, group.leader.term) == (2, 1)
