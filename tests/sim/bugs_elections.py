@@ -65,7 +65,7 @@ def second_vote_in_a_term(plant: Planter) -> None:
     plant(votes, "_may_vote_for", lambda state, candidate: True)
 
 
-@bug(17, seed=2095, is_rare=True)
+@bug(17, seed=205, is_rare=True)
 def stale_votes_are_counted(plant: Planter) -> None:
     original = Roles._on_lower_term
 

@@ -188,7 +188,7 @@ def learners_are_counted(plant: Planter) -> None:
     plant(candidate, "vote_result", with_learners(candidate.vote_result))
 
 
-@bug(12, seed=2)
+@bug(12, seed=3)
 def what_was_applied_is_delivered_again(plant: Planter) -> None:
     original = Log.start_at
 

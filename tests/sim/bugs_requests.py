@@ -153,7 +153,7 @@ def removed_leader_leads_on(plant: Planter) -> None:
     plant(Leader, "_step_down_if_removed", nothing)
 
 
-@bug(36, seed=1)
+@bug(36, seed=45)
 def removed_leader_steps_down_at_once(plant: Planter) -> None:
     original = Leader._advance_commit
 
