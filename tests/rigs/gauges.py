@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 MIB = 1024 * 1024
@@ -22,8 +23,19 @@ def memory_bytes(pid: int) -> tuple[int, int]:
     The first includes files in memory, such as a node's index, because the kernel cannot free them.
     """
     fields = smaps_rollup(lines_of(f"/proc/{pid}/smaps_rollup"))
-    own = fields.get("Anonymous", 0) + fields.get("Pss_Shmem", 0)
-    return own, fields.get("Rss", 0) - own
+    anonymous, shared = fields.get("Anonymous", 0), fields.get("Pss_Shmem", 0)
+    return anonymous + max(shared, _memory_file_bytes(pid)), fields.get("Rss", 0) - anonymous - shared
+
+
+def _memory_file_bytes(pid: int) -> int:
+    """Return the size of a process's files in memory. smaps lacks their pages that it has not touched through a map."""
+    sizes = {}
+    for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
+        with suppress(FileNotFoundError, ProcessLookupError):  # It was closed meanwhile.
+            if str(descriptor.readlink()).startswith("/memfd:"):
+                status = descriptor.stat()
+                sizes[status.st_ino] = 512 * status.st_blocks
+    return sum(sizes.values())
 
 
 def smaps_rollup(lines: Sequence[str]) -> dict[str, int]:

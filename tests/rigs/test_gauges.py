@@ -21,5 +21,16 @@ def test_private_memory_excludes_pages_of_mapped_files(tmp_path: Path) -> None:
     assert private - private_before < 8 * MIB
 
 
+@pytest.mark.long
+def test_private_memory_includes_a_file_in_memory_that_is_not_mapped():
+    before, _ = memory_bytes(os.getpid())
+    with open(os.memfd_create("index"), "wb") as file:
+        os.posix_fallocate(file.fileno(), 0, 128 * MIB)
+
+        private, _ = memory_bytes(os.getpid())
+
+    assert private - before > 64 * MIB
+
+
 def test_the_memory_of_an_ended_process_is_zero() -> None:
     assert memory_bytes(0) == (0, 0)
