@@ -177,11 +177,11 @@ def check_disk(keys: int) -> None:
         )
 
 
-def history(systems: Sequence[str], shape: Shape) -> Result:
+def history(systems: Sequence[str], shape: Shape, *, is_sizing: bool) -> Result:
     if shape.versions < shape.keys:
         raise click.BadParameter(f"{shape.versions:,} is less than the number of keys", param_hint="--versions")
     with tempfile.TemporaryDirectory(prefix="history-", dir=scratch_directory()) as directory:
-        found = measure_history(systems, Path(directory), shape)
+        found = measure_history(systems, Path(directory), shape, is_sizing=is_sizing)
     lines = [line(system, title, figures) for system, rows in found.items() for title, figures in rows.items()]
     return Result({"shape": asdict(shape), "history": found}, ["", *lines])
 
@@ -204,6 +204,9 @@ def history(systems: Sequence[str], shape: Shape) -> Result:
 )
 @option("--value-bytes", type=click.IntRange(0, 14_000), default=200, help="Size of the values with --versions.")
 @option("--cold", "is_cold", is_flag=True, help="With --versions, remove the files from the page cache before a start.")
+@option(
+    "--sizing", "is_sizing", is_flag=True, help="With --versions, measure only memory, disk and starts of this build."
+)
 def main(
     systems: list[str],
     sizes: list[int],
@@ -213,6 +216,7 @@ def main(
     versions: int | None,
     value_bytes: int,
     is_cold: bool,
+    is_sizing: bool,
 ) -> Result:
     """Measure latency, memory, disk and start-up at growing numbers of keys of 256 bytes.
 
@@ -234,7 +238,7 @@ def main(
             seconds=seconds,
             repeats=repeats,
         )
-        return history(systems, shape)
+        return history(systems, shape, is_sizing=is_sizing)
     check_disk(sizes[-1])
     runs: dict[str, list[list[dict[str, Any]]]] = {system: [] for system in systems}
     for _, system in turns(systems, repeats):

@@ -33,6 +33,8 @@ from raftkv.pb import paths
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.state.machine import StoreLimits
 from raftkv.state.mvcc.cache_renewal import CHANGED_SHARE
+from raftkv.state.mvcc.start_cache import CACHE_FILE
+from tests.rigs.gauges import cpu_seconds
 
 TXN_PUTS: Final = 100
 TXNS_IN_FLIGHT: Final = 4
@@ -75,10 +77,11 @@ class Node:
     def kill(self) -> None:
         self._cluster.kill(self._name)
 
+    def delete_cache(self) -> None:
+        (self._cluster.data_path(self._name) / "state" / CACHE_FILE).unlink(missing_ok=True)
+
     def cpu_s(self) -> float:
-        """Return the processor time of the node and of its ended children."""
-        fields = Path(f"/proc/{self._cluster.pid(self._name)}/stat").read_text().rpartition(")")[2].split()
-        return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+        return cpu_seconds(self._cluster.pid(self._name), with_ended_children=True)
 
     def start(self) -> dict[str, float]:
         if self._shape.is_cold:
@@ -226,13 +229,16 @@ def _release(directory: Path, shape: Shape) -> Iterator[tuple[str, dict[str, flo
         yield from _measure(node, shape, paths.HASH_KV)
 
 
+def _first_start(node: Node, shape: Shape) -> Iterator[tuple[str, dict[str, float]]]:
+    yield "first start, without a cache", node.start()
+    if shape.versions >= StoreLimits().cache_records_min:
+        yield "first cache", node.wait_for_cache()
+
+
 def _checkout(directory: Path, shape: Shape) -> Iterator[tuple[str, dict[str, float]]]:
-    has_cache = shape.versions >= StoreLimits().cache_records_min
     with _node_in(directory / "raftkv", shape) as node:
         node.use(COMMANDS["raftkv"])
-        yield "first start, without a cache", node.start()
-        if has_cache:
-            yield "first cache", node.wait_for_cache()
+        yield from _first_start(node, shape)
         yield from _measure(node, shape, CHECK_DATA)
         yield "HashKV", node.hash(paths.HASH_KV)
         yield from _worst_moment(node, shape)
@@ -240,9 +246,24 @@ def _checkout(directory: Path, shape: Shape) -> Iterator[tuple[str, dict[str, fl
             yield "renewal of the cache", node.wait_for_cache()
 
 
-def measure_history(systems: Sequence[str], directory: Path, shape: Shape) -> dict[str, Rows]:
+def _sizing(directory: Path, shape: Shape) -> Iterator[tuple[str, dict[str, float]]]:
+    with _node_in(directory / "raftkv", shape) as node:
+        node.use(COMMANDS["raftkv"])
+        node.start()
+        node.fill()
+        yield "after the writes", node.figures()
+        node.stop()
+        node.delete_cache()
+        yield from _first_start(node, shape)
+        yield "start after a kill", node.start_after(node.kill)
+        yield "after a start", node.figures()
+
+
+def measure_history(systems: Sequence[str], directory: Path, shape: Shape, *, is_sizing: bool) -> dict[str, Rows]:
     """Return the figures of each system. The clusters stay in `directory`."""
-    parts = {name_of(str(LAST_RELEASE)): _release, "raftkv": _checkout} | ({"etcd": _etcd} if "etcd" in systems else {})
+    parts = {"raftkv": _sizing} if is_sizing else {name_of(str(LAST_RELEASE)): _release, "raftkv": _checkout}
+    if "etcd" in systems:
+        parts["etcd"] = _etcd
     found: dict[str, Rows] = {}
     for system, part in parts.items():
         for title, figures in part(directory, shape):
