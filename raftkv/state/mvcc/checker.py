@@ -17,7 +17,8 @@ import subprocess
 import sys
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 from zlib import crc32
@@ -71,7 +72,8 @@ class FileCheck:
         with disk_errors("cannot run the check"):
             ours, theirs = socket.socketpair()
         with ours, theirs, self._environment.abortable(ours), disk_errors("cannot run the check"):
-            child = self._start(theirs, draft)
+            with _stop_signals_blocked():
+                child = self._start(theirs, draft)
             try:
                 theirs.close()
                 if draft is not None:
@@ -106,6 +108,16 @@ class FileCheck:
                 index.env.copyfd(channel.fileno(), compact=True, txn=self._reader.index_txn)
         except CorruptionError as error:
             raise StorageError(str(error)) from error  # This says nothing about the data file.
+
+
+@contextmanager
+def _stop_signals_blocked() -> Iterator[None]:
+    """A child inherits this thread's mask. The signals are meant for the member, which then aborts the check."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGINT, signal.SIGTERM))
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
 # --- the child --------------------------------------------------------------------------------------------------------
@@ -166,8 +178,6 @@ def _end_with(parent: int) -> None:
 def _main(job: str) -> str:
     parent, directory, (page_bytes, free, main, last_page, transaction), descriptors = json.loads(job)
     meta = Meta(page_bytes, Tree(*free), Tree(*main), last_page, transaction)
-    for number in (signal.SIGINT, signal.SIGTERM):  # They are meant for the member, which then aborts the check.
-        signal.signal(number, signal.SIG_IGN)
     threading.Thread(target=_end_with, args=(parent,), daemon=True).start()
     try:
         with disk_errors(f"cannot write {DRAFT_FILE}"):

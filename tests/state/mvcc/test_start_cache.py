@@ -246,6 +246,17 @@ def test_closing_the_store_aborts_a_renewal(state, tmp_path, monkeypatch) -> Non
     assert not (state / DRAFT_FILE).exists()
 
 
+def test_a_renewal_survives_a_sigterm_before_its_process_has_imported_raftkv(store, state, tmp_path, monkeypatch):
+    (tmp_path / "sitecustomize.py").write_text("import signal; signal.raise_signal(signal.SIGTERM)")
+    monkeypatch.syspath_prepend(tmp_path)
+    (state / CACHE_FILE).unlink()
+
+    renewal(store)()
+
+    assert (state / CACHE_FILE).exists()
+    assert signal.SIGTERM not in signal.pthread_sigmask(signal.SIG_BLOCK, ())
+
+
 def test_the_cache_is_due_after_many_writes_and_after_a_compaction(store, state) -> None:
     cache = CacheRenewal(store, records_min=100)
     assert cache.is_due()
