@@ -160,16 +160,18 @@ class Condition(_message.Message):
     def __init__(self, term: _Optional[int] = ..., commit_index: _Optional[int] = ..., wait_s: _Optional[float] = ..., objects: _Optional[bool] = ..., speed: _Optional[float] = ..., is_chosen: _Optional[bool] = ...) -> None: ...
 
 class Load(_message.Message):
-    __slots__ = ("backlog_ms", "strain_percent", "member", "applying_ms")
+    __slots__ = ("backlog_ms", "strain_percent", "member", "applying_ms", "is_handing_over")
     BACKLOG_MS_FIELD_NUMBER: _ClassVar[int]
     STRAIN_PERCENT_FIELD_NUMBER: _ClassVar[int]
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     APPLYING_MS_FIELD_NUMBER: _ClassVar[int]
+    IS_HANDING_OVER_FIELD_NUMBER: _ClassVar[int]
     backlog_ms: int
     strain_percent: int
     member: int
     applying_ms: int
-    def __init__(self, backlog_ms: _Optional[int] = ..., strain_percent: _Optional[int] = ..., member: _Optional[int] = ..., applying_ms: _Optional[int] = ...) -> None: ...
+    is_handing_over: bool
+    def __init__(self, backlog_ms: _Optional[int] = ..., strain_percent: _Optional[int] = ..., member: _Optional[int] = ..., applying_ms: _Optional[int] = ..., is_handing_over: _Optional[bool] = ...) -> None: ...
 
 class Hello(_message.Message):
     __slots__ = ("protocol_version", "cluster_id", "sender", "receiver", "data_id", "incarnation", "run_id", "protocol_lowest", "protocol_highest", "cluster_version_highest", "json_urls", "zone", "earlier_run_ids", "claim", "receiver_data", "place")

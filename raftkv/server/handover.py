@@ -46,6 +46,9 @@ async def hand_over_clients(
     log.info("handing %d connections over to other members, for up to %.1f s", len(goaways), duration_s)
     await _spread(goaways, GOAWAY_SHARE * duration_s, is_useful)
     await _spread((), PAUSE_SHARE * duration_s, is_useful)
+    if not is_useful():
+        log.info("the handover ends early: no client remains, or no quorum can receive them")
+        return
     await _spread(stream_ends(), (1 - GOAWAY_SHARE - PAUSE_SHARE) * duration_s, is_useful)
 
 

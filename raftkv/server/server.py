@@ -443,8 +443,9 @@ class Server:
         """Return whether this member serves its clients, and the other voters can do so without it."""
         node = self.node
         voters = node.raft.membership.voters
-        others = voters & connected_peers(self._transport)
-        return len(others) > len(voters) / 2 and not (node.stopped.done() or node.serving.refusal)
+        peers = node.load.peer_table
+        staying = [one for one in voters & connected_peers(self._transport) if not peers[one].is_handing_over]
+        return len(staying) > len(voters) / 2 and not (node.stopped.done() or node.serving.refusal)
 
     async def _hand_over_clients(self, clients: Listener) -> None:
         now = asyncio.get_running_loop().time

@@ -78,6 +78,8 @@ class PeerLoad:
     """The follower that has the backlog, if it is not the sender."""
     applying_s: float = 0.0
     """See `raftkv.node.health.lags`."""
+    is_handing_over: bool = False
+    """See `raftkv.node.health.serving`."""
 
 
 @immutable

@@ -347,7 +347,8 @@ class Streams:
         if frame.HasField("load"):
             load = frame.load
             backlog_s, applying_s = load.backlog_ms / 1000, load.applying_ms / 1000
-            self._report(PeerLoad(link.node, backlog_s, load.strain_percent / 100, load.member, applying_s))
+            strain = load.strain_percent / 100
+            self._report(PeerLoad(link.node, backlog_s, strain, load.member, applying_s, load.is_handing_over))
         messages = []
         for pb in frame.messages:
             message = wire.decode_message(pb)

@@ -17,8 +17,13 @@ from raftkv.embedded import process, supervisor
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.http2 import frames
 from raftkv.net.listeners.listener import CUT_OFF_S
+from raftkv.node.health.flight_record import FlightRecord
+from raftkv.node.health.health import Severity, Watchdogs
+from raftkv.node.health.watchdogs import HealthMonitor
+from raftkv.node.load import Load
 from raftkv.server import handover, server
 from raftkv.server.handover import FEW_CONNECTIONS, HANDOVER_MAX_S, hand_over_clients
+from tests.raft.cluster import cluster as raft_group
 from tests.server.grpc_api import Api, Failed
 from tests.server.leasing import granted, keeping_alive
 from tests.server.watching import watching
@@ -172,3 +177,33 @@ def test_a_member_stops_without_a_handover(cluster, why):
         cluster.stop(name)
 
     assert handovers(cluster, name) == before
+
+
+@pytest.mark.long
+def test_members_that_stop_together_do_not_hand_clients_to_each_other(cluster):
+    def lines_with(text):
+        return sum(cluster.log_path(name).read_text().count(text) for name in cluster.names)
+
+    begun, ended = lines_with("over to other members"), lines_with("handover ends early")
+    with ExitStack() as stack:
+        for name in cluster.names:
+            idle_connections(stack, cluster.endpoint(name), 300)
+
+        cluster.stop(*cluster.names)
+
+    assert lines_with("handover ends early") - ended == lines_with("over to other members") - begun > 0
+
+
+@pytest.mark.parametrize(("is_handing_over", "leader"), [(True, 1), (False, 3)])
+async def test_a_slow_leader_does_not_choose_a_member_that_hands_its_clients_over(is_handing_over, leader):
+    group = raft_group(3).elect(1)
+    monitor = HealthMonitor(Watchdogs(), clock=lambda: 0.0, log_write_since=lambda: None)
+    load = Load(group[3], monitor, FlightRecord(run=1), tick_s=0.01, has_tie_breaker=lambda: False)
+    load.serving.is_handing_over = is_handing_over
+    load.check_health(done_index=0, apply_queued_index=0, loop_lag_s=0.0)
+    group[2].set_severity(Severity.SLOW)
+    group.tick(30)
+
+    group[1].set_severity(Severity.SLOW)
+
+    assert group.tick(100).leader.node_id == leader

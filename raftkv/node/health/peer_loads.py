@@ -31,19 +31,26 @@ class PeerLoads:
     def __init__(self, raft: Raft, peers: PeerTable) -> None:
         self._raft = raft
         self._peers = peers
-        self._sent = (0.0, 0.0, 0.0)
+        self._sent = (0.0, 0.0, 0.0, False)
         self._sent_at = -math.inf
         self._is_due = False
 
     def report(
-        self, now_s: float, *, backlog_s: float, strain: float, member: NodeId = NO_NODE, applying_s: float = 0.0
+        self,
+        now_s: float,
+        *,
+        backlog_s: float,
+        strain: float,
+        member: NodeId = NO_NODE,
+        applying_s: float = 0.0,
+        is_handing_over: bool = False,
     ) -> PeerLoad | None:
         """Return this node's load if it has changed. A backlog is also repeated, because its reports expire."""
         strain = strain if strain * STRAIN_RATIO > 1 else 0.0
-        load = (backlog_s, strain, applying_s)
+        load = (backlog_s, strain, applying_s, is_handing_over)
         if (load != self._sent or backlog_s or self._is_due) and now_s - self._sent_at >= REPORT_EVERY_S:
             self._sent, self._sent_at, self._is_due = load, now_s, False
-            return PeerLoad(self._raft.node_id, backlog_s, strain, member, applying_s)
+            return PeerLoad(self._raft.node_id, backlog_s, strain, member, applying_s, is_handing_over)
         return None
 
     def repeat(self) -> None:

@@ -29,6 +29,7 @@ class Peer:
 
     Attributes:
         is_dead: whether its process is known to have ended.
+        is_handing_over: whether it is stopping, and sends its clients to other members.
         silent_s: time since something arrived from it, without the stalls of this process; None before the first time.
         condition: its last report on the current stream.
         wait_s: the wait in its last report on any stream (`waits`).
@@ -42,6 +43,7 @@ class Peer:
 
     is_connected: bool = False
     is_dead: bool = False
+    is_handing_over: bool = False
     silent_s: float | None = None
     condition: PeerCondition | None = None
     wait_s: float | None = None
@@ -106,6 +108,7 @@ class PeerTable:
             case PeerLoad(node):
                 peer.backlog_s, peer.backlog_member, peer.backlog_at = event.backlog_s, event.member or node, now_s
                 peer.strain, peer.applying_s = event.strain, event.applying_s
+                peer.is_handing_over = event.is_handing_over
             case RoundTripMeasured():
                 peer.round_trip_s, peer.lasting_round_trip_s = event.round_trip_s, event.lasting_s
             case SnapshotSlow():
