@@ -7,6 +7,7 @@ import ssl
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
+from functools import lru_cache
 from os import PathLike
 from pathlib import Path
 from tempfile import NamedTemporaryFile
@@ -24,6 +25,8 @@ _PARAMETERS: Final = ("ca_cert", "cert", "key")
 _CERTIFICATE: Final = b"-----BEGIN CERTIFICATE-----"
 _KEY: Final = b"PRIVATE KEY-----"
 _PAIR_REASONS: Final = {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH"}
+_SHARED_MAX: Final = 16
+"""Sets of certificates that stay loaded. Loading one blocks the event loop for longer than a handshake does."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,29 +74,14 @@ class ClientTls:
             raise ConfigError(f"{given} is given without {missing}; allowed: both, or neither")
         self._contents = self._read()
 
-    def context(self) -> ssl.SSLContext:
-        """Return the TLS context for one new connection. Raises OSError if OpenSSL cannot use the files."""
+    def context(self, protocol: str = "h2") -> ssl.SSLContext:
+        """Return the context for a new connection. Do not change it. Raises OSError if OpenSSL cannot use the files."""
         # If the files do not match while an operator replaces them, continue to use the previous certificates.
         with suppress(ConfigError):
             self._contents = self._read()
-        now = self._contents
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.minimum_version = ssl.TLSVersion.TLSv1_2
-        context.set_alpn_protocols(["h2"])
-        if not self._is_verifying:
-            context.check_hostname = False
-            context.verify_mode = ssl.CERT_NONE
-        elif now.ca_cert is not None:
-            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-            context.load_verify_locations(cadata=now.ca_cert.decode("ascii", "replace"))
-        elif roots := os.environ.get(_ROOTS_VARIABLE):
-            context.load_verify_locations(roots)
-        else:
-            context.load_default_certs()
-        if now.cert is not None and now.key is not None:
-            with _as_files(now.cert, now.key) as (cert, key):
-                context.load_cert_chain(cert, key)
-        return context
+        # The host's own CAs are not among the contents, so a shared context would miss their changes.
+        make = _new_context if self._contents.ca_cert is None else _shared_context
+        return make(self._contents, protocol, is_verifying=self._is_verifying)
 
     def _read(self) -> _Contents:
         marks = (_CERTIFICATE, _CERTIFICATE, _KEY)
@@ -103,6 +91,31 @@ class ClientTls:
                 f"{self._names[1]} and {self._names[2]} do not belong together: the key belongs to another certificate"
             )
         return found
+
+
+def _new_context(contents: _Contents, protocol: str, *, is_verifying: bool) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.set_alpn_protocols([protocol])
+    if not is_verifying:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    elif contents.ca_cert is not None:
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        context.load_verify_locations(cadata=contents.ca_cert.decode("ascii", "replace"))
+    elif roots := os.environ.get(_ROOTS_VARIABLE):
+        context.load_verify_locations(roots)
+    else:
+        context.load_default_certs()
+    if contents.cert is not None and contents.key is not None:
+        with _as_files(contents.cert, contents.key) as (cert, key):
+            context.load_cert_chain(cert, key)
+    return context
+
+
+_shared_context = lru_cache(maxsize=_SHARED_MAX)(_new_context)
+if hasattr(os, "register_at_fork"):  # A thread of the parent might hold one of a context's locks.
+    os.register_at_fork(after_in_child=_shared_context.cache_clear)
 
 
 def tls_of(
@@ -163,6 +176,7 @@ def _contents_of(source: Pem | None, name: str, mark: bytes) -> bytes | None:
     return contents
 
 
+@lru_cache(maxsize=_SHARED_MAX)
 def _is_pair(cert: bytes, key: bytes) -> bool:
     """Return False only if the key belongs to another certificate. Other errors are reported when connecting."""
     with _as_files(cert, key) as paths:

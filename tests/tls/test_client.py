@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 import raftkv
+from raftkv.net.client_tls import ClientTls
 from tests.tls.conftest import Site
 
 pytestmark = pytest.mark.long
@@ -115,3 +116,14 @@ def test_certificate_files_are_read_again_for_each_connection(site: Site, tmp_pa
         bundle.write_bytes(site.stranger_ca.read_bytes())
         with pytest.raises(raftkv.Unavailable, match="not trusted"):
             kv.status(site.secure)
+
+
+def test_clients_share_a_context_only_if_all_their_settings_are_equal(site):
+    context = ClientTls(**site.credentials).context()
+
+    assert ClientTls(**site.credentials).context() is context
+    assert ClientTls(**site.credentials).context("http/1.1") is not context
+    assert ClientTls(**site.credentials, is_verifying=False).context() is not context
+    assert ClientTls(**site.credentials | {"ca_cert": site.stranger_ca}).context() is not context
+    assert ClientTls(ca_cert=site.ca).context() is not context
+    assert ClientTls().context() is not ClientTls().context()

@@ -111,6 +111,5 @@ def memory_bytes(settings: Settings) -> float:
 def _connection(settings: Settings, place: str, *, is_secure: bool) -> HTTPConnection:
     if not is_secure:
         return HTTPConnection(place, timeout=settings.command_timeout)
-    context = (tls_of_settings(settings) or ClientTls()).context()
-    context.set_alpn_protocols(["http/1.1"])
+    context = (tls_of_settings(settings) or ClientTls()).context("http/1.1")
     return HTTPSConnection(place, timeout=settings.command_timeout, context=context)
