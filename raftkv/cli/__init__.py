@@ -25,6 +25,7 @@ The command line does not look up endpoints in DNS (--discovery-srv), and has no
 from __future__ import annotations
 
 import faulthandler
+import gc
 import sys
 from collections.abc import Sequence
 
@@ -38,6 +39,8 @@ def main(argv: Sequence[str] | None = None) -> None:
     # process prints the name of a fatal signal before it ends.
     if sys.__stderr__ is not None:
         faulthandler.enable(sys.__stderr__, all_threads=False)
+    if argv is None and arguments[:1] == ["serve"]:
+        gc.disable()  # Until `run_loop`. Collections during a node's imports would take a tenth of its start.
     try:
         from raftkv.cli.main import run
     except ModuleNotFoundError as error:

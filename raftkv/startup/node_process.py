@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
 import os
 import signal
@@ -44,6 +45,8 @@ def run_loop(main: Coroutine[Any, Any, None]) -> None:
     """Run the event loop of a node's process until `main` ends."""
     sys.setswitchinterval(GIL_SWITCH_S)
     give_large_blocks_back()
+    gc.freeze()  # The modules live as long as the process, so collections can skip them.
+    gc.enable()
     uvloop.run(main)
 
 
