@@ -221,3 +221,15 @@ def test_a_restarted_voter_is_waited_for_after_the_death_of_the_leader() -> None
     group.settle()
 
     assert group.leader.membership == voters(1, 2, 3, 4)
+
+
+@pytest.mark.parametrize("reader", [1, 2])
+def test_two_of_four_continue_if_only_one_of_them_reaches_the_record(reader):
+    group = cluster(4, **TICKS).elect(4).use_record(record(0)).tick(5)
+    group.record_reachable_by = {reader}
+    group.read_record(3 - reader)
+
+    group.crash(3).crash(4).tick(TIMEOUTS_TICKS)
+
+    assert group.leader.node_id == reader
+    assert group.leader.membership == voters(1, 2, learners=[3, 4])
