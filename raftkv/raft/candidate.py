@@ -115,10 +115,12 @@ class PreCandidate(_Campaign):
         """Yield to a rival with a lower ID.
 
         Two pre-candidates whose requests cross grant each other's. If both continued, each would vote for itself, and
-        the split vote would cost an election timeout.
+        the split vote would cost an election timeout. A node yields only once for each lost leader, because the rival
+        might reach no quorum.
         """
-        if rival < state.node_id:
+        if rival < state.node_id and state.may_yield:
             self.has_yielded = True
+            state.may_yield = False
 
     def tick(self, state: State, ticks: int) -> Transition | None:
         is_tied = not self.has_yielded and vote_result(state.membership, self._votes) is VoteResult.TIED

@@ -264,3 +264,30 @@ def test_a_pre_candidate_that_has_yielded_campaigns_again_if_its_rival_cannot_wi
     group.tick(10, nodes=(1, 2))
 
     assert (group.leader.node_id, group.leader.term) == (2, 1)
+
+
+def cross_pre_votes(group):
+    for node in (1, 2):
+        group[node].leader_gone()
+        group[node].campaign()
+    return group.settle()
+
+
+def test_a_rival_that_cannot_win_delays_only_one_campaign():
+    group = cross_pre_votes(cluster(3, election_timeout_ticks=10, heartbeat_interval_ticks=2).cut((2, 1), (3, 1)))
+
+    for _ in range(10):
+        group[2].tick()
+        group[1].campaign()
+        group.settle()
+
+    assert (group.leader.node_id, group.leader.term) == (2, 1)
+
+
+def test_a_node_yields_again_after_it_has_followed_a_leader():
+    group = cross_pre_votes(cluster(3))
+    group[1].transfer_leadership(3)
+
+    cross_pre_votes(group.settle().crash(3))
+
+    assert (group.leader.node_id, group.leader.term) == (1, 3)
