@@ -20,6 +20,7 @@ from functools import partial
 from typing import Final
 
 from raftkv.embedded.directory import BACKUP_END_S, BACKUP_VARIABLE_PREFIX, Home
+from raftkv.system.shield import shielded
 
 log = logging.getLogger("raftkv")
 
@@ -40,7 +41,7 @@ async def keep_backup(home: Home, arguments: Sequence[str], tell: Callable[[str]
     try:
         while True:
             running = asyncio.create_task(run())
-            status = await asyncio.shield(running)  # Even a process that is still starting must store the last writes.
+            status = await shielded(running)  # Even a process that is still starting must store the last writes.
             log.error("the backup has ended with status %s, and starts again in %g s", status, RESTART_S)
             await asyncio.sleep(RESTART_S)
     except asyncio.CancelledError:

@@ -69,6 +69,7 @@ from raftkv.storage.peer_records import peer_urls_of
 from raftkv.storage.refusal import mark_as_clone, record_refusal
 from raftkv.system.allocator import LongCollections
 from raftkv.system.disk import PinnedDirectory
+from raftkv.system.shield import shielded
 from raftkv.transport import PeerTransport
 from raftkv.transport.clones import CloneError
 from raftkv.transport.peer_calls import hash_rpc, peer_rpc, shared_rpc
@@ -404,7 +405,7 @@ class Server:
 
     async def wait(self) -> None:
         """Wait until the node stops. Raises the error that stopped the node."""
-        await asyncio.shield(self.node.stopped)
+        await shielded(self.node.stopped)
 
     async def stop(self) -> None:
         """Transfer leadership, complete the running calls, and close everything. Idempotent.

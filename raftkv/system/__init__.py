@@ -3,6 +3,7 @@
     process.py        starts, watches and ends processes
     logs.py           reads their log files
     daemon_call.py    calls a function that might hang, on a thread that does not keep the process alive
+    shield.py         waits for work that outlasts a cancellation
     log_once.py       limits repeated log messages
     disk.py           durable files, and exceptions for disk errors
     host.py           the IDs of the host and its disks, and the usage of this process

@@ -46,6 +46,7 @@ from raftkv.errors import (
     RequestError,
     Unavailable,
 )
+from raftkv.system.shield import shielded
 
 T = TypeVar("T")
 
@@ -199,7 +200,7 @@ class AsyncLease:
         granting = asyncio.ensure_future(grant(self._home, lease_id, self._ttl, self._timeout))
         granting.add_done_callback(take_error)
         try:
-            ttl = await asyncio.shield(granting)
+            ttl = await shielded(granting)
         except asyncio.CancelledError:
             with contextlib.suppress(Cancelled):  # The client is closed, so the lease expires by itself.
                 self._home.usable().spawn(self._undo(granting, lease_id))

@@ -41,6 +41,7 @@ from raftkv.errors import (
     Unavailable,
     Unreachable,
 )
+from raftkv.system.shield import shielded
 
 NO_ANSWER: Final = "no server answered"
 
@@ -307,7 +308,7 @@ class AsyncQueueMember:
             self._entering = asyncio.ensure_future(self._enter(lease, value))
             self._entering.add_done_callback(take_error)
             try:
-                entered = asyncio.shield(self._entering)
+                entered = shielded(self._entering)
                 place, current = await (entered if lease.is_presumed else lease.while_ours(entered))
             except NotFound:
                 if has_entered:  # The key has ended with the lease, before a renewal could notice this.

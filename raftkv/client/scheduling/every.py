@@ -72,6 +72,7 @@ from raftkv.client.values import RangeResult, TxnResult
 from raftkv.durations import Duration
 from raftkv.errors import Cancelled, ConfigError, LeaseLost, PermissionDenied, RequestError
 from raftkv.pb import rpc_pb2
+from raftkv.system.shield import shielded
 
 OnCrash = Literal["repeat", "skip"]
 """What to do if the process that runs a job dies, or if the job raises an exception."""
@@ -506,7 +507,7 @@ class AsyncSchedule(PeriodicJob, AsyncClosing):
         """The write continues if the job is cancelled meanwhile, at its time limit or at the end of the lease."""
         writing = asyncio.ensure_future(super().write_done(term, known, state, writes))
         writing.add_done_callback(take_error)
-        await asyncio.shield(writing)
+        await shielded(writing)
 
     def _new_lease(self) -> AsyncLease:
         sender = self._client.sender

@@ -22,6 +22,7 @@ from raftkv.client.scheduling.claims import Bid, Claim, Ticket
 from raftkv.client.scheduling.job_store import Notes, StoredJob
 from raftkv.client.scheduling.leading import this_process
 from raftkv.client.sending import Sender, take_error
+from raftkv.system.shield import shielded
 
 AHEAD_MAX: Final = 32
 AHEAD_S: Final = 1.0
@@ -114,7 +115,7 @@ class Worker:
         if self._granting is None or self._granting.done() or self._granting.get_loop().is_closed():
             self._granting = asyncio.ensure_future(retried_while_busy(new_lease))
             self._granting.add_done_callback(take_error)
-        await asyncio.shield(self._granting)
+        await shielded(self._granting)
         if self._has_had_lease:
             self._repeats_from = time.monotonic() + REPORT_S
         self._has_had_lease = True

@@ -24,6 +24,7 @@ from raftkv.lab.drill.verdict import Mark, Round, hashes_in_words, judge
 from raftkv.lab.drill.writer import Writer, background_load
 from raftkv.lab.linearizability import CheckLimits, check
 from raftkv.raft.tie_breaker import VOTERS_TIED
+from raftkv.system.shield import shielded
 
 WARM_OPERATIONS = 50
 WARM_DEADLINE_S = 10.0
@@ -306,7 +307,7 @@ async def finish(work: Coroutine[Any, Any, None]) -> None:
     """Wait until the cleanup has finished, even if the caller is cancelled."""
     running = asyncio.ensure_future(work)
     try:
-        await asyncio.shield(running)
+        await shielded(running)
     except asyncio.CancelledError:
         await running
         raise
@@ -318,7 +319,7 @@ async def in_thread(work: Callable[..., T], *arguments: object) -> T:
     """
     running = asyncio.ensure_future(asyncio.to_thread(work, *arguments))
     try:
-        return await asyncio.shield(running)
+        return await shielded(running)
     except asyncio.CancelledError:
         await asyncio.wait([running])
         if not running.cancelled():

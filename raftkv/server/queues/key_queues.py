@@ -35,6 +35,7 @@ from raftkv.server.services.kv import KvService
 from raftkv.server.services.lease import LeaseService
 from raftkv.server.services.watch import WatchService
 from raftkv.state.auth import Caller
+from raftkv.system.shield import shielded
 
 SESSION_TTL_S: Final = 60
 """TTL in seconds of the lease that a request gets if it names no lease."""
@@ -118,7 +119,7 @@ class KeyQueues:
             # could remain in the queue.
             entering = asyncio.create_task(self._enter(prefix, lease, value, context))
             try:
-                place = await asyncio.shield(entering)
+                place = await shielded(entering)
                 header = await self._turn(prefix, place, deadline, context)
             except BaseException as error:
                 if _might_have_entered(entering):

@@ -6,6 +6,7 @@ import asyncio
 import gc
 import itertools
 import logging
+import socket
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -229,3 +230,19 @@ def test_calls_that_time_out_at_a_hanging_member_leave_no_key():
 
         hasty.put("warm", "", timeout=WAIT_S)
         wait_for(lambda: not kv.count(prefix="k/"), timeout_s=WAIT_S)
+
+
+@pytest.mark.parametrize("kind", [*BLOCKS, "lease"])
+async def test_a_request_that_fails_after_its_caller_was_cancelled_logs_no_traceback(kind, caplog):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        async with raftkv.aio.connect(f"127.0.0.1:{silent.getsockname()[1]}", timeout=0.2) as kv:
+            block = kv.lease(600) if kind == "lease" else BLOCKS[kind](kv, "name")
+            entering = asyncio.ensure_future(block.__aenter__())
+            await asyncio.sleep(0.05)
+
+            entering.cancel()
+            await asyncio.gather(entering, return_exceptions=True)
+            with pytest.raises(raftkv.RequestError):
+                await kv.get("outlasts-the-request", timeout=0.4)
+
+    assert [record.message for record in caplog.records if record.name == "asyncio"] == []
