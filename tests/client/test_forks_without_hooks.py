@@ -23,8 +23,9 @@ for _ in range(30):
 # No thread may wait for the interpreter's lock during such a fork, so no timer may wake the client's thread.
 sys.setswitchinterval(100)
 (loop,) = [one for one in gc.get_objects() if isinstance(one, asyncio.AbstractEventLoop)]
-sleeping, forked = threading.Event(), threading.Event()
-loop.call_soon_threadsafe(lambda: (sleeping.set(), forked.wait()))
+# It sleeps in a system call, like an idle loop. Python 3.14 can crash in the child if a thread has waited for a lock.
+sleeping, (reading, writing) = threading.Event(), os.pipe()
+loop.call_soon_threadsafe(lambda: (sleeping.set(), os.read(reading, 1)))
 sleeping.wait()
 child = ctypes.PyDLL(None).fork()
 if not child:
@@ -34,7 +35,7 @@ if not child:
         kv.increment(name)
     assert not lock.is_held
     sys.exit()
-forked.set()
+os.write(writing, b".")
 kv.put(name + "/mode", "on")
 for _ in range(30):
     kv.increment(name)
