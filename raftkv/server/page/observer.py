@@ -22,6 +22,7 @@ from raftkv.pb import flight_pb2, paths, report_pb2
 from raftkv.raft.types import NodeId
 from raftkv.server import Sources
 from raftkv.server.page.member_calls import Members, NoAnswer
+from raftkv.system.shield import shielded
 from raftkv.version import __version__
 
 FRESH_S: Final = 0.9
@@ -122,8 +123,7 @@ class Observer:
             task = self._looking = asyncio.create_task(self._look(now), name="raftkv-page")
             task.add_done_callback(self._looked)
         # If one page is closed, other pages might still wait for this task, so it must not be cancelled.
-        await asyncio.wait([task])
-        return task.result()
+        return await shielded(task)
 
     def _looked(self, task: asyncio.Task[View]) -> None:
         """Store the result of `_look`. An error reaches the callers of `look` through the task."""

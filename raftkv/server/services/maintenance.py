@@ -27,6 +27,7 @@ from raftkv.server.calls.responses import header, submit_command
 from raftkv.server.services.snapshots import SnapshotStreams, no_room
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.alarms import listed
+from raftkv.system.shield import shielded
 from raftkv.version import ETCD_API_VERSION, __version__, etcd_cluster_version, etcd_storage_version
 
 UNKNOWN_ALARM = "etcdserver: unknown alarm or action"
@@ -130,8 +131,7 @@ class MaintenanceService:
             task = self._defragmenting = asyncio.create_task(self._defragment(), name="raftkv-defragment")
             task.add_done_callback(self._defragmented)
         # A caller that disconnects must not cancel the defragmentation, because other callers might wait for it.
-        await asyncio.wait([task])
-        task.result()
+        await shielded(task)
         return rpc_pb2.DefragmentResponse()
 
     async def _defragment(self) -> None:
