@@ -6,6 +6,7 @@ import asyncio
 import gc
 import itertools
 import logging
+import selectors
 import socket
 import threading
 import uuid
@@ -20,7 +21,7 @@ import raftkv.testing
 from raftkv.client.coordination import leasing
 from raftkv.client.threads.forwarding import finished
 from tests.client.test_direct_line import is_interrupted
-from tests.support import WAIT_S, wait_for
+from tests.support import WAIT_S, eventually, wait_for
 
 BLOCKS = {
     "lock": lambda kv, name: kv.lock(name, ttl=600, timeout=WAIT_S),
@@ -234,11 +235,12 @@ def test_calls_that_time_out_at_a_hanging_member_leave_no_key():
 
 @pytest.mark.parametrize("kind", [*BLOCKS, "lease"])
 async def test_a_request_that_fails_after_its_caller_was_cancelled_logs_no_traceback(kind, caplog):
-    with socket.create_server(("127.0.0.1", 0)) as silent:
+    with socket.create_server(("127.0.0.1", 0)) as silent, selectors.DefaultSelector() as arrivals:
+        arrivals.register(silent, selectors.EVENT_READ)
         async with raftkv.aio.connect(f"127.0.0.1:{silent.getsockname()[1]}", timeout=0.2) as kv:
             block = kv.lease(600) if kind == "lease" else BLOCKS[kind](kv, "name")
             entering = asyncio.ensure_future(block.__aenter__())
-            await asyncio.sleep(0.05)
+            await eventually(lambda: arrivals.select(0))  # The request has opened a connection.
 
             entering.cancel()
             await asyncio.gather(entering, return_exceptions=True)
