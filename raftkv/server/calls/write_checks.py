@@ -8,6 +8,9 @@
 A write waits only if it cannot be accepted yet: its alarm might have been cleared, a compaction is making room, or
 evictions have fallen behind. A fast path may accept a write (`admits`) or fall back to these steps, but never refuses.
 
+The apply thread can change the alarms and the size of the database at any moment. Each decision therefore reads them
+once. With a second look, a write that only had to wait could be refused.
+
 Checks that depend on the store's contents belong to the state machine, because every replica must get the same result.
 """
 
@@ -94,10 +97,11 @@ class WriteChecks:
         Raises:
             DataLoss, ResourceExhausted, Unavailable: see `admit`. Waiting would not help.
         """
+        alarms, is_making_room = self.alarms(), self.is_making_room()
         try:
-            self._check(command)
+            self._check(command, alarms, is_making_room=is_making_room)
         except RequestError:
-            if self.alarms() or self.is_making_room():
+            if alarms or is_making_room:
                 return False
             raise
         if self.space is not None and self.space.is_near():
@@ -116,19 +120,19 @@ class WriteChecks:
             Unavailable: this member's data is wrong, but the others still serve.
         """
         if not self.try_admit(command):
-            await self._wait(node, [command], context)
-            self._check(command)
+            is_making_room = await self._wait(node, [command], context)
+            self._check(command, self.alarms(), is_making_room=is_making_room)
             self._accept(command)
 
     async def admit_later(
         self, node: Node, commands: Sequence[store_pb2.Command], context: Context
     ) -> list[RequestError | None]:
         """Like `admit`, for commands that `try_admit` has not admitted. Returns the error of each; None if admitted."""
-        await self._wait(node, commands, context)
+        is_making_room = await self._wait(node, commands, context)
         errors: list[RequestError | None] = []
         for command in commands:
             try:
-                self._check(command)
+                self._check(command, self.alarms(), is_making_room=is_making_room)
                 self._accept(command)
                 errors.append(None)
             except RequestError as error:
@@ -140,19 +144,19 @@ class WriteChecks:
         if self.space is not None:
             self.space.note_worker()
 
-    def _check(self, command: store_pb2.Command) -> None:
+    def _check(self, command: store_pb2.Command, alarms: Alarms, *, is_making_room: bool) -> None:
         """Raise an error if the state of the store forbids a command.
 
         The leader refuses new data as soon as its database exceeds the limit. It also raises the alarm NOSPACE
         (`space`), which makes the others refuse. An alarm that an operator has raised leaves no reserve.
         """
-        alarms = self.alarms()
-        if not (alarms or self.is_full() or self.is_making_room()):
+        is_above_limit = is_making_room or self.is_full()
+        if not (alarms or is_above_limit):
             return
         kinds = {alarm.kind for alarm in alarms}
         if rpc_pb2.CORRUPT in kinds and not _only_reads(command):
             raise Unavailable(CORRUPT, outcome=Outcome.NOT_APPLIED) if self.is_outvoted() else DataLoss(CORRUPT)
-        lacks_room = rpc_pb2.NOSPACE in kinds or self.is_full() or self.is_making_room()
+        lacks_room = rpc_pb2.NOSPACE in kinds or is_above_limit
         if lacks_room and _adds_data(command):
             has_reserve = all(alarm.by_itself for alarm in alarms) and self.has_reserve()
             if not (has_reserve and _uses_reserve(command)):
@@ -166,8 +170,11 @@ class WriteChecks:
         elif self.space is not None and self.space.is_near() and _may_be_dropped(command):
             self.space.admit_large(command.ByteSize())
 
-    async def _wait(self, node: Node, commands: Sequence[store_pb2.Command], context: Context) -> None:
-        """Wait until the commands might be accepted. Half of the time remains for applying them."""
+    async def _wait(self, node: Node, commands: Sequence[store_pb2.Command], context: Context) -> bool:
+        """Wait until the commands might be accepted, and return whether a compaction is still making room.
+
+        Half of the time remains for applying them.
+        """
         timeout_s = context.timeout_s
         waiting = context.with_timeout(timeout_s / 2)
         if self.space is not None and self.space.is_near():
@@ -178,8 +185,7 @@ class WriteChecks:
             # The alarm might have been cleared by an entry that this node has not applied. Without a quorum, it stays.
             with suppress(Unavailable, DeadlineExceeded):
                 await node.read(lambda _: None, timeout_s=waiting.timeout_s)
-        if self.space is not None:
-            await self.space.wait_for_room(waiting.timeout_s)
+        return self.space is not None and await self.space.wait_for_room(waiting.timeout_s)
 
 
 def is_from_worker(command: store_pb2.Command) -> bool:

@@ -59,6 +59,7 @@ class Store:
     async def _wait(self, *_, **__):
         self.waits += 1
         await self.has_room.wait()
+        return False
 
     async def _submit(self, commands, count, *, timeout_s, **_):
         batch = store_pb2.BatchRequest.FromString(commands).commands

@@ -30,6 +30,7 @@ from raftkv.server.space.keeper import SpaceKeeper
 
 async def wait_for_room(keeper, timeout_s):
     Path("makes-room").unlink(missing_ok=True)
+    return Path("makes-no-room").exists()
 
 Capacity.is_making_room = lambda _: Path("makes-room").exists() or Path("makes-no-room").exists()
 SpaceKeeper.wait_for_room = wait_for_room

@@ -2,6 +2,8 @@
 
 import asyncio
 from contextlib import nullcontext
+from functools import partial
+from itertools import product
 from types import SimpleNamespace
 
 import pytest
@@ -98,3 +100,27 @@ async def test_if_room_comes_too_late_only_what_a_full_store_accepts_passes(
 
     with pytest.raises(ResourceExhausted) if is_refused else nullcontext():
         await limits.admit(None, store_pb2.Command(**{operation: message}), by_nobody(0.01))
+
+
+@pytest.mark.parametrize("is_batch", [False, True], ids=["unary", "batch"])
+async def test_commits_between_any_two_looks_at_the_size_refuse_no_write(monkeypatch, is_batch):
+    monkeypatch.setattr("raftkv.server.space.keeper.ROOM_POLL_INTERVAL_S", 0)
+    keeper, capacity = await measured([], None)
+    put = store_pb2.Command(put={"key": b"a"})
+
+    for looks in product([False, True], repeat=7):
+        capacity.is_making_room = partial(next, iter(looks), False)
+        limits = WriteChecks(request_bytes_max=99, txn_ops_max=9, space=keeper, is_making_room=capacity.is_making_room)
+
+        if is_batch:
+            assert await limits.admit_later(None, [put, put], by_nobody(60)) == [None, None], looks
+        else:
+            await limits.admit(None, put, by_nobody(60))
+
+
+def test_a_write_is_not_refused_for_an_alarm_that_ends_during_its_check():
+    looks = iter([(SimpleNamespace(kind=rpc_pb2.NOSPACE, by_itself=True),)])
+    limits = WriteChecks(request_bytes_max=99, txn_ops_max=9, alarms=partial(next, looks, ()))
+    put = store_pb2.Command(put={"key": b"a"})
+
+    assert [limits.try_admit(put), limits.try_admit(put)] == [False, True]
