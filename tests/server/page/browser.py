@@ -133,6 +133,11 @@ class Browser:
         """
         return [entry["message"] for entry in self._call("se/log", {"type": "browser"}) if entry["level"] == "SEVERE"]
 
+    def reset(self) -> None:
+        """Leave the page, and then forget its complaints. An open page keeps dialling a node that has ended."""
+        self.go("about:blank")
+        self.complaints()
+
     def _devtools(self, command: str, **parameters: Any) -> Any:
         return self._call("goog/cdp/execute", {"cmd": command, "params": parameters})
 

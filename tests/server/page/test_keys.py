@@ -29,7 +29,7 @@ def visit(kv, browser):
         browser.go("about:blank")
         browser.go(f"http://{kv.endpoints[0]}/#keys?{query}")
 
-    browser.complaints()
+    browser.reset()
     yield visit
     browser.resize(1280, 900)
     assert browser.complaints() == []

@@ -43,6 +43,7 @@ def page_of(cluster: LocalCluster, name: str) -> str:
 def test_the_page_shows_the_leader_and_escapes_stored_text(
     cluster: LocalCluster, browser: Browser, kv: raftkv.Client
 ) -> None:
+    browser.reset()
     for key, value in HOSTILE.items():
         kv.put(key, value)
 
