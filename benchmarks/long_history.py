@@ -1,8 +1,9 @@
 """The start and the regular comparison of a node with a long history, for `benchmarks.growth --versions`.
 
 One node of each system is filled by transactions of a hundred puts. The last release fills raftkv's directory and is
-measured on it first, so the first start of this checkout is that of an upgrade. The *worst moment* is a kill after a
-sixteenth of the history was written and compacted, and before raftkv has renewed its start cache.
+measured on it first. This checkout then starts there without a cache. The *worst moment* is a kill after a
+sixteenth of the history and up to twelve more minutes of writes, and a compaction of a sixteenth, before raftkv has renewed
+its start cache.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from benchmarks.loads.stores import key_of
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import paths
 from raftkv.pb import rpc_pb2 as rpc
+from raftkv.server.background.start_cache import TURN_S
 from raftkv.state.machine import StoreLimits
 from raftkv.state.mvcc.cache_renewal import CHANGED_SHARE
 from raftkv.state.mvcc.start_cache import CACHE_FILE
@@ -44,6 +46,8 @@ DEADLINE_S: Final = 900.0
 COMMIT_S: Final = 1.5
 CHECK_DATA: Final = "/raftkv.peer.Peer/CheckData"
 PUTS_PER_S: Final = 300
+LATE_PUTS: Final = int(PUTS_PER_S * (1 + 3) * TURN_S)
+"""The puts while one of three members waits for its turn to renew the cache."""
 RENEWED: Final = "start.cache is renewed"
 
 
@@ -143,8 +147,8 @@ class Node:
     def age(self) -> None:
         """Write and compact as much as raftkv's cache can lack."""
         txns = self._shape.versions // TXN_PUTS
-        self.write(range(txns, txns + int(0.99 * CHANGED_SHARE * txns)))
-        oldest = max(1, int(0.99 * CHANGED_SHARE * txns))
+        oldest = max(1, int(CHANGED_SHARE * txns))
+        self.write(range(txns, txns + oldest + min(oldest, LATE_PUTS // TXN_PUTS)))
         self.call(paths.COMPACT, rpc.CompactionRequest(revision=oldest, physical=True).SerializeToString())
         time.sleep(COMMIT_S)
 
@@ -238,6 +242,7 @@ def _first_start(node: Node, shape: Shape) -> Iterator[tuple[str, dict[str, floa
 def _checkout(directory: Path, shape: Shape) -> Iterator[tuple[str, dict[str, float]]]:
     with _node_in(directory / "raftkv", shape) as node:
         node.use(COMMANDS["raftkv"])
+        node.delete_cache()
         yield from _first_start(node, shape)
         yield from _measure(node, shape, CHECK_DATA)
         yield "HashKV", node.hash(paths.HASH_KV)

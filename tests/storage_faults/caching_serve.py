@@ -39,5 +39,6 @@ def _has_most_records(state: Path) -> bool:
 if __name__ == "__main__":
     StoreLimits.__init__.__kwdefaults__["cache_records_min"] = RECORDS_MIN
     start_cache.POLL_INTERVAL_S, start_cache.PAUSE_FACTOR, start_cache.SPARE_BYTES = 0.2, 1, 1 << 20  # type: ignore[misc]
+    start_cache.TURN_S, start_cache.OPENING_SHARE = 0.5, 1.0  # type: ignore[misc]
     sys.argv[1:1] = ["serve"]
     main()

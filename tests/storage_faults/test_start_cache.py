@@ -66,6 +66,16 @@ def test_a_full_disk_drops_the_cache_first(tmp_path: Path, is_running: bool) -> 
                 assert client.put("still", "writable").revision
 
 
+def test_a_deleted_cache_returns_without_a_write(tmp_path: Path) -> None:
+    with alone(tmp_path) as cluster:
+        cache = cluster.data_path(cluster.up()) / "state" / CACHE_FILE
+        fill_until_cached(cluster)
+
+        cache.unlink()
+
+        wait_for(cache.exists, "the cache is back")
+
+
 @pytest.mark.parametrize("fault", ["write:error=ENOSPC:when=1", "fsync:signal=KILL:when=2"])
 def test_a_failed_renewal_costs_only_the_cache(tmp_path: Path, fault: str) -> None:
     require_strace()

@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import os
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -16,7 +18,9 @@ from typing import Final
 from raftkv.errors import CorruptionError, RequestError, StorageError
 from raftkv.node import Node
 from raftkv.node.health.watchdogs import DiskSpace, free_bytes
+from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import StateMachine
+from raftkv.state.mvcc.cache_renewal import Need
 from raftkv.state.mvcc.environment import CopyAbortedError
 from raftkv.state.mvcc.start_cache import CACHE_FILE, DRAFT_FILE, discard
 
@@ -24,9 +28,13 @@ log = logging.getLogger("raftkv.server")
 
 POLL_INTERVAL_S: Final = 5.0
 DISK_POLL_INTERVAL_S: Final = 1.0
-PAUSE_FACTOR: Final = 30
-PAUSE_MAX_S: Final = 600.0
-"""After a renewal, the next one waits `PAUSE_FACTOR` times as long as it took, but at most this long."""
+TURN_S: Final = 180.0
+"""The members take turns of this length. A cache must also be outdated for this long, so that a burst can end."""
+OPENING_SHARE: Final = 1 / 6
+"""A renewal begins in this first part of a turn, which must be longer than `POLL_INTERVAL_S`."""
+PAUSE_FACTOR: Final = 100
+"""The pause after a renewal is this many times its CPU time. Renewals therefore take 1 % of a core at any size."""
+FAILURE_PAUSE_S: Final = 600.0
 SPARE_BYTES: Final = 320 << 20
 """Free space that the cache leaves for the log, besides that for a copy of the database."""
 INDEX_COPIES: Final = 2
@@ -42,6 +50,40 @@ def discard_if_short(state: Path, wanted_bytes: int = SPARE_BYTES) -> None:
             log.info("%s is deleted, because the disk has too little free space", state / CACHE_FILE)
 
 
+class RenewalPace:
+    """Decides when a member renews its cache.
+
+    All members apply the same writes, so their caches are outdated at the same moment. They take turns by the wall
+    clock, which needs no message. A wrong clock can only make two renewals overlap.
+    """
+
+    def __init__(self) -> None:
+        self._needed_since = math.inf
+        self._missing_since = math.inf
+        self._paused_until = -math.inf
+
+    def may_begin(self, need: Need | None, *, rank: int, member_count: int, now_s: float, wall_s: float) -> bool:
+        """Call this at each poll. `rank` is the number of members with a lower ID."""
+        if need is None:
+            self._needed_since = self._missing_since = math.inf
+            return False
+        self._needed_since = min(self._needed_since, now_s)
+        if need is Need.MISSING:
+            self._missing_since = min(self._missing_since, now_s)
+        if now_s < self._paused_until:
+            return False
+        if self._paused_until <= self._missing_since <= now_s:
+            # A missing cache does not wait for a whole round, unless the last one has not even outlasted its pause.
+            return now_s >= self._missing_since + rank * OPENING_SHARE * TURN_S
+        has_turn = (wall_s / TURN_S - rank) % member_count < OPENING_SHARE
+        return has_turn and now_s >= self._needed_since + TURN_S
+
+    def ended(self, *, now_s: float, cpu_s: float) -> None:
+        """Record a renewal, even one that has failed."""
+        self._needed_since = self._missing_since = math.inf
+        self._paused_until = now_s + PAUSE_FACTOR * cpu_s
+
+
 class CacheKeeper:
     """`free_bytes_min` is the free space at which the disk counts as full."""
 
@@ -52,6 +94,7 @@ class CacheKeeper:
         self._free_bytes_min = free_bytes_min
         self._path = machine.start_cache.path
         self._has_had_cache = self._path.exists()
+        self._pace = RenewalPace()
 
     @property
     def _reserve_bytes(self) -> int:
@@ -68,32 +111,50 @@ class CacheKeeper:
     async def keep_current(self) -> None:
         while True:
             await asyncio.sleep(POLL_INTERVAL_S)
-            has_room = (self._space.free_bytes or 0) >= self._reserve_bytes + INDEX_COPIES * self._machine.index_bytes
-            if has_room and self._machine.start_cache.might_be_due:
-                await asyncio.sleep(await self._renew())
+            try:
+                renew = await self._prepare()
+            except RequestError as error:
+                log.debug("%s cannot be renewed now: %s", self._path, error)
+                continue
+            if renew is not None:
+                await self._renew(renew)
 
-    async def _renew(self) -> float:
-        """Renew the cache if that is due, and return the pause before the next attempt."""
+    async def _prepare(self) -> Callable[[], None] | None:
+        """Return the function that renews the cache, if it is time for that. Raises RequestError."""
+        need = None
+        has_room = (self._space.free_bytes or 0) >= self._reserve_bytes + INDEX_COPIES * self._machine.index_bytes
+        if has_room and self._machine.start_cache.might_be_due:
+            need = await self._node.read_local(lambda machine: machine.start_cache.need(), timeout_s=math.inf)
+        raft = self._node.raft
+        members = sorted({raft.node_id, *raft.membership.members})
+        rank = members.index(raft.node_id)
+        now_s, wall_s = asyncio.get_running_loop().time(), wall_clock_ms() / 1000
+        if not self._pace.may_begin(need, rank=rank, member_count=len(members), now_s=now_s, wall_s=wall_s):
+            return None
+        return await self._node.read_local(StateMachine.prepare_start_cache, timeout_s=math.inf)
+
+    async def _renew(self, renew: Callable[[], None]) -> None:
         now = asyncio.get_running_loop().time
-        try:
-            renew = await self._node.read_local(StateMachine.prepare_start_cache, timeout_s=math.inf)
-        except RequestError as error:
-            log.debug("%s cannot be renewed now: %s", self._path, error)
-            return 0.0
-        if renew is None:
-            return 0.0
-        began = now()
+        began, children_s = now(), _children_cpu_s()
         self._has_had_cache = True
+        pause_s = 0.0
         try:
             await asyncio.to_thread(renew)
         except CopyAbortedError:
             log.debug("%s is not renewed, because the database must grow or be closed", self._path)
-            return 0.0
         except CorruptionError as error:
             log.critical("%s; the next comparison of the members raises the alarm CORRUPT", error)
-            return PAUSE_MAX_S
+            pause_s = FAILURE_PAUSE_S
         except StorageError as error:
             log.warning("%s is not renewed, so the next start can take longer: %s", self._path, error)
-            return PAUSE_MAX_S
-        log.info("%s is renewed, in %.1f s", self._path, now() - began)
-        return min(PAUSE_MAX_S, PAUSE_FACTOR * (now() - began))
+            pause_s = FAILURE_PAUSE_S
+        else:
+            log.info("%s is renewed, in %.1f s", self._path, now() - began)
+        # If SIGCHLD is ignored, the kernel does not count the child's time.
+        self._pace.ended(now_s=now(), cpu_s=_children_cpu_s() - children_s or now() - began)
+        await asyncio.sleep(pause_s)
+
+
+def _children_cpu_s() -> float:
+    times = os.times()
+    return times.children_user + times.children_system

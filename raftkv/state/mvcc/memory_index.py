@@ -85,7 +85,7 @@ class MemoryIndex:
         It is empty, unless `fill` writes a copy of another index to the path that it is given.
         """
         self.uncached_count = 0
-        """The work that a start would have although there is a `start_cache`, in records (`cache_renewal`)."""
+        """Records that the `start_cache` lacked when this index was built; 0 after a renewal (`cache_renewal`)."""
         self._txn: lmdb.Transaction[bytes] | None = None
         self._data_bytes = data_bytes
         self._is_tight = bool(address_space_bytes())

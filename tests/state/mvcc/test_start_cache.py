@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.errors import CorruptionError, StorageError
-from raftkv.state.mvcc.cache_renewal import CacheRenewal
+from raftkv.state.mvcc.cache_renewal import CacheRenewal, Need
 from raftkv.state.mvcc.environment import DATA_FILE, CopyAbortedError
 from raftkv.state.mvcc.hashing import check_committed
 from raftkv.state.mvcc.indexing import check_and_index
@@ -268,6 +268,42 @@ def test_the_cache_is_due_after_many_writes_and_after_a_compaction(store, state)
     assert not cache.is_due()
     compact(store, 301)
     assert cache.is_due()
+
+
+def test_a_cache_is_missing_after_a_start_without_it_and_after_its_deletion(state) -> None:
+    (state / CACHE_FILE).unlink()
+    with closing(open_store(state)) as store:
+        cache = CacheRenewal(store, records_min=100)
+        assert cache.need() is Need.MISSING
+        cache.prepare()()
+        assert cache.need() is None
+        write(store, random.Random(3), 300)
+        assert cache.need() is Need.OUTDATED
+
+        (state / CACHE_FILE).unlink()
+
+        assert cache.need() is Need.MISSING
+
+
+@pytest.mark.parametrize(("revision", "need"), [(300, Need.OUTDATED), (1_300, Need.MISSING)])
+def test_only_a_large_compaction_hurries_the_renewal(store, revision, need) -> None:
+    cache = CacheRenewal(store, records_min=100)
+    cache.prepare()()
+
+    compact(store, revision)
+
+    assert cache.need() is need
+
+
+def test_a_burst_that_makes_a_store_large_does_not_hurry_its_first_cache(state) -> None:
+    (state / CACHE_FILE).unlink()
+    with closing(open_store(state)) as store:
+        cache = CacheRenewal(store, records_min=2_600)
+        assert cache.need() is None
+
+        write(store, random.Random(3), 100)
+
+        assert cache.need() is Need.OUTDATED
 
 
 def test_a_small_store_loses_its_cache(store, state) -> None:

@@ -1,0 +1,56 @@
+"""When members renew their start caches, with the shipped constants and a simulated clock."""
+
+from itertools import pairwise
+
+import pytest
+
+from raftkv.server.background.start_cache import POLL_INTERVAL_S, RenewalPace
+from raftkv.state.mvcc.cache_renewal import Need
+
+DAY_S = 86_400
+
+
+def renewals(need=Need.OUTDATED, *, rank=0, member_count=3, cpu_s=1.0, since_s=0, until_s=DAY_S / 8):
+    """Return when a member begins renewals, if it has `need` at all times from `since_s` on."""
+    pace, now_s, begun = RenewalPace(), 0.0, []
+    while now_s < until_s:
+        now_s += POLL_INTERVAL_S
+        current = need if now_s >= since_s else None
+        if pace.may_begin(current, rank=rank, member_count=member_count, now_s=now_s, wall_s=1.8e9 + now_s):
+            begun.append(now_s)
+            now_s += cpu_s
+            pace.ended(now_s=now_s, cpu_s=cpu_s)
+    return begun
+
+
+@pytest.mark.parametrize("count", [2, 3, 5, 7])
+@pytest.mark.parametrize("need", Need)
+def test_members_repeat_their_renewals_minutes_apart(need, count):
+    members = [renewals(need, rank=rank, member_count=count, cpu_s=1 + 7 * rank)[1:] for rank in range(count)]
+
+    moments = sorted(moment for member in members for moment in member)
+
+    assert all(members)
+    assert min(later - earlier for earlier, later in pairwise(moments)) >= 150
+
+
+def test_a_renewal_follows_three_to_twelve_minutes_after_a_burst_has_begun():
+    delays = [renewals(since_s=since_s, until_s=3_000)[0] - since_s for since_s in range(1_000, 1_600, 7)]
+
+    assert 180 <= min(delays) <= max(delays) <= 720
+
+
+@pytest.mark.parametrize("need", Need)
+@pytest.mark.parametrize("cpu_s", [0.5, 20, 300])
+def test_renewals_of_any_size_take_a_hundredth_of_a_core(need, cpu_s):
+    begun = renewals(need, cpu_s=cpu_s, until_s=DAY_S)
+
+    assert cpu_s * (len(begun) - 1) <= 0.01 * (begun[-1] - begun[0]) > 0
+
+
+def test_missing_caches_are_written_soon_and_one_after_another():
+    assert [renewals(Need.MISSING, rank=rank)[0] for rank in range(3)] == [5, 35, 65]
+
+
+def test_a_current_cache_is_not_renewed():
+    assert not renewals(None)
