@@ -294,6 +294,7 @@ def test_too_many_watches_of_one_connection_are_refused_with_the_limit(servers: 
 
 
 @pytest.mark.long
+@pytest.mark.real_starts
 def test_events_for_a_watch_client_that_never_reads_are_limited_in_memory(servers: Servers) -> None:
     server = servers.start().ready()
     api, idle = Api(server.endpoint), Api(server.endpoint)
