@@ -49,6 +49,7 @@ class Http2Client:
 
     def first_status(self, request: tuple[str, str], *headers: tuple[str, str]) -> int:
         """The HTTP status in response to the headers of a plain request, whose body is not sent."""
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # Or the headers wait 40 ms for an ACK.
         method, path = request
         fields = [(":method", method), (":scheme", "http"), (":path", path), (":authority", self._authority)]
         self.h2.send_headers(self.h2.get_next_available_stream_id(), [*fields, *headers])
