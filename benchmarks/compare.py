@@ -1,6 +1,7 @@
 """Compare this build with the last release, and name each figure that is worse or undecided.
 
-Both get today's benchmarks, in pairs of runs. The release runs with its own client.
+Both get today's benchmarks, in pairs of runs. The release runs with its own client. With --series, the pairs are
+those that `make figures ARGS=--series` has saved, and only the missing ones are measured.
 """
 
 from __future__ import annotations
@@ -10,12 +11,15 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import product
 from typing import Final
 
 import click
 
 from benchmarks.failover.faults import FAULTS
-from benchmarks.figures.parts import ZONES, NoResult, check_host, each, run
+from benchmarks.figures import parts as manual
+from benchmarks.figures.parts import OTHER_HICCUPS, REPEATS, ZONES, NoResult, check_host, each, run
+from benchmarks.figures.series import SIDES, Series, current_series, sides_in_turn, without_other_systems
 from benchmarks.figures.tables import FLEET, FLEET_TIMES, STEADY, Json, spread
 from benchmarks.harness.release import LAST_RELEASE, release_environment
 from benchmarks.harness.runner import Result, benchmark, option
@@ -25,9 +29,8 @@ from benchmarks.hiccups.rows import ROWS
 from benchmarks.soak.report import TITLES
 from benchmarks.work.profiled_node import TOTALS
 
-SIDES: Final = ("raftkv", "release")
 PAIRS_MAX: Final = 15
-RUN_S_MAX: Final = 900.0
+RUN_S_MAX: Final = 1400.0
 RATE: Final = "per second"
 """More is better for the figures whose title ends with this, and less for all others."""
 ERRORS: Final = {"failed": "failed calls", "ended": "ended waiters", "in_flight": "calls in flight"}
@@ -48,6 +51,8 @@ JOBS: Final = {
 }
 
 Samples = Iterator[tuple[str, float | None]]
+Source = Series | Mapping[str, str]
+"""A series, or the release's environment for new runs."""
 
 
 def _hiccups(result: Json) -> Samples:
@@ -65,16 +70,20 @@ def _fleet(result: Json) -> Samples:
 
 
 def _outages(result: Json) -> Samples:
-    return ((f"{FAULTS[one['fault']].title}: ms", one["outage_ms"]) for one in result["rounds"])
+    ours = (one for one in result["rounds"] if one.get("system") != "etcd")
+    return ((f"{FAULTS[one['fault']].title}: ms", one["outage_ms"]) for one in ours)
 
 
 def _steady(result: Json) -> Samples:
-    for rate, row in result["rows"].items():
-        yield from ((f"{rate.partition(':')[0]} a second: {title}", row[name]) for name, title in STEADY.items())
+    for label, row in result["rows"].items():
+        rate, _, system = label.partition(": ")
+        if system == "raftkv":
+            yield from ((f"{rate} a second: {title}", row[name]) for name, title in STEADY.items())
 
 
 def _workers(result: Json) -> Samples:
     (rows,) = result["processes"].values()
+    rows = {call: row for call, row in rows.items() if not call.endswith("(Redis)")}
     titles = {"per_s": f"calls {RATE}", "p99_ms": "p99 in ms", "client_us": "client, µs"}
     return ((f"{call}: {titles[name]}", row[name]) for call, row in rows.items() for name in titles if name in row)
 
@@ -99,6 +108,8 @@ class Part:
     Attributes:
         pairs: of runs before the first verdict, in the full and in the short comparison.
         has_columns: one run measures both sides.
+        shared: the parts of the manual that replace it in a series.
+        rest: the arguments for what those leave out.
     """
 
     read: Callable[[Json], Samples]
@@ -107,9 +118,20 @@ class Part:
     short: str
     pairs: tuple[int, int] = (5, 3)
     has_columns: bool = False
+    shared: tuple[str, ...] = ()
+    rest: str = ""
 
     def command(self, *, is_short: bool) -> str:
         return f"benchmarks.{self.common} {self.short if is_short else self.full}".strip()
+
+    def series_commands(self, number: int) -> list[str]:
+        """Return the commands of a pair in a series. Those beyond the manual's runs need no other system."""
+        commands = [manual.PARTS[name].command(is_quick=False) for name in self.shared]
+        if number > REPEATS:
+            commands = list(map(without_other_systems, commands))
+        if self.rest:
+            commands.append(f"benchmarks.{self.common} {self.rest}")
+        return commands or [self.command(is_short=False)]
 
 
 PARTS: Final = {
@@ -120,6 +142,7 @@ PARTS: Final = {
         "--scenario=failover --clients=200 --history=50000",
         pairs=(3, 3),
         has_columns=True,
+        shared=("fleet", "fleet-faults"),
     ),
     "hiccups": Part(
         _hiccups,
@@ -128,27 +151,41 @@ PARTS: Final = {
         each("--row", "pause-leader pause-two disk-follower disk-all gap-all restart"),
         pairs=(2, 1),
         has_columns=True,
+        shared=("hiccups",),
+        rest=OTHER_HICCUPS,
     ),
     "outages": Part(
         _outages,
         "failover --brief --load=idle --rounds=1 " + each("--fault", "kill sigstop cut-peers"),
         each("--fault", "sigterm disk-stall"),
         "",
+        shared=("outages",),
     ),
     "work": Part(
         _work, "work", "--requests=10", "--requests=10 " + each("--kind", "get compare-and-put"), pairs=(3, 3)
     ),
-    "steady": Part(_steady, "ordinary.steady --repeats=1", "--seconds=3", "--seconds=2"),
-    "zones": Part(_steady, f"{ZONES}=20", "--seconds=3", "--seconds=2"),
+    "steady": Part(_steady, "ordinary.steady --repeats=1", "--seconds=3", "--seconds=2", shared=("steady",)),
+    "zones": Part(_steady, f"{ZONES}=20", "--seconds=3", "--seconds=2", shared=("zones",)),
     "workers": Part(
-        _workers, "ordinary.workers --repeats=1", "--seconds=1.5", "--seconds=1 " + each("--call", "get put lock")
+        _workers,
+        "ordinary.workers --repeats=1",
+        "--seconds=1.5",
+        "--seconds=1 " + each("--call", "get put lock"),
+        shared=("workers",),
     ),
-    "jobs": Part(_jobs, f"job_queue {each('--many', 'backlog idle lock')}", "--seconds=2", "--seconds=1"),
+    "jobs": Part(
+        _jobs,
+        f"job_queue {each('--many', 'backlog idle lock')}",
+        "--seconds=2",
+        "--seconds=1",
+        shared=("many-workers",),
+    ),
     "sustained": Part(
         _sustained,
         "soak --operation=put",
         "--minutes=0.4 --every=3 --compact-every=6",
         "--minutes=0.2 --every=2 --compact-every=3 --keys=20000",
+        shared=("sustained",),
     ),
 }
 
@@ -190,14 +227,18 @@ def _by_side(result: Json) -> dict[str, Json]:
     return {side: result | {"cells": [cell for cell in result["cells"] if cell["system"] == side]} for side in SIDES}
 
 
-def _run_pair(name: str, number: int, release: Mapping[str, str], *, is_short: bool) -> tuple[Json, list[str]]:
+def _run_pair(name: str, number: int, source: Source, *, is_short: bool) -> tuple[Json, list[str]]:
     """Return each side's value by title, and the failures. A check that the release fails is none."""
     part, failures = PARTS[name], []
     values: dict[str, dict[str, float | None]] = defaultdict(dict)
-    for side in SIDES[:1] if part.has_columns else SIDES[:: 1 if number % 2 else -1]:
+    commands = part.series_commands(number) if isinstance(source, Series) else [part.command(is_short=is_short)]
+    for command, side in product(commands, SIDES[:1] if part.has_columns else sides_in_turn(number)):
         label = f"{name}, run {number} of {side}"
         try:
-            result = run(part.command(is_short=is_short), RUN_S_MAX, release if side == "release" else None)
+            if isinstance(source, Series):
+                result = source.run(command, number, RUN_S_MAX, is_pair=not part.has_columns, side=side)
+            else:
+                result = run(command, RUN_S_MAX, source if side == "release" else None)
         except NoResult as error:
             failures.append(f"{label}: {error}")
             continue
@@ -212,14 +253,12 @@ def _run_pair(name: str, number: int, release: Mapping[str, str], *, is_short: b
     return values, failures
 
 
-def measure(
-    name: str, release: Mapping[str, str], runs: int | None, *, is_short: bool
-) -> tuple[list[Figure], list[str]]:
+def measure(name: str, source: Source, runs: int | None, *, is_short: bool) -> tuple[list[Figure], list[str]]:
     """Return the figures of a part, and its failures. Without `runs`, the full comparison repeats undecided parts."""
     figures: dict[str, Figure] = {}
     failures, least = [], runs or PARTS[name].pairs[is_short]
     for number in range(1, (least if runs or is_short else PAIRS_MAX) + 1):
-        values, failed = _run_pair(name, number, release, is_short=is_short)
+        values, failed = _run_pair(name, number, source, is_short=is_short)
         failures += failed
         for title, sides in values.items():
             figure = figures.setdefault(title, Figure(title))
@@ -254,26 +293,29 @@ def report(figures: Sequence[Figure], failures: Sequence[str]) -> Result:
 @click.argument("names", nargs=-1, type=click.Choice(list(PARTS)))
 @option("--short", "is_short", is_flag=True, help="Use fewer rows and three short pairs. Much stays undecided.")
 @option("--runs", type=click.IntRange(1), help=f"Pairs of runs of each part.  [default: as needed, up to {PAIRS_MAX}]")
-def main(names: Sequence[str], is_short: bool, runs: int | None) -> Result:
+@option("--series", "is_series", is_flag=True, help="Resume the runs that are shared with `figures --series`.")
+def main(names: Sequence[str], is_short: bool, runs: int | None, is_series: bool) -> Result:
     """Compare this build with the last release, in all parts or in the named ones. The host should be quiet.
 
     Each figure gets the ratio of its costs, with an interval. It is worse if the interval lies above 1, the same if the
     interval ends below 1.2, and otherwise undecided. A worse figure makes the exit status 1. Chance does this to one or
-    two figures in a hundred, so repeat its part.
+    two figures in a hundred, so repeat its part, without --series.
 
     \b
     python -m benchmarks.compare
     python -m benchmarks.compare --short
     python -m benchmarks.compare workers steady --runs 20
     """  # noqa: D301 - click reads the \b
+    if is_short and is_series:
+        raise click.UsageError("a series has the full sizes: use either --short or --series")
     names = list(dict.fromkeys(names or PARTS))
-    check_host([name for name in names if name != "workers"])  # Here, the workers need no Redis.
+    check_host([name for name in names if is_series or name != "workers"])  # Only the manual needs Redis.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.default_int_handler)
     began, figures, failures = time.monotonic(), [], []
-    with release_environment() as release:
+    with current_series() if is_series else release_environment() as source:
         for name in names:
-            found, failed = measure(name, release, runs, is_short=is_short)
+            found, failed = measure(name, source, runs, is_short=is_short)
             note("\n".join([f"=== {name}, after {time.monotonic() - began:.0f} s", *report(found, failed).lines]))
             figures += found
             failures += failed

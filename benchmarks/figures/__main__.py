@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import json
+import math
 import signal
 import time
 from collections.abc import Sequence
+from contextlib import nullcontext
 from pathlib import Path
 
 import click
 
 from benchmarks.figures import pages
-from benchmarks.figures.parts import DEFAULT_PARTS, PARTS, REPEATS, STOP_S, NoResult, check_host, run
+from benchmarks.figures.parts import DEFAULT_PARTS, PAIRED_PARTS, PARTS, REPEATS, STOP_S, NoResult, check_host, run
+from benchmarks.figures.series import Series, current_series
 from benchmarks.harness.runner import RESULTS, option, setting_of
 from benchmarks.harness.systems import note
 from raftkv.cli.options import FiniteRange
@@ -19,7 +22,9 @@ from raftkv.cli.options import FiniteRange
 ROOT = Path(__file__).parents[2]
 
 
-def measure(names: Sequence[str], results: Path, limit_s: float, repeats: int, *, is_quick: bool) -> dict[str, str]:
+def measure(
+    names: Sequence[str], results: Path, limit_s: float, repeats: int, *, is_quick: bool, series: Series | None = None
+) -> dict[str, str]:
     """Run the parts one after the other, and save their runs. Returns the reason for each part that has failed."""
     began, failures = time.monotonic(), {}
     check_host(names)
@@ -31,8 +36,12 @@ def measure(names: Sequence[str], results: Path, limit_s: float, repeats: int, *
             left_s = repeats * sum(PARTS[later].seconds for later in names[number:]) - repeat * part.seconds
             ahead = "" if is_quick else f", about {left_s} s to go"
             note(f"=== {name} {repeat + 1}/{repeats}, after {used_s:.0f} s{ahead}: python -m {command}")
+            run_s = min(2 * part.seconds + 60, limit_s - used_s - STOP_S)
             try:
-                runs.append(setting | run(command, min(2 * part.seconds + 60, limit_s - used_s - STOP_S)))
+                if series is None:
+                    runs.append(setting | run(command, run_s))
+                else:
+                    runs.append(setting | series.run(command, repeat + 1, run_s, is_pair=name in PAIRED_PARTS))
             except NoResult as error:
                 failures[name] = str(error)
                 note(f"=== {name} has failed: {error}")
@@ -48,13 +57,21 @@ def measure(names: Sequence[str], results: Path, limit_s: float, repeats: int, *
 @click.argument("names", nargs=-1, type=click.Choice(list(PARTS)), metavar="[PART]...")
 @option("--quick", "is_quick", is_flag=True, help="Try tiny sizes, and write copies of the pages beside the results.")
 @option("--render", "only_renders", is_flag=True, help="Measure nothing, and write the pages from the saved results.")
-@option("--minutes", type=FiniteRange(1), default=60, help="Time limit. Parts that do not fit into it fail.")
+@option("--series", "is_series", is_flag=True, help="Resume the runs that are shared with `compare --series`.")
+@option("--minutes", type=FiniteRange(1), help="Time limit, after which parts fail.  [default: 60, none with --series]")
 @option("--repeats", type=click.IntRange(1), help=f"Runs of each part.  [default: {REPEATS}, or 1 with --quick]")
-def main(names: Sequence[str], is_quick: bool, only_renders: bool, minutes: float, repeats: int | None) -> None:
+def main(
+    names: Sequence[str],
+    is_quick: bool,
+    only_renders: bool,
+    is_series: bool,
+    minutes: float | None,
+    repeats: int | None,
+) -> None:
     """Measure the figures of the manual, or only some parts, and write them into README.md and docs/.
 
-    The parts `lasting`, `fleet` and `fleet-faults` run only if named. The host should be quiet. After a failed part,
-    the others still run, and the exit status is 1.
+    The parts `lasting`, `fleet` and `fleet-faults` run only if named, or with --series. The host should be quiet. After
+    a failed part, the others still run, and the exit status is 1.
     """
     if names and only_renders:
         raise click.UsageError("--render writes all saved results: name no part")
@@ -63,15 +80,18 @@ def main(names: Sequence[str], is_quick: bool, only_renders: bool, minutes: floa
     results = RESULTS / ("figures-quick" if is_quick else "figures")
     results.mkdir(parents=True, exist_ok=True)
     repeats = repeats or (1 if is_quick else REPEATS)
-    failures = (
-        {} if only_renders else measure(names or DEFAULT_PARTS, results, 60 * minutes, repeats, is_quick=is_quick)
-    )
+    names = names or (list(PARTS) if is_series else DEFAULT_PARTS)
+    minutes = minutes or (math.inf if is_series else 60)
+    failures = {}
+    if not only_renders:
+        with current_series() if is_series else nullcontext() as series:
+            failures = measure(names, results, 60 * minutes, repeats, is_quick=is_quick, series=series)
     if saved := pages.saved_results(results):
         for page in pages.write(saved, ROOT, results if is_quick else ROOT):
             note(f"wrote {page}")
     if failures:
         reasons = "".join(f"\n  {name}: {reason}" for name, reason in failures.items())
-        again = " ".join(["--quick"] * is_quick + list(failures))
+        again = " ".join(["--quick"] * is_quick + ["--series"] * is_series + list(failures))
         raise click.ClickException(f"parts have failed:{reasons}\nTo repeat them: make figures ARGS='{again}'")
     if not saved:
         raise click.ClickException(f"there are no results in {results}: run `make figures` first")

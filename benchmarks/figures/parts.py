@@ -49,13 +49,15 @@ def each(flag: str, values: str) -> str:
 ZONES: Final = "ordinary.steady --rates=200 --repeats=1 --round-trip-ms"
 _FAULTS: Final = each("--fault", "kill sigstop sigterm disk-stall cut-peers")
 _LASTING: Final = "narrow-link hanging-disk"
-_HICCUPS: Final = each("--row", "pause-leader pause-two disk-follower disk-leader disk-all gap-all move-leader restart")
+_SHOWN_HICCUPS: Final = "pause-leader pause-two disk-follower disk-leader disk-all gap-all move-leader restart"
+_HICCUPS: Final = each("--row", _SHOWN_HICCUPS)
+OTHER_HICCUPS: Final = " ".join(f"--row={name}" for name in hiccups.ROWS if name not in _SHOWN_HICCUPS.split())
 _FLEET_FAULTS: Final = each("--scenario", "history password rolling all-killed idle")
 _SMALL_FLEET: Final = "--clients=10 --history=1000"
 _CALLS: Final = each("--call", "range-100 compare-and-put txn-100-puts txn-read-only lease-renewal")
 
 PARTS: Final = {
-    "fleet": Part(120, f"fleet {each('--column', 'raftkv etcd')} --scenario=failover", "", _SMALL_FLEET),
+    "fleet": Part(180, f"fleet {each('--column', 'raftkv release etcd')} --scenario=failover", "", _SMALL_FLEET),
     "outages": Part(55, f"failover --against=etcd --brief --load=idle {_FAULTS} --rounds=1", "", ""),
     "hiccups": Part(150, f"hiccups {each('--column', 'raftkv release etcd')}", _HICCUPS, "--row=move-leader"),
     "steady": Part(25, "ordinary.steady --against=etcd --repeats=1", "--seconds=3", "--seconds=0.5"),
@@ -94,6 +96,8 @@ PARTS: Final = {
 """The most important ones come first, in case the time runs out."""
 DEFAULT_PARTS: Final = [name for name in PARTS if name not in ("lasting", "fleet", "fleet-faults")]
 """These fit into an hour."""
+PAIRED_PARTS: Final = ("outages", "steady", "zones", "sustained", "workers", "many-workers")
+"""In a series, the last release also runs these. The fleet and the hiccups have a column for it instead."""
 
 _PROGRAMS: Final = {
     "workers": "redis-server",
