@@ -8,7 +8,7 @@ DEMO_STAMP := $(VENV)/.installed-demo
 WORKERS ?= 3
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled demo test test-long test-release test-all hunt coverage sim mutants check format bench figures nemesis year proto lock reference docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
+.PHONY: help setup compiled demo test test-long test-release test-all keep-times hunt coverage sim mutants check format bench figures series nemesis year proto lock reference docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*?## ' $(MAKEFILE_LIST) | awk -F':.*?## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -44,6 +44,9 @@ test-release: compiled ## Run the tests that CI leaves out: soaks, other systems
 test-all: compiled ## Run all tests
 	$(PYTEST) $(ARGS)
 
+keep-times: ## Keep the times of each test file from the last `.ci/run`; later runs begin with the longest
+	cp .raftkv/times/quick.tsv .raftkv/times/long.tsv tests/times/
+
 hunt: compiled ## Run the tests of `make test` beside a busy loop on each processor, to find races: ROUNDS=3
 	$(BIN)/python -m tests.hunt --rounds $(or $(ROUNDS),3) -- $(PYTEST) -m "not long" $(ARGS)
 
@@ -78,6 +81,11 @@ bench: $(STAMP) ## Measure puts per second of 1,000 callers, also on etcd if it 
 
 figures: compiled ## Measure the figures of the manual and write them into it, within an hour (needs root, etcd); ARGS=--help
 	@$(BIN)/python -m benchmarks.figures $(ARGS)
+
+# The comparison also runs if a part of the figures has failed.
+series: compiled ## Measure a release once, for the manual and for the comparison with the last one; resumes (needs root, etcd)
+	@$(BIN)/python -m benchmarks.figures --series; figures=$$?; \
+	$(BIN)/python -m benchmarks.compare --series && exit $$figures
 
 nemesis: $(STAMP) ## Break three real nodes at random and check the histories of clients: ROUNDS=20 SEED=1
 	$(BIN)/python -m tests.nemesis --rounds $(or $(ROUNDS),20) --seed $(or $(SEED),1) $(ARGS)
