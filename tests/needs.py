@@ -21,6 +21,7 @@ PACKAGES = {
     "etcd": "Debian: etcd-server",
     "etcdctl": "Debian: etcd-client",
     "git": "Debian: git",
+    "go": "Debian: golang-go golang-etcd-server-dev",
     "ip": "Debian: iproute2",
     "minio": "conda-forge: minio-server",
     "mkfs.ext4": "Debian: e2fsprogs",

@@ -1,0 +1,84 @@
+"""The command line of the benchmark of mixes."""
+
+from __future__ import annotations
+
+import random
+import signal
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from itertools import product
+from typing import Final
+
+import click
+
+from benchmarks.harness.measure import wait_until_quiet
+from benchmarks.harness.release import LAST_RELEASE, release_command
+from benchmarks.harness.runner import Result, benchmark, numbers, option
+from benchmarks.harness.systems import COMMANDS, note, turns
+from benchmarks.mixes.report import Cell, cells_of, lines
+from benchmarks.mixes.rig import CALLERS_MAX, MIXES, Load, Turn, built_program, running_load
+from raftkv.cli.options import FiniteRange
+from tests.rigs.production import production
+from tests.rigs.scratch import scratch_directory
+
+SYSTEMS: Final = ("raftkv", "release", "etcd")
+
+
+@contextmanager
+def _running_loads(systems: Sequence[str]) -> Iterator[dict[str, Load]]:
+    with built_program() as program, ExitStack() as stack:
+        loads = {}
+        for system in systems:
+            command = stack.enter_context(release_command()) if system == "release" else COMMANDS[system]
+            site = stack.enter_context(production(command, parent=scratch_directory()))
+            loads[system] = stack.enter_context(running_load(program, site))
+            wait_until_quiet(site.cluster)
+            note(f"{system}: the members are the processes {' '.join(map(str, loads[system].member_pids))}")
+        yield loads
+
+
+def _measure(loads: Mapping[str, Load], mix: str, callers: int, seconds: float, seeds: Sequence[int]) -> list[Cell]:
+    """Run a round for each seed. The system that goes first varies, also if there is only one round."""
+    note(f"{mix}, callers: {callers}")
+    found: dict[str, list[Turn]] = {system: [] for system in loads}
+    order = random.Random(seeds[0]).sample(list(loads), len(loads))
+    for number, system in turns(order, len(seeds)):
+        found[system].append(loads[system].run_turn(mix, callers, seconds, seeds[number]))
+    return cells_of(mix, callers, found)
+
+
+@benchmark("mixes")
+@option("--mix", "mixes", type=click.Choice(list(MIXES)), multiple=True, help="Repeatable.  [default: all]")
+@option("--column", "systems", type=click.Choice(SYSTEMS), multiple=True, default=["raftkv"], help="Repeatable.")
+@option("--callers", default="1,64", callback=numbers, help=f"Numbers of concurrent callers, up to {CALLERS_MAX}.")
+@option("--seconds", type=FiniteRange(0.01), default=1.0, help="Length of a turn.")
+@option("--rounds", type=click.IntRange(1), default=5, help="Turns of each column, for each mix and number of callers.")
+@option("--seed", type=int, help="Determines the keys and options.  [default: random]")
+def main(
+    mixes: Sequence[str], systems: Sequence[str], callers: list[int], seconds: float, rounds: int, seed: int | None
+) -> Result:
+    """Measure mixes of requests from etcd's Go client, with random keys, deadlines, mutual TLS and a user.
+
+    The clusters of all columns run side by side, and get the load in turns. A ratio compares a turn with that of the
+    last column in the same round. All figures are medians of the rounds. The exit status is 1 if raftkv fails a call
+    or gives a wrong answer. It needs Debian's golang-go and golang-etcd-server-dev, and `release` a full clone.
+
+    \b
+    python -m benchmarks.mixes --column raftkv --column release --column etcd
+    python -m benchmarks.mixes --column raftkv --column etcd --mix random-txn --callers 64 --rounds 3
+    """  # noqa: D301 - click reads the \b
+    if max(callers) > CALLERS_MAX:
+        raise click.BadParameter(f"{max(callers)} is not in the range 1 to {CALLERS_MAX}", param_hint="'--callers'")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    seed = random.getrandbits(31) if seed is None else seed
+    seeds = random.Random(seed)
+    cells = []
+    with _running_loads(list(dict.fromkeys(systems))) as loads:
+        for count, mix in dict.fromkeys(product(callers, mixes or MIXES)):
+            cells += _measure(loads, mix, count, seconds, [seeds.getrandbits(31) for _ in range(rounds)])
+    is_good = not any(cell["errors"] for cell in cells if cell["system"] == "raftkv")
+    return Result({"release": str(LAST_RELEASE), "seed": seed, "cells": cells}, list(lines(cells)), is_good)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,107 @@
+"""Build the Go program, and run it against a production installation."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import click
+
+from tests.rigs.gauges import cpu_seconds
+from tests.rigs.production import Site
+
+FIXED_MIXES: Final = {
+    "get": "get",
+    "put": "put",
+    "half": "half gets, half puts",
+    "update": "get, then compare-and-put",
+    "list-5": "list 5 keys",
+    "list-100": "list 100 keys",
+    "create-delete": "create and delete, as Kubernetes does",
+    "txn-5": "a comparison and five puts",
+    "register": "grant, put, revoke",
+}
+MIXES: Final = FIXED_MIXES | {"random-range": "ranges with random options", "random-txn": "random transactions"}
+"""The title of each mix in load/mixes.go."""
+CALLERS_MAX: Final = 200
+"""As in load/folder.go."""
+_DEBIAN_GOPATH: Final = Path("/usr/share/gocode")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Turn:
+    """The operations of one mix on one system.
+
+    Attributes:
+        cpu_us: CPU time of all members for each answered operation.
+        errors: operations that have failed, or got a wrong answer.
+    """
+
+    per_s: float
+    p99_ms: float
+    cpu_us: float
+    errors: int
+    first_error: str
+
+
+@contextmanager
+def built_program() -> Iterator[Path]:
+    """Yield the compiled load. It needs no network, and Go's cache makes later builds quick."""
+    if not (shutil.which("go") and (_DEBIAN_GOPATH / "src/go.etcd.io/etcd/clientv3").is_dir()):
+        raise click.ClickException("no Go with etcd's client (Debian: apt install golang-go golang-etcd-server-dev)")
+    environment = os.environ | {"GO111MODULE": "off", "GOPATH": str(_DEBIAN_GOPATH), "CGO_ENABLED": "0"}
+    with tempfile.TemporaryDirectory(prefix="raftkv-mixes-") as directory:
+        program = Path(directory, "load")
+        subprocess.run(
+            ["go", "build", "-o", program], cwd=Path(__file__).with_name("load"), env=environment, check=True
+        )
+        yield program
+
+
+class Load:
+    """The running Go program. It sends requests only during a turn."""
+
+    def __init__(self, process: subprocess.Popen[str], member_pids: Sequence[int]) -> None:
+        self.member_pids = member_pids
+        self._process = process
+
+    def run_turn(self, mix: str, callers: int, seconds: float, seed: int) -> Turn:
+        before_s = sum(map(cpu_seconds, self.member_pids))
+        print(mix, callers, seconds, seed, file=self._process.stdin, flush=True)
+        tally = json.loads(_next_line(self._process))
+        cpu_s = sum(map(cpu_seconds, self.member_pids)) - before_s
+        return Turn(
+            per_s=tally["answered"] / tally["seconds"],
+            p99_ms=tally["p99_ms"],
+            cpu_us=1e6 * cpu_s / max(1, tally["answered"]),
+            errors=tally["failed"] + tally["wrong"],
+            first_error=tally["first_error"],
+        )
+
+
+def _next_line(process: subprocess.Popen[str]) -> str:
+    assert process.stdout is not None
+    line = process.stdout.readline()
+    if not line:
+        raise click.ClickException(f"the Go program has ended with status {process.wait()}")
+    return line
+
+
+@contextmanager
+def running_load(program: Path, site: Site) -> Iterator[Load]:
+    """Yield the load when it has filled the store of a new installation."""
+    _, *flags = site.etcdctl("shop")
+    with subprocess.Popen([program, *flags], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            _next_line(process)
+            yield Load(process, [site.cluster.pid(name) or 0 for name in site.cluster.names])
+        finally:
+            process.kill()
