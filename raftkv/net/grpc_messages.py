@@ -30,7 +30,7 @@ OUTCOME_KEY: Final = b"raftkv-outcome"
 
 _GRPC_TYPE = re.compile(rb"application/grpc(?:[+;]|$)", re.IGNORECASE)
 _STATUS = re.compile(rb"[0-9]{1,9}")
-_TIMEOUT = re.compile(rb"([0-9]{1,8})([HMSmun])")
+_TIMEOUT_DIGITS_MAX = 8
 _TIMEOUT_UNITS_S = {b"H": 3600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
 _WINDOW_BITS = {b"gzip": 16 + zlib.MAX_WBITS, b"deflate": zlib.MAX_WBITS}
 ENCODINGS: Final = b"identity,deflate,gzip"
@@ -142,29 +142,24 @@ def framed(message: bytes) -> bytes:
 
 def timeout_s(text: bytes) -> float:
     """Parse a `grpc-timeout` header. Raises RequestError if it is malformed."""
-    found = _TIMEOUT.fullmatch(text)
-    if found is None:
+    digits = text[:-1]
+    unit_s = _TIMEOUT_UNITS_S.get(text[-1:])
+    if unit_s is None or len(digits) > _TIMEOUT_DIGITS_MAX or not digits.isdigit():
         raise RequestError(
             f"malformed grpc-timeout {text.decode('latin-1')!r} (allowed: up to 8 digits and one of H, M, S, m, u, n)",
             code=Code.INTERNAL,
             outcome=Outcome.NOT_APPLIED,
         )
-    return int(found[1]) * _TIMEOUT_UNITS_S[found[2]]
+    return int(digits) * unit_s
 
 
-def metadata_of(fields: Fields) -> Metadata:
-    """Return the headers that gRPC and HTTP do not use themselves. Raises RequestError for malformed base64."""
-    found: list[tuple[str, str | bytes]] = []
-    for name, value in fields:
-        if name == b"user-agent" and b"grpc-go/" in value:
-            found.append((GO_CLIENT_HEADER, ""))
-        if name[:1] == b":" or name in _TRANSPORT_FIELDS:
-            continue
-        if name.endswith(b"-bin"):
-            found += [(name.decode("latin-1"), _from_base64(name, part)) for part in value.split(b",")]
-        else:
-            found.append((name.decode("latin-1"), value.decode("latin-1")))
-    return tuple(found)
+def metadata_of(name: bytes, value: bytes) -> tuple[tuple[str, str | bytes], ...]:
+    """Return a header's metadata, which is empty if gRPC or HTTP use it. Raises RequestError for malformed base64."""
+    if name in _TRANSPORT_FIELDS or name[:1] == b":":
+        return ((GO_CLIENT_HEADER, ""),) if name == b"user-agent" and b"grpc-go/" in value else ()
+    if name.endswith(b"-bin"):
+        return tuple((name.decode("latin-1"), _from_base64(name, part)) for part in value.split(b","))
+    return ((name.decode("latin-1"), value.decode("latin-1")),)
 
 
 def _from_base64(name: bytes, text: bytes) -> bytes:

@@ -8,10 +8,16 @@ Source: RFC 9113 section 8.
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
 
 from raftkv.net.http2.errors import StreamError
 from raftkv.net.http2.hpack import Fields
+
+HEADS_KEPT: Final = 4
+TEMPLATES_KEPT: Final = 8
+"""A connection keeps so many repeated heads and templates. One more empties their cache."""
 
 _IN_REQUESTS: Final = frozenset((b":method", b":scheme", b":authority", b":path"))
 _IN_RESPONSES: Final = frozenset((b":status",))
@@ -19,6 +25,9 @@ _OF_CONNECTIONS: Final = frozenset(
     (b"connection", b"proxy-connection", b"keep-alive", b"transfer-encoding", b"upgrade")
 )
 """Connection-specific header fields of HTTP/1.1, which HTTP/2 does not allow."""
+_INTERPRETED: Final = _IN_REQUESTS | {b"te", b"content-length"}
+"""`request_head` has rules for the values of these fields. All other values only need valid characters."""
+_plain_value: Final = re.compile(rb"(?![ \t])[^\0\r\n]*(?<![ \t])").fullmatch
 _TE_TRAILERS: Final = (b"te", b"trailers")
 _NAME_CHARACTERS: Final = b":!#$%&'*+-.^_`|~0123456789abcdefghijklmnopqrstuvwxyz"
 _space_around_value: Final = re.compile(rb"\n[ \t]|[ \t]\n").search
@@ -27,19 +36,26 @@ _length: Final = re.compile(rb"[0-9]{1,18}").fullmatch
 _status: Final = re.compile(rb"[1-9][0-9][0-9]").fullmatch
 
 
-class RequestHead(NamedTuple):
+@dataclass(slots=True)
+class RequestHead:
     """The header section of a request.
 
     Attributes:
         path: path with the query; empty for CONNECT.
         content_length: size of the body in bytes, or None if the headers do not contain it.
         fields: all header fields, including the pseudo-header fields.
+        template: an earlier head with the same pseudo-header fields and as many others, or None.
+        changed: positions of the fields that differ from the template's.
+        parsed: belongs to the server, which can keep its interpretation here for later requests.
     """
 
     method: bytes
     path: bytes
     content_length: int | None
     fields: Fields
+    template: RequestHead | None = None
+    changed: Sequence[int] = ()
+    parsed: Any = None
 
 
 class ResponseHead(NamedTuple):
@@ -51,6 +67,62 @@ class ResponseHead(NamedTuple):
 
     status: int
     content_length: int | None
+
+
+class RequestHeads:
+    """Checks the header sections of one connection's requests, as far as they differ from earlier ones.
+
+    Most requests repeat earlier headers, except for a few values such as a deadline or a trace ID. gRPC for Go
+    also shuffles the order of its metadata.
+
+    Attributes:
+        recent: checked heads by the `id` of their fields. The decoder returns the same object for a repeated block.
+    """
+
+    __slots__ = ("_templates", "recent")
+
+    def __init__(self) -> None:
+        self.recent: dict[int, RequestHead] = {}
+        self._templates: dict[tuple[Fields, int], _Template] = {}
+        """By the first fields, which include the path, and the number of all fields."""
+
+    def check(self, fields: Fields) -> RequestHead:
+        """Return the head with these fields. Raises StreamError."""
+        key = fields[: len(_IN_REQUESTS)], len(fields)
+        template = self._templates.get(key)
+        head = None if template is None else template.varied(fields)
+        if head is None:
+            if template is None and len(self._templates) >= TEMPLATES_KEPT:
+                self._templates.clear()
+            head = request_head(fields)
+            self._templates[key] = _Template(head)
+        if len(self.recent) >= HEADS_KEPT:
+            self.recent.clear()
+        self.recent[id(fields)] = head
+        return head
+
+
+class _Template:
+    """A head that has passed the full check."""
+
+    __slots__ = ("_head", "_plain_names")
+
+    def __init__(self, head: RequestHead) -> None:
+        self._head = head
+        self._plain_names = {name for name, _ in head.fields if name not in _INTERPRETED}
+
+    def varied(self, fields: Fields) -> RequestHead | None:
+        """Return the head for equally many fields, or None if they need the full check, which words all errors."""
+        head = self._head
+        earlier = head.fields
+        changed = []
+        for position, field in enumerate(fields):
+            if field != earlier[position]:
+                name, value = field
+                if name not in self._plain_names or earlier[position][0] in _INTERPRETED or not _plain_value(value):
+                    return None
+                changed.append(position)
+        return RequestHead(head.method, head.path, head.content_length, fields, head, changed)
 
 
 def request_head(fields: Fields) -> RequestHead:

@@ -25,7 +25,8 @@ must begin with a new size. 0 always works, because `encode` does not use that t
 FIELD_OVERHEAD_BYTES = 32
 KNOWN_BLOCKS_MAX = 64
 KNOWN_BLOCK_BYTES_MAX = 512
-_INTEGER_BYTES_MAX = 5
+_INTEGER_SHIFTS = (0, 7, 14, 21, 28)
+"""A number has at most five further bytes, with seven bits each."""
 
 _STATIC_TEXT = (
     ":authority :method=GET :method=POST :path=/ :path=/index.html :scheme=http :scheme=https :status=200 :status=204 "
@@ -55,8 +56,8 @@ class Decoder:
 
     def __init__(self, *, list_bytes_max: int) -> None:
         self._list_bytes_max = list_bytes_max
-        self._remembered: list[Field] = []
-        """HPACK's dynamic table of earlier header fields, with the newest entry last."""
+        self._table: list[Field] = list(STATIC)
+        """The static table, and then the dynamic table of earlier fields, newest first. HPACK counts them from 1."""
         self._bytes = 0
         self._bytes_max = TABLE_BYTES_MAX
         self._known: dict[bytes, Fields] = {}
@@ -88,6 +89,7 @@ class Decoder:
         position, end = 0, len(block)
         size = 0
         is_repeatable = True
+        table = self._table
         while position < end:
             first = block[position]
             if first & 0x80:  # Reference to a field in the dynamic or static table.
@@ -95,7 +97,9 @@ class Decoder:
                 position += 1
                 if index == 0x7F:
                     index, position = _rest_of_integer(block, position, 0x7F)
-                field = self._field(index)
+                if not 0 < index <= len(table):
+                    raise _no_such(index)
+                field = table[index - 1]
             elif first & 0x40:  # New field, which is added to the dynamic table.
                 field, position = self._literal(block, position, 0x3F)
                 self._remember(field)
@@ -120,18 +124,12 @@ class Decoder:
             raise CompressionError("a header block is cut off")
         return tuple(found), is_repeatable
 
-    def _field(self, index: int) -> Field:
-        if 0 < index <= _STATIC_COUNT:
-            return STATIC[index - 1]
-        at = index - _STATIC_COUNT
-        if not 0 < at <= len(self._remembered):
-            raise CompressionError(f"no header has the index {index}")
-        return self._remembered[-at]
-
     def _literal(self, block: bytes, position: int, mask: int) -> tuple[Field, int]:
         index, position = _integer(block, position, mask)
+        if index > len(self._table):
+            raise _no_such(index)
         if index:
-            name = self._field(index)[0]
+            name = self._table[index - 1][0]
         else:
             name, position = _string(block, position)
         value, position = _string(block, position)
@@ -139,20 +137,20 @@ class Decoder:
 
     def _remember(self, field: Field) -> None:
         size = len(field[0]) + len(field[1]) + FIELD_OVERHEAD_BYTES
-        self._known.clear()
         self._forget_beyond(self._bytes_max - size)
         if size <= self._bytes_max:
-            self._remembered.append(field)
+            self._table.insert(_STATIC_COUNT, field)
             self._bytes += size
 
     def _forget_beyond(self, bytes_max: int) -> None:
         self._known.clear()
-        gone = 0
-        while self._bytes > bytes_max and gone < len(self._remembered):
-            name, value = self._remembered[gone]
+        while self._bytes > bytes_max and len(self._table) > _STATIC_COUNT:
+            name, value = self._table.pop()
             self._bytes -= len(name) + len(value) + FIELD_OVERHEAD_BYTES
-            gone += 1
-        del self._remembered[:gone]
+
+
+def _no_such(index: int) -> CompressionError:
+    return CompressionError(f"no header has the index {index}")
 
 
 def encode(fields: Iterable[Field]) -> bytes:
@@ -177,7 +175,7 @@ def _integer(block: bytes, position: int, mask: int) -> tuple[int, int]:
 
 
 def _rest_of_integer(block: bytes, position: int, value: int) -> tuple[int, int]:
-    for shift in range(0, 7 * _INTEGER_BYTES_MAX, 7):
+    for shift in _INTEGER_SHIFTS:
         byte = block[position]
         position += 1
         value += (byte & 0x7F) << shift

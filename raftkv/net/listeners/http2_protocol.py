@@ -13,11 +13,11 @@ from typing import Any, cast
 from raftkv.net.addresses import peer_name
 from raftkv.net.grpc_messages import is_grpc
 from raftkv.net.http2 import Connection, Http2Error, Limits, Stream
-from raftkv.net.http2.connection import HEADS_KEPT
 from raftkv.net.http2.fields import RequestHead
+from raftkv.net.listeners.call_headers import CallHeaders
 from raftkv.net.listeners.closing import close
 from raftkv.net.listeners.exchange import Answer, Exchange, Identity
-from raftkv.net.listeners.grpc_call import UNREAD_BYTES_MAX, CallHeaders, GrpcCall, RefusedCall
+from raftkv.net.listeners.grpc_call import UNREAD_BYTES_MAX, GrpcCall, RefusedCall
 from raftkv.net.listeners.http2_exchange import CONTINUE, Http2Exchange, awaits_continue
 from raftkv.net.listeners.pacer import Pacer
 from raftkv.net.listeners.rpc import Rpc
@@ -84,8 +84,6 @@ class Http2Protocol(asyncio.Protocol):
         """Size of unread responses to unary calls. Streaming methods wait for the client themselves."""
         self.unsent_pieces_bytes = 0
         """Size of the pieces of long responses that the connection has not accepted yet."""
-        self._headers: dict[int, tuple[RequestHead, CallHeaders]] = {}
-        """The headers of recent calls, by the `id` of their head."""
         self._outgoing: list[bytes] = []
         self._outgoing_bytes = 0
         self.is_collecting = False
@@ -221,21 +219,21 @@ class Http2Protocol(asyncio.Protocol):
     # Requests. --------------------------------------------------------------------------------------------------------
 
     def _accept(self, _connection: Connection, number: int, head: RequestHead) -> Stream:
-        if (known := self._headers.get(id(head))) is not None:
-            return self._call(number, known[1])
+        if head.parsed is None and head.template is not None and head.template.parsed is not None:
+            head.parsed = head.template.parsed.varied(head.template.fields, head.fields, head.changed)
+        if head.parsed is not None:
+            return self._call(number, head.parsed)
         path, fields = head.path.decode("latin-1"), dict(head.fields)
         content_type = fields.get(b"content-type", b"")
         if head.method == b"POST" and is_grpc(content_type):
-            headers = CallHeaders(path, head.fields, self._rpcs, message_bytes_max=self._message_bytes_max)
+            headers = CallHeaders.parse(path, head.fields, self._rpcs, message_bytes_max=self._message_bytes_max)
             if headers.rpc is not None and headers.rpc.raw is not None:
                 return headers.rpc.raw(self, number)
             call = self._call(number, headers)
             if b"expect" in fields and awaits_continue(head.fields):
                 self.carrier.begin(call, CONTINUE)
             else:
-                if len(self._headers) >= HEADS_KEPT:
-                    self._headers.clear()
-                self._headers[id(head)] = head, headers
+                head.parsed = headers
             return call
         answer = self._answer
         if head.method == b"CONNECT":
