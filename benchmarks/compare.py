@@ -26,6 +26,7 @@ from benchmarks.harness.runner import Result, benchmark, option
 from benchmarks.harness.systems import note
 from benchmarks.harness.verdicts import SAME_BELOW, Ratio, Verdict, of_counts
 from benchmarks.hiccups.rows import ROWS
+from benchmarks.mixes.report import FIGURES
 from benchmarks.soak.report import TITLES
 from benchmarks.work.profiled_node import TOTALS
 
@@ -67,6 +68,12 @@ def _fleet(result: Json) -> Samples:
         names = [name for name in FLEET if cell["scenario"] != "idle" or name not in FLEET_TIMES]
         for name in [] if "failure" in cell else names:
             yield f"{cell['scenario']}: {FLEET[name]}", result["limit_s"] if cell[name] is None else cell[name]
+
+
+def _mixes(result: Json) -> Samples:
+    """A turn has too few operations for a p99 that could decide anything."""
+    for cell, name in product(result["cells"], ("per_s", "cpu_us")):
+        yield f"{cell['mix']} x {cell['callers']}: {FIGURES[name]}", cell[name]
 
 
 def _outages(result: Json) -> Samples:
@@ -163,6 +170,13 @@ PARTS: Final = {
     ),
     "work": Part(
         _work, "work", "--requests=10", "--requests=10 " + each("--kind", "get compare-and-put"), pairs=(3, 3)
+    ),
+    "mixes": Part(
+        _mixes,
+        "mixes --column=raftkv --column=release --rounds=1",
+        "",
+        "--callers=64 " + each("--mix", "half random-range random-txn"),
+        has_columns=True,
     ),
     "steady": Part(_steady, "ordinary.steady --repeats=1", "--seconds=3", "--seconds=2", shared=("steady",)),
     "zones": Part(_steady, f"{ZONES}=20", "--seconds=3", "--seconds=2", shared=("zones",)),

@@ -103,6 +103,7 @@ _PROGRAMS: Final = {
     "workers": "redis-server",
     "throughput": "h2load",
     "calls": "h2load",
+    "mixes": "go",
     "outages": "strace",
     "fleet": "etcdctl",
     "fleet-faults": "etcdctl",

@@ -17,7 +17,14 @@ from benchmarks.harness.systems import note
 from tests.versions.releases import ROOT
 
 SIDES: Final = ("raftkv", "release")
-_MEASURED: Final = ("raftkv/**/*.py", "benchmarks/**/*.py", "tests/rigs/*.py", "tests/versions/releases.py", "*.lock")
+_MEASURED: Final = (
+    "raftkv/**/*.py",
+    "benchmarks/**/*.py",
+    "benchmarks/**/*.go",
+    "tests/rigs/*.py",
+    "tests/versions/releases.py",
+    "*.lock",
+)
 """A change of these files begins a new series. A commit of the tables does not."""
 _HOST: Final = ("cpu", "cores", "python")
 

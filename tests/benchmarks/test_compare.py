@@ -127,6 +127,20 @@ def test_a_fleet_that_is_not_served_in_time_or_loses_leases_is_worse(monkeypatch
     assert worse == ["fleet: rolling: served after, s", "fleet: rolling: lost leases"]
 
 
+def test_a_mix_with_a_lower_rate_is_worse_and_one_with_less_cpu_time_is_better(monkeypatch):
+    sides = {"raftkv": 100, "release": 200, "etcd": 1}
+    cells = [{"mix": "put", "callers": 64, "system": side, "per_s": n, "cpu_us": n} for side, n in sides.items()]
+    result = {"cells": cells, "status": 0, "took_s": 1, "versions": {"raftkv": "1"}}
+    monkeypatch.setattr(compare, "run", lambda *_: result)
+
+    figures, _ = compare.measure("mixes", {}, 2, is_short=True)
+
+    assert {figure.title: figure.verdict for figure in figures} == {
+        "mixes: put x 64: operations per second": "WORSE",
+        "mixes: put x 64: members' CPU time, µs": "better",
+    }
+
+
 @pytest.mark.long
 def test_todays_benchmarks_can_be_imported_with_the_last_release():
     names = "hiccups.play failover.__main__ soak.__main__ ordinary.steady ordinary.workers ordinary.counted_node"
