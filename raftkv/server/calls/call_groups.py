@@ -18,7 +18,7 @@ import sys
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
@@ -49,6 +49,16 @@ Respond = Callable[[Sequence[Response | RequestError] | RequestError], None]
 """Answers the calls of a group, in the order of their requests. A single error answers them all."""
 ReadAll = Callable[[StateMachine, Sequence[Any], Caller], Sequence[bytes | RequestError]]
 """Returns the serialized responses to requests that only read; only the first ones if they are large."""
+ReadLong = Callable[[Any, Context], Awaitable[Response]]
+"""Answers a request from the local state, in as many steps as it takes."""
+
+
+class ReadRequest(NamedTuple):
+    """A request for `GroupHandler.read` that is serializable, or has `range_count` ranges, which might be long."""
+
+    request: Any
+    is_local: bool
+    range_count: int
 
 
 @immutable
@@ -70,6 +80,7 @@ class GroupHandler(Generic[T]):
             raises RequestError if it is invalid.
         execute: processes the converted requests, and responds to them at once or later.
         read: answers requests from the state. If there is also `execute`, that gets those converted to bytes.
+        read_long: takes over each `ReadRequest` with ranges for which `read` has returned `LONG`.
         short_reads_max: see `ReadCalls`.
         prepare_plain: like `prepare`, but takes a serialized request. Returns None if the request must be parsed.
         request_bytes_max: maximum size of a request in a group. A larger request is processed alone.
@@ -79,6 +90,7 @@ class GroupHandler(Generic[T]):
     prepare: Callable[[Any], T | None]
     execute: Callable[[RequestGroup[T], Respond], None] | None = None
     read: ReadAll | None = None
+    read_long: ReadLong | None = None
     short_reads_max: int = 0
     prepare_plain: Callable[[bytes], T | None] | None = None
     request_bytes_max: int = sys.maxsize

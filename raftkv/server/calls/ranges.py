@@ -31,6 +31,8 @@ SHORT_GETS_MAX: Final = 16
 """A request with more gets is executed on the state machine's thread, not on the event loop."""
 READ_WEIGHT = 32
 """The `weight` of one step for `Node.read`, in reads of a single key. A step of a new range takes about 1 ms."""
+SHORT_RANGE_WEIGHT: Final = 8
+"""The same for a short range."""
 
 
 class RangeReading:
@@ -97,6 +99,11 @@ class RangeReading:
     def is_long(self) -> bool:
         """Whether a part of the range must still be read."""
         return self._rest is not None
+
+    @property
+    def is_one_slice(self) -> bool:
+        """Whether the response is complete with one part for its keys, and one for its header."""
+        return self._rest is None and len(self._parts) <= 2
 
     async def read_rest(self, node: Node, slot: Slot) -> None:
         """Wait for a turn among the long reads, and then read the rest of the range.

@@ -44,7 +44,7 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.counts import CallCounts
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.long_reads import LongReadLimit, Slot
-from raftkv.server.calls.ranges import SHORT_GETS_MAX, RangeReading
+from raftkv.server.calls.ranges import SHORT_GETS_MAX, SHORT_RANGE_WEIGHT, RangeReading
 from raftkv.server.calls.responses import header, header_bytes, submit, submit_command
 from raftkv.server.calls.write_checks import WriteChecks, is_from_worker
 from raftkv.state.auth import Caller
@@ -59,7 +59,7 @@ VERSION_TOO_LOW = "raftkv: this command needs cluster version {version}, which t
 ANSWERS_BYTES_MAX = 64 * 1024 * 1024
 """Maximum total size of the range responses in a batch. Thousands of small requests could each return a megabyte."""
 JOB_GETS_MAX = 256
-"""Maximum number of gets in one step of the state machine's thread. A range counts as `JOB_GETS_PER_RANGE` gets."""
+"""Maximum number of gets in one step of the state machine's thread. A long range counts as `JOB_GETS_PER_RANGE`."""
 JOB_GETS_PER_RANGE = 64
 JOB_BYTES = 1024 * 1024
 LONE_BYTES_MAX = 16 * 1024
@@ -384,13 +384,16 @@ def _ranges(machine: StateMachine, requests: list[rpc_pb2.RangeRequest], caller:
     for request in requests:
         if gets >= JOB_GETS_MAX or size >= JOB_BYTES:
             break
-        gets += JOB_GETS_PER_RANGE if request.range_end else 1
+        range_weight = JOB_GETS_PER_RANGE
         try:
             reading = RangeReading(machine, request, caller, room)
             size += reading.size
             results.append(reading)
+            if reading.is_one_slice:
+                range_weight = SHORT_RANGE_WEIGHT
         except RequestError as error:
             results.append(as_result(error))
+        gets += range_weight if request.range_end else 1
     return results
 
 

@@ -15,7 +15,7 @@ from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.encode_requests import as_batch, command_head
 from raftkv.pb.fast_parse import has_only_key_and_value, plain_key
-from raftkv.server.calls.call_groups import GroupHandler
+from raftkv.server.calls.call_groups import GroupHandler, ReadRequest
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit, let_writes_pass
@@ -68,11 +68,16 @@ class KvService:
         }
 
     def grouped(self) -> dict[str, GroupHandler[Any]]:
-        """Return the handlers for requests that are grouped: puts, transactions, and gets and deletions of one key."""
+        """Return the handlers for requests that are grouped: ranges, puts, transactions, and deletions of one key."""
         submit_group = partial(submit_all, self._node)
+        read_long = partial(self._read, is_local=True, weight=READ_WEIGHT)
         return {
             paths.RANGE: GroupHandler(
-                prepare_plain=plain_key, prepare=_get_of_one, read=StateMachine.gets, short_reads_max=SHORT_GETS_MAX
+                prepare_plain=plain_key,
+                prepare=_valid_range,
+                read=StateMachine.gets,
+                read_long=read_long,
+                short_reads_max=SHORT_GETS_MAX,
             ),
             paths.PUT: GroupHandler(
                 prepare_plain=self._unparsed_put, prepare=self._put_command, execute=submit_group, writes=True
@@ -200,10 +205,10 @@ class KvService:
         return as_batch(command.SerializeToString()) if self._limits.try_admit(command) else None
 
 
-def _get_of_one(request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeRequest | None:
-    """Return the request if it is a linearizable get of one key. Raises InvalidArgument if the request is malformed."""
+def _valid_range(request: rpc_pb2.RangeRequest) -> ReadRequest:
+    """Raises InvalidArgument if the request is malformed."""
     validate.check_range(request)
-    return None if request.range_end or request.serializable else request
+    return ReadRequest(request, request.serializable, 1 if request.range_end else 0)
 
 
 def _is_short_read(

@@ -3,19 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import islice
 from typing import Final, TypeVar
 
 from raftkv.errors import RequestError, as_result
 from raftkv.pb import rpc_pb2
 from raftkv.state.auth import Caller
 from raftkv.state.machine.read_authorizer import ReadAuthorizer
-from raftkv.state.mvcc.reading import read_key, read_range
+from raftkv.state.mvcc.reading import read_key, read_short_range
 from raftkv.state.mvcc.store import Store
 
 T = TypeVar("T")
 
 Get = bytes | rpc_pb2.RangeRequest
-"""A request for a single key. If the request has no options, the key itself can stand for it."""
+"""A range request. If it is for a single key and has no options, the key itself can stand for it."""
+
+LONG: Final = b""
+"""Stands for the response to a request that has turned out to need several steps. No real response is empty."""
+RANGES_MAX: Final = 32
+"""Maximum number of ranges in one step. Each takes up to 0.3 ms."""
 
 READ_BYTES: Final = 1 << 20
 """When the responses have this total size, in bytes, the remaining requests must wait for the next step."""
@@ -32,7 +38,7 @@ def read_each(requests: Sequence[T], read: Callable[[T], bytes]) -> list[bytes |
             answers.append(as_result(error))
             continue
         answers.append(answer)
-        size += len(answer)
+        size += len(answer) or READ_BYTES // 4  # A long request might have read a large value in vain.
         if size >= READ_BYTES:
             break
     return answers
@@ -41,15 +47,20 @@ def read_each(requests: Sequence[T], read: Callable[[T], bytes]) -> list[bytes |
 def read_gets(
     store: Store, judge: ReadAuthorizer, caller: Caller, requests: Sequence[Get]
 ) -> list[bytes | RequestError]:
-    """Read single keys, if the caller has the permission; see `read_each`. Requests without options for the same key
-    share one read, because many clients often read the same key at the same time.
+    """Read single keys and short ranges, if the caller has the permission; see `read_each` and `LONG`. Requests without
+    options for the same key share one read, because many clients often read the same key at the same time.
     """
     found: dict[bytes, bytes] = {}
+    if len(requests) > RANGES_MAX:
+        ranges = (place for place, one in enumerate(requests) if not isinstance(one, bytes) and one.range_end)
+        requests = requests[: next(islice(ranges, RANGES_MAX, None), None)]
 
     def read(request: Get) -> bytes:
         if not isinstance(request, bytes):
             judge.check_range(caller, request)
-            return read_range(store, request)
+            if request.range_end and store.disk_waits.must_stop():
+                return LONG
+            return read_short_range(store, request) or LONG
         answer = found.get(request)
         if answer is None:
             judge.check_key(caller, request)

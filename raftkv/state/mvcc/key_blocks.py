@@ -93,6 +93,17 @@ class KeyBlocks:
             start = block.end
         return total, start
 
+    def has_at_least(self, start: bytes, end: bytes | None, keys: int, size: int) -> bool:
+        """Return whether the first few blocks inside a range show that it has this many keys or bytes now."""
+        position = bisect_left(self._starts, start)
+        for first in self._starts[position : position + 4]:
+            block = self._blocks[first]
+            if end is not None and (block.end is None or block.end > end):
+                break
+            keys -= block.count
+            size -= len(block.answers.get(False, b""))
+        return keys <= 0 or size <= 0
+
     def next_border(self, start: bytes, end: bytes | None) -> bytes | None:
         """Return where a read from `start` must end: at the next start or end of a block, or at `end` if that is first."""
         position = bisect_right(self._starts, start)

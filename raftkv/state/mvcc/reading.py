@@ -1,4 +1,4 @@
-"""Range requests with all of etcd's options. Ranges are read in slices, which are appended to the serialized response.
+"""Range requests with all of etcd's options. A range that is not short (`short_ranges`) is read in slices.
 
 Stored values are serialized KeyValues, and protobuf merges concatenated messages, so a response is joined from stored
 bytes, without a message object per key. The header has only the revision; the server appends another one with the
@@ -12,8 +12,7 @@ the remaining keys are sorted.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
-from functools import lru_cache
+from collections.abc import Iterator
 from heapq import merge
 from itertools import islice
 from operator import itemgetter
@@ -23,8 +22,34 @@ from raftkv.errors import COMPACTED, Compacted
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.pb.encode_responses import kvs_fields, range_of_one, revision_header
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX
+from raftkv.state.mvcc.range_options import (
+    RANK_OF_VERSION,
+    VALUE,
+    filter_of,
+    is_search_by_creation,
+    is_sorted,
+    summary,
+    without_values,
+)
 from raftkv.state.mvcc.schema import VERSION
-from raftkv.state.mvcc.selection import SLICE_KEYS, Found, Looked, Slice, select_slice, select_slices
+from raftkv.state.mvcc.selection import (
+    SLICE_KEYS,
+    Found,
+    Looked,
+    Slice,
+    has_long_keys,
+    select_slice,
+    select_slices,
+    select_whole,
+)
+from raftkv.state.mvcc.short_ranges import (
+    COLD_RECORDS,
+    SHORT_KEYS,
+    select_short,
+    short_response,
+    values_singly,
+    values_together,
+)
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.validate import FROM_KEY
 
@@ -50,6 +75,26 @@ def read_range(store: Store, request: RangeRequest) -> bytes:
         store.operation_counts.ranges += 1
         return _get(store, request)
     return b"".join(read_range_slices(store, request, slice_keys=SLICE_KEYS, pin=False))
+
+
+def read_short_range(store: Store, request: RangeRequest) -> bytes | None:
+    """Like `read_range`, but return None if the range is long; never for a single key. It may run wherever a get may.
+
+    Raises:
+        Compacted, FutureRevision
+    """
+    if _is_plain_get(request):
+        store.operation_counts.ranges += 1
+        return _get(store, request)
+    if request.range_end and has_long_keys(store):
+        return None  # Merely finding a long key can take 20 ms.
+    keys = COLD_RECORDS if store.environment.index.file_pages_per_entry else SHORT_KEYS
+    whole = select_short(store, request, store.resolve(request.revision), keys)
+    parts = None if whole is None else short_response(store, request, whole, store.read_revision, values_singly)
+    if parts is None:
+        return None
+    store.operation_counts.ranges += 1
+    return b"".join(parts)
 
 
 def read_range_slices(
@@ -80,15 +125,41 @@ def read_range_slices(
     else:
         revision = request.revision if request.revision > 0 else present
     if _is_plain_get(request):
-        pieces = iter((_found(store, store.version_at(request.key, revision), present),))
-    elif looked is None and request.range_end and _sort_key(request) is None and _filter(request) is None:
-        pieces = _plain_pieces(store, request, revision, present, slice_keys, joined_bytes_max)
-    elif looked is None and _is_search_by_creation(request):
-        pieces = _created_pieces(store, request, revision, present, slice_keys)
-    else:
-        slices = select_slices(store, request.key, request.range_end, revision, slice_keys, looked)
-        pieces = _range_pieces(store, request, slices, present, slice_keys)
-    return pinned(store, revision, pieces) if pin else pieces
+        return iter((_found(store, store.version_at(request.key, revision), present),))
+
+    def short_or_long() -> Iterator[bytes]:
+        if short := _short_pieces(store, request, revision, present, slice_keys, looked):
+            yield from short
+            return
+        if looked is None and request.range_end and not is_sorted(request) and filter_of(request) is None:
+            pieces = _plain_pieces(store, request, revision, present, slice_keys, joined_bytes_max)
+        elif looked is None and is_search_by_creation(request):
+            pieces = _created_pieces(store, request, revision, present, slice_keys)
+        else:
+            slices = select_slices(store, request.key, request.range_end, revision, slice_keys, looked)
+            pieces = _range_pieces(store, request, slices, present, slice_keys)
+        yield from pinned(store, revision, pieces) if pin else pieces
+
+    return short_or_long()
+
+
+def _short_pieces(
+    store: Store, request: RangeRequest, revision: int, present: int, slice_keys: int, looked: Looked
+) -> tuple[bytes, ...] | None:
+    """Return all pieces of a range that is not much longer than a slice; otherwise None."""
+    if looked is None:
+        whole = select_short(store, request, revision, min(SHORT_KEYS, slice_keys + slice_keys // 3))
+        return None if whole is None else short_response(store, request, whole, present, values_together)
+    if not request.range_end:
+        return None
+    # All members must count the same work. So no cache is used, and the first piece is that of `_range_pieces`: its
+    # size counts even if the keys have exceeded the limit.
+    end = None if request.range_end == FROM_KEY else request.range_end
+    whole = select_whole(store, request.key, end, revision, min(SHORT_KEYS, slice_keys))
+    if whole is None or (parts := short_response(store, request, whole, present, values_together)) is None:
+        return None
+    looked(whole)
+    return (b"", *parts) if is_sorted(request) else parts
 
 
 # --- one key ----------------------------------------------------------------------------------------------------------
@@ -122,12 +193,6 @@ def _found(store: Store, packed: bytes | None, present: int) -> bytes:
     if packed is None:
         return revision_header(present)
     return range_of_one(revision_header(present), store.value(packed))
-
-
-@lru_cache(maxsize=16)
-def _summary(revision: int, count: int = 0, *, more: bool = False) -> bytes:
-    """Return a serialized RangeResponse without its keys."""
-    return rpc_pb2.RangeResponse(header={"revision": revision}, more=more, count=count).SerializeToString()
 
 
 # --- many keys --------------------------------------------------------------------------------------------------------
@@ -193,7 +258,7 @@ def _plain_pieces(
         else:
             yield b""
         start = border if next_start is None and border != end else next_start
-    yield _summary(present, count, more=0 < limit < count and not request.count_only)
+    yield summary(present, count, more=0 < limit < count and not request.count_only)
 
 
 def _range_pieces(
@@ -207,8 +272,8 @@ def _range_pieces(
         for piece in slices:
             count += len(piece.keys)
             yield b""
-    elif _sort_key(request) is None:
-        is_match = _filter(request)
+    elif not is_sorted(request):
+        is_match = filter_of(request)
         for piece in slices:
             count += len(piece.keys)
             matching = piece.found if is_match is None else [one for one in piece.found if is_match(one)]
@@ -216,7 +281,7 @@ def _range_pieces(
             matched += len(matching)
             yield from _found_pieces(store, wanted, keys_only=request.keys_only)
     else:
-        is_match = _filter(request)
+        is_match = filter_of(request)
         is_first_come = (
             is_match is None and limit and request.sort_order == RangeRequest.NONE
         )  # etcd 3.4's rule for a limit without a sort order.
@@ -233,19 +298,7 @@ def _range_pieces(
         at_once = VALUES_MERGED if request.sort_target == RangeRequest.VALUE else slice_keys
         while part := list(islice(everything, at_once)):
             yield from _found_pieces(store, part, keys_only=request.keys_only)
-    yield _summary(present, count, more=bool(limit) and matched > limit)
-
-
-def _is_search_by_creation(request: RangeRequest) -> bool:
-    """Return whether the request asks for the oldest keys or the newest key, as waiters for a lock do."""
-    return (
-        1 <= request.limit <= (COUNTED_KEYS if request.sort_order == RangeRequest.ASCEND else 1)
-        and request.sort_target == RangeRequest.CREATE
-        and request.sort_order != RangeRequest.NONE
-        and request.range_end > request.key
-        and not (request.revision or request.count_only)
-        and not (request.min_create_revision or request.min_mod_revision or request.max_mod_revision)
-    )
+    yield summary(present, count, more=bool(limit) and matched > limit)
 
 
 def _created_pieces(
@@ -267,7 +320,7 @@ def _created_pieces(
         versions = list(filter(None, map(store.latest, keys)))
         assert len(versions) == len(keys), f"one of {keys!r} is gone, and still cached from {start!r} to {end!r}"
         yield from _value_pieces(store, keys, versions, keys_only=request.keys_only)
-    yield _summary(present, total, more=matched > request.limit)
+    yield summary(present, total, more=matched > request.limit)
 
 
 def _remembered(store: Store, start: bytes, end: bytes, slices: Iterator[Slice]) -> Iterator[Slice]:
@@ -291,9 +344,8 @@ def _value_pieces(store: Store, keys: list[bytes], versions: list[bytes], *, key
     if keys_only:
         at_once = max(1, SLICE_BYTES // max(map(len, keys), default=1))
         for start in range(0, len(keys) or 1, at_once):
-            yield kvs_fields(
-                list(map(_without_value, keys[start : start + at_once], versions[start : start + at_once]))
-            )
+            part = slice(start, start + at_once)
+            yield kvs_fields(without_values(zip(keys[part], versions[part], strict=True)))
         return
     while True:
         with store.environment.reading(len(versions)):
@@ -302,39 +354,6 @@ def _value_pieces(store: Store, keys: list[bytes], versions: list[bytes], *, key
         if len(values) == len(versions):
             return
         versions = versions[len(values) :]
-
-
-def _without_value(key: bytes, packed: bytes) -> bytes:
-    mod, _, create, version, lease, _ = _unpack_version(packed)
-    message = mvcc_pb2.KeyValue(key=key, create_revision=create, mod_revision=mod, version=version, lease=lease)
-    return message.SerializeToString()
-
-
-def _filter(request: RangeRequest) -> Callable[[Found], bool] | None:
-    """Return a function that checks a key against the request's revision limits; None if all are 0 (no limit)."""
-    min_mod, max_mod = request.min_mod_revision, request.max_mod_revision
-    min_create, max_create = request.min_create_revision, request.max_create_revision
-    if not (min_mod or max_mod or min_create or max_create):
-        return None
-
-    def is_match(found: Found) -> bool:
-        mod, _, create, _, _, _ = _unpack_version(found[1])
-        return (
-            (not max_mod or mod <= max_mod)
-            and (not min_mod or mod >= min_mod)
-            and (not max_create or create <= max_create)
-            and (not min_create or create >= min_create)
-        )
-
-    return is_match
-
-
-def _sort_key(request: RangeRequest) -> int | None:
-    """Return the number of the field by which the keys must be sorted; None if they need no sorting."""
-    target, order = request.sort_target, request.sort_order
-    if target == RangeRequest.KEY and order in (RangeRequest.NONE, RangeRequest.ASCEND):
-        return None
-    return int(target)
 
 
 class _Order:
@@ -383,13 +402,7 @@ class _Order:
         return (one for _, one in islice(merged, self._limit))
 
     def _rank(self, found: Found) -> Any:
-        match self._target:
-            case RangeRequest.VERSION:
-                return _unpack_version(found[1])[3]
-            case RangeRequest.CREATE:
-                return _unpack_version(found[1])[2]
-            case RangeRequest.MOD:
-                return _unpack_version(found[1])[0]
-            case RangeRequest.VALUE:
-                return mvcc_pb2.KeyValue.FromString(self._store.value(found[1])).value
-        return found[0]
+        if self._target == VALUE:
+            return mvcc_pb2.KeyValue.FromString(self._store.value(found[1])).value
+        rank = RANK_OF_VERSION.get(self._target)
+        return found[0] if rank is None else rank(found[1])

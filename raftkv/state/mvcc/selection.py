@@ -94,7 +94,9 @@ def select_slice(
 ) -> tuple[Slice, bytes | None]:
     """Return a slice of at most `keys` keys from `start` on, and the start of the next; None at the end of the range."""
     store.begin()
-    names, versions, count, next_start = _short_keys(store, start, end, keys)
+    names, count = _short_keys(store, start, end, keys)
+    versions = _latest_versions(store, names)
+    next_start = None if len(names) < keys else names[-1] + b"\0"
     if store.long_keys is not None:
         long_max = max(1, keys // long_cost)
         long, next_start = _long_keys(store, start, end if next_start is None else next_start, long_max, next_start)
@@ -102,42 +104,67 @@ def select_slice(
             count += len(long)
             short = [one for one in zip(names, versions, strict=True) if next_start is None or one[0] < next_start]
             names, versions = map(list, zip(*sorted(short + long), strict=True))
-    if not names:
-        return Slice([], [], [], count), next_start
+    return _visible(store, names, versions, revision, count), next_start
+
+
+def select_whole(store: Store, start: bytes, end: bytes | None, revision: int, keys: int) -> Slice | None:
+    """Like `select_slice`, but return None unless the slice is the whole range."""
+    store.begin()
+    names, count = _short_keys(store, start, end, keys)
+    if len(names) == keys:
+        return None
+    if has_long_keys(store) and store.long_keys is not None and any(store.long_keys.order.in_range(start, end)):
+        return None  # Long keys can be as large as values.
+    return _visible(store, names, _latest_versions(store, names), revision, count)
+
+
+def has_long_keys(store: Store) -> bool:
+    store.begin()
+    return store.long_keys is not None and store.long_keys.index.cursor.first()
+
+
+def _visible(store: Store, keys: list[bytes], versions: list[bytes], revision: int, looked_at: int) -> Slice:
+    """Return what a read at `revision` sees of keys with these latest versions."""
+    if not keys:
+        return Slice([], [], [], looked_at)
     if store.deferred_deletions:
-        versions = store.deferred_deletions.with_tombstones(names, versions)
-    is_current = revision >= store.read_revision or max(versions) < _pack_revision(revision + 1, 0)
+        versions = store.deferred_deletions.with_tombstones(keys, versions)
+    # Between two steps of a write, the index is ahead even of the current revision.
+    is_current = max(versions) < _pack_revision(revision + 1, 0)
     if is_current and not _has_tombstone(versions):
-        return Slice(names, versions, [], count), next_start
-    return _seen_at(store, names, versions, revision, count, is_current), next_start
+        return Slice(keys, versions, [], looked_at)
+    return _seen_at(store, keys, versions, revision, looked_at, is_current)
 
 
-def _short_keys(
-    store: Store, start: bytes, end: bytes | None, keys: int
-) -> tuple[list[bytes], list[bytes], int, bytes | None]:
-    """Return the short keys with their latest versions, the number of keys read, and the start of the next slice."""
+def _short_keys(store: Store, start: bytes, end: bytes | None, keys: int) -> tuple[list[bytes], int]:
+    """Return up to `keys` short keys, and the number of keys read."""
     cursor = store.index_cursor
     first = start[:KEY_BYTES_MAX]
     is_found = cursor.set_range(first) if first else cursor.first()
     if is_found and len(start) > KEY_BYTES_MAX and cursor.key() == first:
         is_found = cursor.next_nodup()
     if not is_found:
-        return [], [], 0, None
+        return [], 0
     every_key = cursor.iternext_nodup(keys=True, values=False)
     inside = every_key if end is None else takewhile(end.__gt__, every_key)
     found = list(islice(inside, keys))
     is_whole = len(found) < keys
     # `looked_at` also counts the first key after the range, because this key was read, too.
-    looked_at = len(found) + (is_whole and bool(cursor.key()))
+    return found, len(found) + (is_whole and bool(cursor.key()))
+
+
+def _latest_versions(store: Store, found: list[bytes]) -> list[bytes]:
+    """Return the latest version of each of these neighbouring short keys."""
     if not found:
-        return [], [], looked_at, None
+        return []
+    cursor = store.index_cursor
     # Iterating backwards from the last version of the last key returns the last version of each key, and is faster than
     # one call for each key.
     is_here = cursor.set_key(found[-1]) and cursor.last_dup()
     assert is_here, f"{found[-1]!r} has no version"
     versions = list(islice(cursor.iterprev_nodup(keys=False, values=True), len(found)))
     versions.reverse()
-    return found, versions, looked_at, None if is_whole else found[-1] + b"\0"
+    return versions
 
 
 def _long_keys(

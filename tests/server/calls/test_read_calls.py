@@ -7,12 +7,14 @@ import pytest
 
 from raftkv.errors import Code, Unavailable
 from raftkv.net.listeners.rpc import MethodCounts
+from raftkv.net.listeners.served import Served
 from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.reads import Read, Reads, run_jobs
 from raftkv.pb.fast_parse import LocalKey
-from raftkv.server.calls.call_groups import CALLS_MAX
+from raftkv.server.calls.call_groups import CALLS_MAX, ReadRequest
 from raftkv.server.calls.read_calls import ReadCalls
 from raftkv.state.auth import NOBODY, Caller
+from raftkv.state.machine.short_reads import LONG, RANGES_MAX
 from raftkv.state.mvcc.disk_waits import DiskWaits
 from tests.server.calls.test_call_groups import FakeCall
 
@@ -32,11 +34,12 @@ class Echo:
             lambda _, requests, __: list(map(bytes, requests[:2])),
             self.counts,
             short_max=2,
+            read_long=lambda *_: asyncio.sleep(0, b"L"),
             timeout_s=lambda _: 1.0,
         )
 
-    def read_then(self, job, respond, *, timeout_s, is_short=False, is_local=False):
-        self.made.append(read := Read(job, Reply(respond, {}), is_short=is_short))
+    def read_then(self, job, respond, *, timeout_s, weight=1, is_short=False, is_local=False):
+        self.made.append(read := Read(job, Reply(respond, {}), weight, is_short=is_short))
         if is_local:
             self.reads.finish([read], run_jobs(self, [read]))
         else:
@@ -113,3 +116,45 @@ async def test_calls_that_need_no_peer_share_an_iteration_of_the_event_loop(vote
     await asyncio.sleep(0)
 
     assert len(node.made) == 1
+
+
+class StreamCall(FakeCall, Served):
+    def __init__(self):
+        self.task, self.is_over, self.deadline = None, False, 100.0
+
+
+def list_keys(node, response, caller=NOBODY):
+    node.calls.add(ReadRequest(response, is_local=False, range_count=1), call := StreamCall(), caller)
+    return call
+
+
+async def test_only_a_long_range_gets_a_task_and_needs_no_second_round():
+    node = Echo()
+    calls = [list_keys(node, response) for response in (LONG, b"a", b"b", LONG, b"c")]
+
+    node.confirm(node.reads.next_round())
+    await asyncio.gather(calls[0].task, calls[3].task)
+
+    assert [call.result[:1] for call in calls] == [b"L", b"a", b"b", b"L", b"c"]
+    assert sum(call.task is not None for call in calls) == 2
+    assert (node.counts.handled, node.calls.range_count) == ({Code.OK: 5}, 0)
+
+
+async def test_a_long_range_is_not_read_for_a_client_that_has_left():
+    node = Echo()
+    call = list_keys(node, LONG)
+    call.is_over = True
+
+    node.confirm(node.reads.next_round())
+    await asyncio.wait([call.task])
+
+    assert (call.result, node.counts.handled) == (None, {Code.CANCELLED: 1})
+
+
+async def test_the_event_loop_takes_a_bounded_number_of_ranges_of_all_users():
+    node = Echo()
+
+    for number in range(RANGES_MAX + 1):
+        list_keys(node, b"a", Caller(str(number), 1, False))
+
+    assert [read.is_short for read in node.made] == [True] * RANGES_MAX + [False]

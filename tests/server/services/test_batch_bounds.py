@@ -167,6 +167,7 @@ async def test_long_batches_of_reads_do_not_block_other_requests(
     """A batch of ranges that takes long is read in slices, and other commands are applied in between."""
     monkeypatch.setattr("raftkv.server.calls.ranges.STEP_S", math.inf)  # A pause of the process would add a job.
     await leader.put(b"k", b"v")
+    await ask(store, *[store_pb2.Command(put={"key": b"m%d" % number}) for number in range(200)])
     jobs = 0
     call = leader.applier.call
 
@@ -180,9 +181,11 @@ async def test_long_batches_of_reads_do_not_block_other_requests(
     gets = await ask(store, *[get(b"k")] * 1024)
     of_gets, jobs = jobs, 0
     ranges = await ask(store, *[get(b"k", b"l", count_only=True)] * 64)
+    of_short_ranges, jobs = jobs, 0
+    ranges += await ask(store, *[get(b"m", b"n", min_mod_revision=1000)] * 64)
 
-    assert [answer.range.count for answer in gets + ranges] == [1] * (1024 + 64)
-    assert (of_gets, jobs) == (4, 16)
+    assert [answer.range.count for answer in gets + ranges] == [1] * (1024 + 64) + [200] * 64
+    assert (of_gets, of_short_ranges, jobs) == (4, 2, 16)
 
 
 @pytest.mark.long

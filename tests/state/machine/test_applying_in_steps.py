@@ -132,3 +132,17 @@ def test_a_large_response_does_not_cost_other_callers_theirs(
     assert isinstance(too_large, ResourceExhausted)
     assert isinstance(taken, rpc.TxnResponse)
     assert taken.responses[1].response_range.kvs[0].key == b"lock"
+
+
+@pytest.mark.parametrize("end", [b"small/0005", b"t"])
+def test_a_short_range_between_the_steps_of_a_command_does_not_see_its_changes(machine, end):
+    listing = rpc.RangeRequest(key=b"small/", range_end=b"small/0010")
+    before = machine.gets([listing])
+    command = txn(op(request_put={"key": b"small/"}), delete_op(b"small/0002", end), *map(get_op, LARGE))
+
+    steps = machine.apply_in_steps([batch(machine.applied_index + 1, command)], wanted=US)
+    seen = [machine.gets([listing]) for _ in steps]
+
+    assert rpc.RangeResponse.FromString(before[0]).count == 10
+    assert seen == [before] * max(3, len(seen))
+    assert machine.gets([listing]) != before

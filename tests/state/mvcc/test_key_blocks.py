@@ -123,7 +123,7 @@ def test_a_new_key_after_many_deleted_ones_is_found_cheaply(store: Store) -> Non
 
 def test_a_repeated_range_is_cached_until_one_of_its_keys_changes(store: Store) -> None:
     request = rpc.RangeRequest(key=b"k", range_end=b"l")
-    for number in range(100):
+    for number in range(200):
         commands.put(store, rpc.PutRequest(key=b"k%02d" % number, value=b"old"), wanted=False)
     read_range(store, request)
     read_range(store, request)
@@ -133,7 +133,7 @@ def test_a_repeated_range_is_cached_until_one_of_its_keys_changes(store: Store) 
 
     answer = rpc.RangeResponse.FromString(read_range(store, request))
     assert {kv.value for kv in answer.kvs if kv.key == b"k50"} == {b"new"}
-    assert answer.count == len(answer.kvs) == 100
+    assert answer.count == len(answer.kvs) == 200
 
 
 def test_cached_responses_are_limited_in_size() -> None:

@@ -165,6 +165,7 @@ def test_large_values_are_read_in_several_steps_before_they_are_sorted(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(reading, "SLICE_BYTES", 100)
+    monkeypatch.setattr("raftkv.state.mvcc.short_ranges.SHORT_BYTES", 100)
     for number in range(6):
         put(store, b"%d" % number, b"%d" % (9 - number) * 60)
     request = RangeRequest(key=b"\0", range_end=b"\0", keys_only=True, sort_target=RangeRequest.VALUE, sort_order=1)
