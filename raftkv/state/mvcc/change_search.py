@@ -21,6 +21,8 @@ from raftkv.state.mvcc.store import Store
 
 CHANGED_KEYS_MAX: Final = 20_000
 """A search is given up if more of its keys have changed. Each needs about 200 bytes."""
+CHANGED_KEYS_PER_RANGE: Final = 10
+"""Each further range raises that limit by this many keys, which need about as much memory as its watch."""
 LONG_KEY_COST: Final = 3
 """A long key counts as this many keys for each `KEY_BYTES_MAX` of its length."""
 
@@ -84,7 +86,7 @@ class ChangeSearch:
             start, end, is_long = self._unwalked.pop()
             walk_range = self._walk_long if is_long else self._walk_short
             keys_max -= 1 + walk_range(store, start, end, position, keys_max)
-        if self.key_count > CHANGED_KEYS_MAX:
+        if self.key_count > CHANGED_KEYS_MAX + CHANGED_KEYS_PER_RANGE * (len(self._disjoint) - 1):
             self._is_given_up = True
             self._next_versions = []
         return not (self._unwalked or self._is_given_up)

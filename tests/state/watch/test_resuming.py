@@ -1,6 +1,7 @@
 """A watch that resumes reads its own events instead of the whole history, and gets those of a plain scan."""
 
 import random
+import sys
 
 import pytest
 
@@ -118,6 +119,55 @@ def test_watches_of_many_keys_that_are_a_little_behind_share_a_few_slices(driver
     assert len(slices) <= 10
 
 
+def lines_run(function):
+    count, before = 0, sys.gettrace()
+
+    def trace(frame, *_):
+        nonlocal count
+        count += 1
+        return trace if frame.f_globals["__name__"].startswith("raftkv.state.watch") else None
+
+    sys.settrace(trace)
+    try:
+        function()
+    finally:
+        sys.settrace(before)
+    return count
+
+
+@pytest.mark.parametrize("kind", ["keys", "ranges", "with a common key", "with progress requests"])
+def test_the_work_for_quiet_watches_grows_in_proportion_to_their_number(driver, monkeypatch, kind):
+    monkeypatch.setattr(cohorts, "TURN_REVISIONS", 0)  # As if they were far apart.
+    keys = [b"quiet/%03d" % number for number in range(400)]
+    write(driver, [*others(500), *keys])
+
+    def catch_up(count):
+        clients = [driver.open() for _ in range(count)]
+        for start, (client, key) in enumerate(zip(clients, keys, strict=False), 2):
+            if kind == "with a common key":
+                driver.create(client, b"common", start=start)
+            driver.create(client, key, key + b"z" if kind == "ranges" else b"", start)
+            if kind == "with progress requests":
+                driver.hub.request_progress(client.outbox, driver.store.revision)
+        for _ in clients:
+            driver.read_history()
+            driver.arrive()
+            while driver.step():
+                pass
+        assert {(one.outbox.event_count, one.outbox.behind_count) for one in clients} == {(1, 0)}
+
+    assert lines_run(lambda: catch_up(400)) < 15 * lines_run(lambda: catch_up(40))
+
+
+def test_many_small_ranges_at_one_revision_need_no_scan(driver, reads, monkeypatch):
+    monkeypatch.setattr(change_search, "CHANGED_KEYS_MAX", 20)
+    write(driver, [*others(3000), *(b"%d/%d" % divmod(number, 3) for number in range(60))])
+
+    resume(driver, [(b"%d/" % number, b"%d0" % number, 2) for number in range(20)])
+
+    assert len(reads) < 200
+
+
 def test_a_quiet_watch_does_not_wait_for_a_busy_one_that_is_further_behind(driver):
     write(driver, [*others(3000), b"config"])
     busy, quiet = driver.open(), driver.open()
@@ -210,6 +260,7 @@ def test_resumed_watches_get_the_events_of_a_plain_scan(store, seed, monkeypatch
     monkeypatch.setattr(bulk_deletions, "DELETIONS_MIN", rng.choice([4, 1000]))
     monkeypatch.setattr(history, "DENSE_SHARE", rng.choice([0.25, 2]))
     monkeypatch.setattr(change_search, "CHANGED_KEYS_MAX", rng.choice([4, 1000, 1000]))
+    monkeypatch.setattr(change_search, "CHANGED_KEYS_PER_RANGE", seed % 3)
     monkeypatch.setattr(cohorts, "TURN_REVISIONS", rng.choice([0, 10]))
     monkeypatch.setattr(cohorts, "SEARCHED_KEYS_MAX", rng.choice([5, 1000]))
     store.enable_long_keys()
