@@ -3,6 +3,8 @@
 A hash takes about two seconds per million keys. It occupies a thread and keeps a view of the state open, which prevents
 LMDB from reusing pages. Callers that want the same revision share a computation. A caller never joins a computation
 that has already begun, because its result might lack the latest writes.
+
+The store aborts a hash instead of waiting for it. The hash then begins again, unless the node stops.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 from raftkv.errors import TIMED_OUT, DeadlineExceeded, Outcome, RequestError, StorageError, Unavailable
+from raftkv.state.mvcc.environment import CopyAbortedError
 from raftkv.state.mvcc.hashing import StateHash
 
 Prepare = Callable[[int], Awaitable[Callable[[], StateHash]]]
@@ -81,6 +84,8 @@ class Hashes:
             for caller in callers:
                 caller.deadline.cancel()
             _tell(callers, await asyncio.to_thread(compute))
+        except CopyAbortedError:
+            self._wanted.setdefault(revision, []).extend(callers)
         except (RequestError, StorageError) as error:
             _tell(callers, error)
 

@@ -31,7 +31,7 @@ import socket
 import threading
 from collections.abc import Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -65,7 +65,7 @@ PIECE_BYTES = 1 << 18
 
 
 class CopyAbortedError(StorageError):
-    """A slow copy was aborted, because the store would have had to wait for it."""
+    """A copy or a hash was aborted, because the store would have had to wait for it."""
 
 
 class Reader:
@@ -144,7 +144,11 @@ class Environment:
         """False from `create_long_keys` until the next commit."""
         self._read_ahead: ReadAhead | None = None
         self._readers = 0
-        self._slow_copies: set[socket.socket] = set()
+        self._copies: dict[socket.socket, bool] = {}
+        """The sockets of the copies in progress, and whether each is slow."""
+        self._aborts_all_copies = False
+        self.waiting = threading.Event()
+        """Set while the store waits for its readers. A hash then ends early."""
         self._readers_changed = threading.Condition()
         data = path / DATA_FILE
         with lmdb_errors(f"open {data}"):
@@ -286,14 +290,21 @@ class Environment:
             self._readers_changed.notify_all()
 
     def _wait_for_readers(self) -> None:
+        self.waiting.set()
         while self._readers:
-            self._abort_slow_copies()
+            self._abort_copies()
             self._readers_changed.wait()
+        self.waiting.clear()
 
-    def _abort_slow_copies(self) -> None:
-        while self._slow_copies:
+    def _abort_copies(self) -> None:
+        for sender in [one for one, is_slow in self._copies.items() if is_slow or self._aborts_all_copies]:
+            del self._copies[sender]
             with suppress(OSError):  # The receiver has been closed.
-                self._slow_copies.pop().shutdown(socket.SHUT_RDWR)
+                sender.shutdown(socket.SHUT_RDWR)
+
+    def abandon_copies(self) -> None:
+        """From now on, abort even the copies that are not slow. A member that stops would not send them anyway."""
+        self._aborts_all_copies = True
 
     def clear_stale_readers(self) -> int:
         """Free the slots of dead processes in LMDB's reader table, and return the number of these slots."""
@@ -351,7 +362,7 @@ class Environment:
             is_half_full = GROWTH_FACTOR * self.room_bytes <= spare
             is_index_tight = self.index.needs_room()
             if is_index_tight or self.room_bytes < ROOM_SHARE_MIN * spare:
-                self._abort_slow_copies()
+                self._abort_copies()
             if self._readers or not (is_half_full or is_index_tight):
                 return False
             self._set_map(self.map_bytes + spare if is_half_full else self.map_bytes)
@@ -430,7 +441,7 @@ class Environment:
         receiver, sender = socket.socketpair()
 
         def copy() -> None:
-            with sender, reader, self.abortable(sender) if is_slow else nullcontext():
+            with sender, reader, self.abortable(sender, is_slow=is_slow):
                 self.copy_to(sender.fileno(), reader)
 
         with ThreadPoolExecutor(1, thread_name_prefix="raftkv-copy") as pool, receiver:
@@ -440,20 +451,23 @@ class Environment:
             copying.result()
 
     @contextmanager
-    def abortable(self, sender: socket.socket) -> Iterator[None]:
-        """Shut this socket down if the store would have to wait for a reader. Errors then become CopyAbortedError."""
+    def abortable(self, sender: socket.socket, *, is_slow: bool = True) -> Iterator[None]:
+        """Shut this socket down if the store would have to wait for a reader. Errors then become CopyAbortedError.
+
+        Without `is_slow`, this happens only after `abandon_copies`.
+        """
         with self._readers_changed:
-            self._slow_copies.add(sender)
+            self._copies[sender] = is_slow
             self._readers_changed.notify_all()
         try:
             yield
         except StorageError as error:
-            if sender in self._slow_copies:
+            if sender in self._copies:
                 raise
             raise CopyAbortedError("the copy was aborted, because the database must grow or be closed") from error
         finally:
             with self._readers_changed:
-                self._slow_copies.discard(sender)
+                self._copies.pop(sender, None)
 
     def close(self) -> None:
         """Wait until all read transactions have ended, then close the LMDB environments."""

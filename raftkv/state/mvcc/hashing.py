@@ -18,21 +18,13 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain, islice, pairwise
+from threading import Event
 from typing import Any, Final
 from zlib import crc32
 
 import lmdb
 
-from raftkv.errors import (
-    COMPACTED,
-    FUTURE_REVISION,
-    Compacted,
-    CorruptionError,
-    FutureRevision,
-    Outcome,
-    StorageError,
-    Unavailable,
-)
+from raftkv.errors import COMPACTED, FUTURE_REVISION, Compacted, CorruptionError, FutureRevision, StorageError
 from raftkv.state.mvcc.checker import FileCheck
 from raftkv.state.mvcc.environment import CopyAbortedError
 from raftkv.state.mvcc.lmdb_library import lmdb_errors
@@ -98,7 +90,10 @@ def hash_now(store: Store, revision: int) -> StateHash:
 
 
 def hash_committed(store: Store, revision: int) -> Callable[[], StateHash]:
-    """Return a function that hashes the state, which must be committed. Call it exactly once, on any thread."""
+    """Return a function that hashes the state, which must be committed. Call it exactly once, on any thread.
+
+    The function raises CopyAbortedError as soon as the store waits for it, in order to grow or to be closed.
+    """
     assert not store.dirty, "the counters are ahead of what is committed"
     store.commit_index()
     databases, compact_revision, reader = _databases_of(store), store.compact_revision, store.reader()
@@ -107,7 +102,7 @@ def hash_committed(store: Store, revision: int) -> Callable[[], StateHash]:
     def run() -> StateHash:
         with reader, lmdb_errors("hash"):
             environment.fetch_file()
-            number = hash_view(reader.txn, reader.index_txn, databases, revision, compact_revision)
+            number = hash_view(reader.txn, reader.index_txn, databases, revision, compact_revision, environment.waiting)
             return StateHash(number, compact_revision, revision)
 
     return run
@@ -117,7 +112,7 @@ def check_committed(store: Store, revision: int, *, records_min: int) -> Callabl
     """Like `hash_committed`, but with the hash of the index alone. The function raises CorruptionError for damage.
 
     From `records_min` records on, a child process checks the whole file. Otherwise, or if that process fails, each
-    value is looked up. The function raises Unavailable if the check is aborted.
+    value is looked up.
     """
     assert not store.dirty, "the counters are ahead of what is committed"
     store.commit_index()
@@ -130,10 +125,10 @@ def check_committed(store: Store, revision: int, *, records_min: int) -> Callabl
 
     def run() -> StateHash:
         with reader, lmdb_errors("hash"):
-            number = _paced_hash(_visible(reader.index_txn, databases, revision, compact_revision))
+            number = _paced_hash(_visible(reader.index_txn, databases, revision, compact_revision, environment.waiting))
             if check is None or not _has_passed(check):
                 environment.fetch_file()
-                hash_view(reader.txn, reader.index_txn, databases, revision, compact_revision)
+                hash_view(reader.txn, reader.index_txn, databases, revision, compact_revision, environment.waiting)
             return StateHash(number, compact_revision, revision)
 
     return run
@@ -148,14 +143,14 @@ def _paced_hash(entries: Iterator[bytes]) -> int:
 
 
 def _has_passed(check: FileCheck) -> bool:
-    """Return False if the check has no result. Raises CorruptionError and Unavailable."""
+    """Return False if the check has no result. Raises CorruptionError and CopyAbortedError."""
     try:
         check.run()
     except CorruptionError as error:
         log.critical("%s", error)
         raise
-    except CopyAbortedError as error:
-        raise Unavailable("the database had to grow or be closed", outcome=Outcome.NOT_APPLIED) from error
+    except CopyAbortedError:
+        raise
     except StorageError as error:
         log.warning("the database is checked more slowly, without a child process: %s", error)
         return False
@@ -168,11 +163,12 @@ def hash_view(
     databases: Databases,
     revision: int,
     compact_revision: int,
+    abort: Event | None = None,
 ) -> int:
     """Compute the hash of the state that these LMDB transactions show. Raises CorruptionError if a value is damaged."""
     number = 0
     with txn.cursor(databases.revisions) as revisions:
-        for packed in _visible(index_txn, databases, revision, compact_revision):
+        for packed in _visible(index_txn, databases, revision, compact_revision, abort):
             stored = revisions.get(packed[:REVISION_BYTES], b"")
             if crc32(stored) != _unpack_checksum(packed)[0]:
                 raise CorruptionError(f"the value of revision {REVISION.unpack_from(packed)} is damaged")
@@ -181,7 +177,7 @@ def hash_view(
 
 
 def _visible(
-    index_txn: lmdb.Transaction[bytes], databases: Databases, revision: int, compact_revision: int
+    index_txn: lmdb.Transaction[bytes], databases: Databases, revision: int, compact_revision: int, abort: Event | None
 ) -> Iterator[bytes]:
     """Yield the index entries up to `revision`. Of those up to the compact revision, only the last of each key counts,
     unless it is a tombstone.
@@ -192,6 +188,8 @@ def _visible(
             continue
         entries: Iterable[tuple[bytes, bytes]] = index_txn.cursor(database)
         for (key, packed), (next_key, later) in pairwise(chain(entries, [(b"", b"")])):
+            if abort is not None and abort.is_set():
+                raise CopyAbortedError("the hash was aborted, because the database must grow or be closed")
             if packed >= first:
                 if packed < end:
                     yield packed

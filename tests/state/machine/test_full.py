@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.errors import DiskFullError
+from raftkv.state.mvcc.environment import Environment
 from tests.needs import needs
 from tests.state.machine.support import US, apply, batch, compact, crash_and_reopen, everything, get, open_machine, put
 
@@ -110,6 +111,22 @@ def test_a_full_disk_is_reported_and_loses_no_commit(small_disk: Path) -> None:
     assert machine.durable_index == 2
     machine = crash_and_reopen(machine, small_disk / "state", map_bytes=1 << 26)
     assert get(machine, b"k29") == b"x" * 100_000
+    machine.close()
+
+
+@needs("mount")
+def test_a_commit_succeeds_if_space_returns_during_its_rollback(small_disk: Path, monkeypatch) -> None:
+    ballast, roll_back = small_disk / "ballast", Environment.roll_back
+    machine = open_machine(small_disk / "state", map_bytes=1 << 26)
+    ballast.write_bytes(bytes(2 << 20))
+    apply(machine, *[put(b"k%d" % number, b"x" * 100_000) for number in range(30)])
+    monkeypatch.setattr(Environment, "roll_back", lambda self: (roll_back(self), ballast.unlink()))
+
+    machine.commit()
+
+    assert not ballast.exists()
+    machine = crash_and_reopen(machine, small_disk / "state", map_bytes=1 << 26)
+    assert len(everything(machine)) == 30
     machine.close()
 
 

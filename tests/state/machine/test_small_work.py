@@ -232,7 +232,8 @@ def test_a_snapshot_contains_a_repeated_batch_that_was_small_work(machine, tmp_p
 
 
 def test_a_full_disk_loses_no_entry_that_was_applied_inside_the_commit(machine, monkeypatch):
-    fail_next_commit(monkeypatch, DiskFullError("the disk is full"))
+    for _ in range(2):  # As with a disk quota, the second attempt fails although there is space.
+        fail_next_commit(monkeypatch, DiskFullError("the disk is full"))
 
     with pytest.raises(DiskFullError), committing(machine):
         assert is_small(machine, put(b"new", lease=1))
@@ -240,6 +241,18 @@ def test_a_full_disk_loses_no_entry_that_was_applied_inside_the_commit(machine, 
     machine.commit()
     assert everything(machine) == {b"old": b"1", b"new": b"v"}
     assert machine.durable_index == machine.applied_index
+
+
+def test_a_commit_is_repeated_each_time_that_the_disk_was_briefly_full(machine, monkeypatch):
+    for key in (b"a", b"b"):
+        apply(machine, put(b"old", key))
+        fail_next_commit(monkeypatch, DiskFullError("the disk is full"))
+
+        with committing(machine):
+            assert is_small(machine, put(key))
+
+        assert machine.durable_index == machine.applied_index
+    assert everything(machine) == {b"old": b"b", b"a": b"v", b"b": b"v"}
 
 
 def test_small_work_that_fills_the_map_is_left_to_the_owner(tmp_path):
