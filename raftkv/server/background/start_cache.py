@@ -10,6 +10,7 @@ import asyncio
 import logging
 import math
 import os
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -32,8 +33,10 @@ TURN_S: Final = 180.0
 """The members take turns of this length. A cache must also be outdated for this long, so that a burst can end."""
 OPENING_SHARE: Final = 1 / 6
 """A renewal begins in this first part of a turn, which must be longer than `POLL_INTERVAL_S`."""
-PAUSE_FACTOR: Final = 100
-"""The pause after a renewal is this many times its CPU time. Renewals therefore take 1 % of a core at any size."""
+BURST_RECORDS: Final = 360_000
+"""No renewal begins if the last `TURN_S` had this many writes. It would cost much, and be outdated at once."""
+PAUSE_FACTOR: Final = 50
+"""The pause after a renewal is this many times its CPU time. Renewals therefore take at most 2 % of a core."""
 FAILURE_PAUSE_S: Final = 600.0
 SPARE_BYTES: Final = 320 << 20
 """Free space that the cache leaves for the log, besides that for a copy of the database."""
@@ -61,13 +64,23 @@ class RenewalPace:
         self._needed_since = math.inf
         self._missing_since = math.inf
         self._paused_until = -math.inf
+        self._written: deque[tuple[float, int]] = deque()
+        """The time and the store's count of writes at each poll of the last `TURN_S`."""
+
+    def note_writes(self, records_written: int, *, now_s: float) -> None:
+        self._written.append((now_s, records_written))
+        while self._written[0][0] < now_s - TURN_S:
+            self._written.popleft()
 
     def may_begin(self, need: Need | None, *, rank: int, member_count: int, now_s: float, wall_s: float) -> bool:
-        """Call this at each poll. `rank` is the number of members with a lower ID."""
+        """Call this at each poll, after `note_writes`. `rank` is the number of members with a lower ID."""
         if need is None:
             self._needed_since = self._missing_since = math.inf
             return False
         self._needed_since = min(self._needed_since, now_s)
+        if self._written[-1][1] - self._written[0][1] >= BURST_RECORDS:
+            self._missing_since = math.inf  # The burst ends on all members at once.
+            return False
         if need is Need.MISSING:
             self._missing_since = min(self._missing_since, now_s)
         if now_s < self._paused_until:
@@ -129,6 +142,7 @@ class CacheKeeper:
         members = sorted({raft.node_id, *raft.membership.members})
         rank = members.index(raft.node_id)
         now_s, wall_s = asyncio.get_running_loop().time(), wall_clock_ms() / 1000
+        self._pace.note_writes(self._machine.start_cache.records_written, now_s=now_s)
         if not self._pace.may_begin(need, rank=rank, member_count=len(members), now_s=now_s, wall_s=wall_s):
             return None
         return await self._node.read_local(StateMachine.prepare_start_cache, timeout_s=math.inf)

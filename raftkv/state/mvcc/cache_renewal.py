@@ -52,6 +52,11 @@ class CacheRenewal:
         self._should_exist = self.path.exists()
 
     @property
+    def records_written(self) -> int:
+        """Any thread may read this counter."""
+        return self._store.records_written
+
+    @property
     def _changes(self) -> _Changes:
         return _Changes(self._store.records_written, self._store.operation_counts.compacted)
 

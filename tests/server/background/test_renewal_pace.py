@@ -10,12 +10,22 @@ from raftkv.state.mvcc.cache_renewal import Need
 DAY_S = 86_400
 
 
-def renewals(need=Need.OUTDATED, *, rank=0, member_count=3, cpu_s=1.0, since_s=0, until_s=DAY_S / 8):
+def renewals(
+    need=Need.OUTDATED,
+    *,
+    rank=0,
+    member_count=3,
+    cpu_s=1.0,
+    since_s=0,
+    until_s=DAY_S / 8,
+    written=lambda now_s: 900 * now_s,
+):
     """Return when a member begins renewals, if it has `need` at all times from `since_s` on."""
     pace, now_s, begun = RenewalPace(), 0.0, []
     while now_s < until_s:
         now_s += POLL_INTERVAL_S
         current = need if now_s >= since_s else None
+        pace.note_writes(written(now_s), now_s=now_s)
         if pace.may_begin(current, rank=rank, member_count=member_count, now_s=now_s, wall_s=1.8e9 + now_s):
             begun.append(now_s)
             now_s += cpu_s
@@ -42,10 +52,10 @@ def test_a_renewal_follows_three_to_twelve_minutes_after_a_burst_has_begun():
 
 @pytest.mark.parametrize("need", Need)
 @pytest.mark.parametrize("cpu_s", [0.5, 20, 300])
-def test_renewals_of_any_size_take_a_hundredth_of_a_core(need, cpu_s):
+def test_renewals_of_any_size_take_a_fiftieth_of_a_core(need, cpu_s):
     begun = renewals(need, cpu_s=cpu_s, until_s=DAY_S)
 
-    assert cpu_s * (len(begun) - 1) <= 0.01 * (begun[-1] - begun[0]) > 0
+    assert cpu_s * (len(begun) - 1) <= 0.02 * (begun[-1] - begun[0]) > 0
 
 
 def test_missing_caches_are_written_soon_and_one_after_another():
@@ -54,3 +64,13 @@ def test_missing_caches_are_written_soon_and_one_after_another():
 
 def test_a_current_cache_is_not_renewed():
     assert not renewals(None)
+
+
+@pytest.mark.parametrize("need", Need)
+def test_members_renew_only_after_an_hour_of_full_load_and_not_together(need):
+    def written(now_s):
+        return 7_000 * min(now_s, 3_600)
+
+    moments = sorted(renewals(need, rank=rank, since_s=60, written=written)[0] for rank in range(3))
+
+    assert 3_600 < moments[0] <= moments[1] - 30 <= moments[2] - 60 < 3_600 + 720
