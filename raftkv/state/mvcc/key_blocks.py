@@ -7,6 +7,9 @@ A read that scans keys stores their number in blocks, and every write updates th
 and searches the index only between the blocks. It skips blocks whose keys are all deleted. If a block is read
 repeatedly, its serialized keys and values are cached, too, until one of them is written.
 
+Short ranges leave no blocks. Longer ones leave their borders, but join the small blocks next to them. The number of
+blocks therefore depends on the number of keys, and not on the number of earlier reads.
+
 Blocks are computed from the index, never stored, and deleted when the state is loaded again. They differ between
 members, so the result of a log entry must not depend on them.
 """
@@ -34,17 +37,19 @@ class Block:
 
     Attributes:
         count: number of existing keys in the block.
+        entries: estimated cost of scanning the block, in keys of the index, including deleted ones.
         changed: revision after which no key in the block was created or deleted.
         answers: cached parts of responses, with values (False) and without values (True, for `keys_only`).
         answered: revision at which `answers` were read, and after which no key in the block was written.
     """
 
-    __slots__ = ("answered", "answers", "changed", "count", "end", "start")
+    __slots__ = ("answered", "answers", "changed", "count", "end", "entries", "start")
 
-    def __init__(self, start: bytes, end: bytes | None, count: int, changed: int) -> None:
+    def __init__(self, start: bytes, end: bytes | None, count: int, changed: int, entries: int = 0) -> None:
         self.start = start
         self.end = end
         self.count = count
+        self.entries = max(entries, count)
         self.changed = changed
         self.answers: dict[bool, bytes] = {}
         self.answered = 0
@@ -111,7 +116,7 @@ class KeyBlocks:
         border = around.end if around else self._starts[position] if position < len(self._starts) else None
         return end if border is None or (end is not None and end < border) else border
 
-    def learn(self, start: bytes, end: bytes | None, count: int, revision: int) -> Block | None:
+    def learn(self, start: bytes, end: bytes | None, count: int, revision: int, entries: int = 0) -> Block | None:
         """Add a block from `start` to `end`, in which a read at `revision` has found `count` keys. No key in this range
         may have been created or deleted since.
 
@@ -124,18 +129,30 @@ class KeyBlocks:
         around = self._around(start)
         if around is not None:
             if around.start == start and around.end == end:
+                around.entries = max(entries, count)
                 return around
             self._remove(around)
             rest = around.count - count
             if around.end == end:
-                self._add(Block(around.start, start, rest, around.changed))
+                self._add(Block(around.start, start, rest, around.changed, around.entries - entries))
             elif around.start == start:
                 assert end is not None, f"a block from {start!r} on reaches beyond its border"
-                self._add(Block(end, around.end, rest, around.changed))
+                self._add(Block(end, around.end, rest, around.changed, around.entries - entries))
         if len(self._starts) >= BLOCKS_MAX:
             self.clear()
-        self._add(Block(start, end, count, revision))
+        self._add(Block(start, end, count, revision, entries))
         return None
+
+    def join_small(self, key: bytes, entries_max: int, borders: tuple[bytes | None, ...]) -> None:
+        """Join adjacent blocks near `key` that have fewer than `entries_max` entries together, except at `borders`."""
+        position = bisect_left(self._starts, key)
+        before, *others = map(self._blocks.__getitem__, self._starts[max(0, position - 2) : position + 3])
+        for block in others:
+            is_small = before.entries + block.entries < entries_max
+            if is_small and before.end == block.start and block.start not in borders:
+                self._join(before, block)
+            else:
+                before = block
 
     def keep(self, block: Block, answer: bytes, revision: int, *, keys_only: bool) -> None:
         """Cache the serialized KeyValues of one block at `revision`. No key in it may have been written since."""
@@ -203,6 +220,7 @@ class KeyBlocks:
             self._drop_answers(block)
         if by:
             block.count += by
+            block.entries += by > 0
             block.changed = revision
             assert block.count >= 0, f"{block.count} keys from {block.start!r} on"
             if not block.count:
@@ -216,9 +234,16 @@ class KeyBlocks:
         if position:
             before = self._blocks[self._starts[position - 1]]
             if not before.count and before.end == block.start:
-                self._remove(block)
-                before.end = block.end
-                before.changed = max(before.changed, block.changed)
+                self._join(before, block)
+
+    def _join(self, before: Block, block: Block) -> None:
+        self._remove(block)
+        if before.answers:
+            self._drop_answers(before)
+        before.end = block.end
+        before.count += block.count
+        before.entries += block.entries
+        before.changed = max(before.changed, block.changed)
 
     def _drop_answers(self, block: Block) -> None:
         self._answer_bytes -= sum(map(len, block.answers.values()))

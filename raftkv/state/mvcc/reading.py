@@ -243,7 +243,11 @@ def _plain_pieces(
         count += found
         known_block = None
         if piece.is_current:
-            known_block = blocks.learn(start, next_start or border, found, revision)
+            # A slice of long keys is full with fewer of them.
+            entries = max(piece.looked_at, slice_keys) if next_start else piece.looked_at - 1
+            known_block = blocks.learn(start, next_start or border, found, revision, entries)
+            if known_block is None:
+                blocks.join_small(start, min(slice_keys, SHORT_KEYS), (request.key, end, next_start or border))
         if left:
             answers = _value_pieces(store, piece.keys[:left], piece.versions[:left], keys_only=keys_only)
             is_all = found <= left

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -149,3 +150,34 @@ def test_cached_responses_are_limited_in_size() -> None:
         return blocks.answer(start, None, 10, keys_only=False, keys_max=1)[1] == 1
 
     assert [is_kept(bytes((start,))) for start in b"abcdef"] == [False, False, True, True, True, True]
+
+
+def steps_of(store, first, last, **options):
+    request = rpc.RangeRequest(key=b"k%04d" % first, range_end=b"k%04d" % last, **options)
+    return len(list(read_range_slices(store, request, slice_keys=100)))
+
+
+@pytest.mark.parametrize(("width", "limit", "blocks_max"), [(4, 0, 0), (100, 0, 0), (150, 0, 42), (2000, 5, 42)])
+def test_earlier_listings_at_most_double_the_steps_of_a_later_one(store, width, limit, blocks_max):
+    """A new store reads 2,000 keys in 20 slices."""
+    for number in range(2000):
+        commands.put(store, rpc.PutRequest(key=b"k%04d" % number), wanted=False)
+
+    for first in random.Random(0).sample(range(2000), 300):
+        steps_of(store, first, first + width, limit=limit)
+
+    assert len(store.blocks) <= blocks_max
+    assert steps_of(store, 0, 2000) <= 42
+
+
+def test_repeated_pages_are_cached_again_after_other_listings_have_moved_the_borders(store):
+    for number in range(1000):
+        commands.put(store, rpc.PutRequest(key=b"k%04d" % number), wanted=False)
+    for first in random.Random(0).sample(range(1000), 100):
+        steps_of(store, first, first + 150)
+    pages = [rpc.RangeRequest(key=start, range_end=b"l", limit=500) for start in (b"k", b"k0499\0")]
+
+    for page in pages * 4:
+        read_range(store, page)
+
+    assert [looked_at(store, page) for page in pages] == [0, 0]
