@@ -41,6 +41,7 @@ def previous_value(machine):
 READS = {
     "get": lambda machine: machine.gets([b"large"]),
     "get with a filter": lambda machine: machine.range(rpc_pb2.RangeRequest(key=b"large", min_mod_revision=1)),
+    "short range": lambda machine: machine.gets([rpc_pb2.RangeRequest(key=b"large", range_end=b"t")]),
     "put": lambda machine: apply(machine, put(b"large", prev_kv=True)),
     "deletion": lambda machine: apply(machine, Command(delete_range={"key": b"large", "prev_kv": True})),
     "comparison": lambda machine: apply(machine, Command(txn={"compare": [{"key": b"large", "target": "VALUE"}]})),
@@ -77,3 +78,13 @@ def test_values_are_read_without_advice_if_the_cursor_has_another_layout(tmp_pat
 
         with env.begin() as txn:
             assert (values.getter(txn.cursor())(b"key"), advised) == (LARGE, b"")
+
+
+def test_a_short_range_is_read_during_a_commit_without_advice(machine, advised):
+    apply(machine, put(b"other"))
+
+    with committing(machine):
+        (answer,) = machine.gets([rpc_pb2.RangeRequest(key=b"o", range_end=b"t")])
+
+    assert [one.key for one in rpc_pb2.RangeResponse.FromString(answer).kvs] == [b"other", b"small"]
+    assert not advised
