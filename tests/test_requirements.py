@@ -30,3 +30,12 @@ def test_lmdb_versions_that_crash_a_node_are_excluded() -> None:
     }
 
     assert allowed == {"server": ["1.6.2", "2.0.0", "2.1.1", "2.3.0", "3.0.0"]}
+
+
+def test_only_tested_versions_of_uvloop_are_allowed():
+    """TLS handshakes use a method that any later version might remove."""
+    server = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]["server"]
+    (uvloop,) = (one for one in map(Requirement, server) if one.name == "uvloop")
+    tested = ["0.21.0", "0.22.1", "0.23.0", "0.24.0"]
+
+    assert list(uvloop.specifier.filter(["0.20.0", *tested, "0.24.1", "0.25.0"])) == tested

@@ -4,6 +4,9 @@
     afterwards             socket ─────────────────────► the event loop's TLS ─► the protocol
 
 Only data that has arrived waits for the pacer. A silent or slow client therefore holds no place that another one needs.
+
+The pacer measures each step, so the gate must run it. The only way to pass data to uvloop's TLS is `get_buffer`, which
+uvloop keeps for its own tests. Run tests/net/listeners and tests/tls with a new version before pyproject.toml allows it.
 """
 
 from __future__ import annotations
