@@ -278,6 +278,24 @@ def test_the_image_of_a_release_has_its_plain_version(tmp_path):
     assert build_version(tmp_path / "src/raftkv") == RELEASE
 
 
+@pytest.mark.long
+def test_the_image_compiles_the_standard_library_before_it_drops_root(tmp_path):
+    last_stage = (CLUSTER / "container/Dockerfile").read_text().rpartition("\nFROM ")[2]
+    as_root, _ = last_stage.split("\nUSER 10001:10001\n")
+    (step,) = re.findall(r"^RUN (.*compileall.*)", as_root, re.MULTILINE)
+    environment = {
+        "PATH": str(Path(sys.executable).parent),
+        "PYTHONPYCACHEPREFIX": str(tmp_path),
+        "PYTHONDONTWRITEBYTECODE": "1",
+    }
+
+    subprocess.run(["/bin/sh", "-ec", step], env=environment, check=True)
+
+    imports = [sys.executable, "-Sv", "-c", "import asyncio, http.client, json, ssl"]
+    log = subprocess.run(imports, env=environment, capture_output=True, text=True, check=True).stderr
+    assert set(re.findall(r"# code object from .*\.(pyc?)", log)) == {"pyc"}
+
+
 def test_containers_drop_unneeded_privileges() -> None:
     (container,) = MANIFEST[-1]["spec"]["template"]["spec"]["containers"]
 

@@ -17,6 +17,8 @@ RUN sed -n 's/^\([a-z][a-z0-9-]*==[^ ;]*\).*/\1/p' requirements.lock > constrain
     && /opt/raftkv/bin/pip install --no-cache-dir --constraint constraints.txt "$(echo ./raftkv-*.whl)[server]"
 
 FROM python:3.14-slim
+# The base image has no bytecode, so every start and health check would compile the standard library.
+RUN python -m compileall -q -x '/(site-packages|tests?)/' "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 COPY --from=build /opt/raftkv /opt/raftkv
 # Scripts that call etcd or etcdctl run raftkv.
 RUN printf '#!/bin/sh\nexec /opt/raftkv/bin/raftkv serve "$@"\n' > /usr/local/bin/etcd \
