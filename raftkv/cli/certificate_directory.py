@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from raftkv.errors import ConfigError
 from raftkv.net.certificates import CLOCKS_DIFFER, Pair, make_authority, replace_file
+from raftkv.net.pem import read_pem
 
 AUTHORITY: Final = "authority"
 AUTHORITY_OF: Final = {"node": "ca", "peer": "peer-ca", "client": "ca"}
@@ -114,7 +115,7 @@ class CertificateDirectory:
         file = self.path / AUTHORITY / f"{name}.pem"
         if not file.exists():
             raise ConfigError(f"{self.path} has no certificates; first run raftkv cert create")
-        return x509.load_pem_x509_certificates(file.read_bytes())
+        return x509.load_pem_x509_certificates(read_pem(file))
 
     def _write_trusted(self, name: str, certificates: list[x509.Certificate]) -> None:
         """Write the certificates of the trusted CAs to the directory of every member and client that needs them."""
@@ -126,7 +127,7 @@ class CertificateDirectory:
     def _certificates(self) -> Iterator[tuple[Path, x509.Certificate]]:
         for kind in AUTHORITY_OF:
             for file in sorted(self.path.glob(f"*/{kind}.pem")):
-                yield file, x509.load_pem_x509_certificate(file.read_bytes())
+                yield file, x509.load_pem_x509_certificate(read_pem(file))
 
     def _folder(self, name: str) -> Path:
         folder = self.path / name

@@ -6,7 +6,7 @@
 | `listeners/` | implements the ports of a node, which serve HTTP/2 and HTTP/1.1 |
 | `addresses.py` | parses the URLs on which nodes serve clients and peers |
 | `tls_config.py`, `client_tls.py` | check the TLS settings of a node, and of a client |
-| `certificates.py` | creates certificates |
+| `certificates.py`, `pem.py` | create certificates, and read their files |
 | `grpc_messages.py` | encodes and decodes gRPC messages, timeouts and statuses |
 | `grpc_status.py` | builds the headers of a call, and determines how it ended |
 | `blocking_channel.py`, `caller.py` | call servers without an event loop: one connection, and several endpoints |

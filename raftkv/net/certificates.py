@@ -18,6 +18,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from raftkv.net.pem import read_pem
+
 ORGANIZATION = "raftkv"
 CLOCKS_DIFFER = timedelta(minutes=5)
 """Certificates are backdated by this much, so that a host with a slow clock accepts a new one."""
@@ -48,10 +50,10 @@ class Pair:
             OSError: a file cannot be read.
             ValueError: the files do not contain a certificate and an elliptic-curve key.
         """
-        key = serialization.load_pem_private_key(key_file.read_bytes(), password=None)
+        key = serialization.load_pem_private_key(read_pem(key_file), password=None)
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise ValueError(f"{key_file} contains no elliptic-curve key")
-        return cls(x509.load_pem_x509_certificates(certificate_file.read_bytes())[0], key)
+        return cls(x509.load_pem_x509_certificates(read_pem(certificate_file))[0], key)
 
     def issue(
         self, common_name: str, *, hosts: Collection[str] = (), valid_for: timedelta, since: datetime | None = None

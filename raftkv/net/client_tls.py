@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import os
+import re
 import ssl
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from os import PathLike
 from pathlib import Path
-from tempfile import NamedTemporaryFile
-from typing import IO, Final
+from typing import Final
 
 from raftkv.errors import ConfigError
+from raftkv.net.pem import as_file, clean_pem, clean_pem_file
 
 Pem = str | PathLike[str] | bytes
 """The path of a PEM file, or its content as bytes."""
@@ -24,6 +24,7 @@ _ROOTS_VARIABLE: Final = "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH"
 _PARAMETERS: Final = ("ca_cert", "cert", "key")
 _CERTIFICATE: Final = b"-----BEGIN CERTIFICATE-----"
 _KEY: Final = b"PRIVATE KEY-----"
+_ENCRYPTED: Final = re.compile(rb"BEGIN ENCRYPTED|Proc-Type:.*ENCRYPTED")
 _PAIR_REASONS: Final = {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH"}
 _SHARED_MAX: Final = 16
 """Sets of certificates that stay loaded. Loading one blocks the event loop for longer than a handshake does."""
@@ -102,13 +103,14 @@ def _new_context(contents: _Contents, protocol: str, *, is_verifying: bool) -> s
         context.verify_mode = ssl.CERT_NONE
     elif contents.ca_cert is not None:
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        context.load_verify_locations(cadata=contents.ca_cert.decode("ascii", "replace"))
+        context.load_verify_locations(cadata=contents.ca_cert.decode())
     elif roots := os.environ.get(_ROOTS_VARIABLE):
-        context.load_verify_locations(roots)
+        with clean_pem_file(roots) as file:
+            context.load_verify_locations(file)
     else:
         context.load_default_certs()
     if contents.cert is not None and contents.key is not None:
-        with _as_files(contents.cert, contents.key) as (cert, key):
+        with as_file(contents.cert) as cert, as_file(contents.key) as key:
             context.load_cert_chain(cert, key)
     return context
 
@@ -169,9 +171,10 @@ def _contents_of(source: Pem | None, name: str, mark: bytes) -> bytes | None:
             raise ConfigError(f"{where}: {reason}") from None
     else:
         raise ConfigError(f"{name} is {source!r}; allowed: a path, or PEM as bytes")
+    contents = clean_pem(contents)
     if mark not in contents:
         raise ConfigError(f"{where} holds no {'private key' if mark is _KEY else 'certificate'} in PEM form")
-    if mark is _KEY and b"ENCRYPTED" in contents:
+    if mark is _KEY and _ENCRYPTED.search(contents):
         raise ConfigError(f"{where} is encrypted; allowed: a key without a password")
     return contents
 
@@ -179,28 +182,9 @@ def _contents_of(source: Pem | None, name: str, mark: bytes) -> bytes | None:
 @lru_cache(maxsize=_SHARED_MAX)
 def _is_pair(cert: bytes, key: bytes) -> bool:
     """Return False only if the key belongs to another certificate. Other errors are reported when connecting."""
-    with _as_files(cert, key) as paths:
+    with as_file(cert) as cert_file, as_file(key) as key_file:
         try:
-            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(paths[0], paths[1], password="")
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(cert_file, key_file, password="")
         except OSError as error:
             return getattr(error, "reason", None) not in _PAIR_REASONS
     return True
-
-
-@contextmanager
-def _as_files(*contents: bytes) -> Iterator[list[str]]:
-    """Yield paths of temporary files with these PEM texts, because `ssl` loads a certificate only from files. On Linux,
-    the files exist only in memory.
-    """
-    with ExitStack() as files:
-        paths = []
-        for one in contents:
-            if hasattr(os, "memfd_create"):
-                file: IO[bytes] = files.enter_context(open(os.memfd_create("raftkv-tls"), "wb"))
-                paths.append(f"/proc/self/fd/{file.fileno()}")
-            else:
-                file = files.enter_context(NamedTemporaryFile())
-                paths.append(file.name)
-            file.write(one)
-            file.flush()
-        yield paths

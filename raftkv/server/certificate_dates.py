@@ -7,6 +7,7 @@ from pathlib import Path
 
 from raftkv.config import ServerConfig
 from raftkv.net.listeners.file_stamps import Stamps, stamps_of
+from raftkv.net.pem import read_pem
 from raftkv.pb import report_pb2
 
 
@@ -45,7 +46,7 @@ def _first_end(path: Path) -> float:
     from cryptography import x509
 
     try:
-        found = x509.load_pem_x509_certificates(path.read_bytes())
+        found = x509.load_pem_x509_certificates(read_pem(path))
     except (OSError, ValueError):
         return 0.0
     return min(one.not_valid_after_utc.timestamp() for one in found)

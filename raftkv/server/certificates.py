@@ -15,6 +15,7 @@ from raftkv.errors import ConfigError
 from raftkv.net.addresses import host_of, is_tls, is_unix
 from raftkv.net.listeners.tls import Tls
 from raftkv.net.listeners.tls_context import ServerPair, date_remark
+from raftkv.net.pem import clean_pem_file
 
 log = logging.getLogger("raftkv.server")
 
@@ -79,7 +80,8 @@ def _self_signed_pair(data_dir: Path, *, hosts: Collection[str], years: int, for
     directory = data_dir / "fixtures" / kind
     pair = ServerPair(directory / "cert.pem", directory / "key.pem", flag, flag)
     with suppress(ConfigError, OSError):  # After a power failure, a new file can be empty.
-        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(pair.certificate, pair.key, password="")
+        with clean_pem_file(pair.certificate) as certificate, clean_pem_file(pair.key) as key:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(certificate, key, password="")
         if not date_remark(pair, datetime.now(UTC)):
             return pair
     from raftkv.net.certificates import make_self_signed

@@ -19,6 +19,7 @@ from raftkv.diagnosis.doctor.finding import Finding
 from raftkv.extras import how_to_install
 from raftkv.net.caller import Caller, ask_all
 from raftkv.net.endpoints import Target, parse_endpoint, target_of
+from raftkv.net.pem import read_pem
 from raftkv.pb import paths
 
 _OPTIONS = (
@@ -69,9 +70,7 @@ def _trouble(target: Target, settings: Settings, token: str) -> str:
 
     address = f"unix:{target.path}" if target.path else f"dns:///{target.authority}"
     if target.is_secure:
-        cas, key, cert = (
-            Path(file).read_bytes() if file else None for file in (settings.cacert, settings.key, settings.cert)
-        )
+        cas, key, cert = (read_pem(file) if file else None for file in (settings.cacert, settings.key, settings.cert))
         credentials = grpc.ssl_channel_credentials(cas or _system_cas(), key, cert)
         # For a Unix socket, grpcio would otherwise expect its path in the certificate.
         channel = grpc.secure_channel(address, credentials, (*_OPTIONS, ("grpc.default_authority", target.authority)))

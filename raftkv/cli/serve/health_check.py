@@ -23,6 +23,7 @@ import click
 from raftkv.cli.serve.flag_sources import CONFIG_FILE, gather
 from raftkv.errors import ConfigError
 from raftkv.net.addresses import DEFAULT_CLIENT_URL
+from raftkv.net.pem import clean_pem_file
 
 PROCESSES: Final = Path("/proc")
 TIMEOUT_S: Final = 2.0
@@ -81,7 +82,9 @@ def _tls_context(flags: Mapping[str, str]) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     if flags.get("--cert-file"):
-        context.load_cert_chain(flags["--cert-file"], flags.get("--key-file"))
+        key_file = flags.get("--key-file") or flags["--cert-file"]
+        with clean_pem_file(flags["--cert-file"]) as certificate, clean_pem_file(key_file) as key:
+            context.load_cert_chain(certificate, key)
     return context
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from raftkv.errors import ConfigError
 from raftkv.net.listeners.exchange import Identity
 from raftkv.net.listeners.file_stamps import Stamps, stamps_of
+from raftkv.net.pem import clean_pem
 from raftkv.net.tls_config import TlsConfig
 
 if TYPE_CHECKING:
@@ -108,9 +109,10 @@ def read_revocation_lists(path: Path, *, flag: str) -> list[x509.CertificateRevo
     from cryptography import x509
 
     try:
-        content = path.read_bytes()
+        raw = path.read_bytes()
+        content = clean_pem(raw)
         if b"-----BEGIN" not in content:
-            return [x509.load_der_x509_crl(content)]
+            return [x509.load_der_x509_crl(raw)]
         blocks: list[bytes] = _PEM_LIST.findall(content)
         if len(blocks) != content.count(b"-----BEGIN"):
             raise ValueError("not complete")

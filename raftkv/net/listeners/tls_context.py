@@ -10,6 +10,7 @@ from typing import NoReturn
 
 from raftkv.errors import ConfigError
 from raftkv.net.listeners.handshakes import TellingHandshake
+from raftkv.net.pem import clean_pem_file, read_pem
 from raftkv.net.tls_config import TlsConfig
 
 PROTOCOLS = ("h2", "http/1.1")
@@ -91,7 +92,7 @@ def date_remark(pair: ServerPair, now: datetime) -> str:
     from cryptography import x509
 
     try:
-        certificate = x509.load_pem_x509_certificates(pair.certificate.read_bytes())[0]
+        certificate = x509.load_pem_x509_certificates(read_pem(pair.certificate))[0]
         since, until = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     except (OSError, ValueError) as error:
         raise ConfigError(f"{pair.certificate_flag}: {pair.certificate}: {error}") from None
@@ -129,7 +130,8 @@ def _load_pair(context: ssl.SSLContext, pair: ServerPair) -> None:
     for flag, path in ((pair.certificate_flag, pair.certificate), (pair.key_flag, pair.key)):
         _check_readable(flag, path)
     try:
-        context.load_cert_chain(pair.certificate, pair.key, password=_refuse_password)
+        with clean_pem_file(pair.certificate) as certificate, clean_pem_file(pair.key) as key:
+            context.load_cert_chain(certificate, key, password=_refuse_password)
     except _KeyIsEncrypted:
         raise ConfigError(f"{pair.key_flag}: {pair.key} is encrypted; a key without a password is needed") from None
     except (ssl.SSLError, OSError) as error:
@@ -148,7 +150,7 @@ def _what_is_wrong(pair: ServerPair, error: OSError) -> str:
         (pair.certificate_flag, pair.certificate, b"CERTIFICATE-----", "certificate"),
         (pair.key_flag, pair.key, b"PRIVATE KEY-----", "private key"),
     ):
-        if title not in path.read_bytes():
+        if title not in read_pem(path):
             return f"{flag}: {path} holds no {what}; PEM is needed, with -----BEGIN"
     return f"{pair.certificate_flag}, {pair.key_flag}: {pair.certificate} and {pair.key} cannot be used: {error}"
 
@@ -160,7 +162,8 @@ def _load_authorities(context: ssl.SSLContext, config: TlsConfig, purpose: ssl.P
         return
     _check_readable(flag, path)
     try:
-        context.load_verify_locations(path)
+        with clean_pem_file(path) as file:
+            context.load_verify_locations(file)
     except (ssl.SSLError, OSError):
         raise ConfigError(f"{flag}: {path} holds no certificate; PEM is needed, with -----BEGIN") from None
 

@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key, l
 
 from raftkv.durations import parse_duration
 from raftkv.errors import Code, ConfigError, RequestError
+from raftkv.net.pem import clean_pem
 from raftkv.state.auth import Caller
 
 log = logging.getLogger("raftkv.server")
@@ -126,11 +127,12 @@ def _secret(method: str, content: bytes | None) -> bytes:
 
 
 def _key_pair(method: str, private: bytes | None, public: bytes | None) -> tuple[Any, Any]:
-    signer = None if private is None else load_pem_private_key(private, password=None)
+    signer = None if private is None else load_pem_private_key(clean_pem(private), password=None)
     if public is None:
         if signer is None:
             raise ConfigError(f"{FLAG}: {method} needs pub-key, priv-key, or both")
         return signer, signer.public_key()
+    public = clean_pem(public)
     if b"-----BEGIN CERTIFICATE-----" in public:
         return signer, x509.load_pem_x509_certificate(public).public_key()
     return signer, load_pem_public_key(public)
