@@ -376,6 +376,9 @@ class FakeQueue:
             case _:
                 return operation.convert(self._range(rpc_pb2.RangeRequest.FromString(operation.request)))
 
+    def expect_renewals(self):
+        """There is no connection to prepare."""
+
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """As in an engine."""
         self._tasks.append(asyncio.ensure_future(work))

@@ -316,6 +316,7 @@ class AsyncLease:
         if self._is_to_be_revoked:
             engine.spawn(self._revoke_quietly())
         elif not self.is_presumed:  # Most locks end before their first renewal, and need no task.
+            engine.expect_renewals()
             self._keeper = asyncio.get_running_loop().call_later(self.validity.renew_in(), self._begin_keeping, engine)
 
     def _begin_keeping(self, engine: Engine) -> None:
@@ -379,6 +380,7 @@ class AsyncLease:
             return True
         if ttl > 0:
             validity.renewed(ttl, sent_at=sent_at)
+            engine.expect_renewals()  # The connection or the login might be a new one.
         return ttl > 0
 
     async def _revoke(self, timeout: float) -> None:

@@ -18,12 +18,13 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 
 from raftkv.client.limits import Limits
-from raftkv.client.operation import Kind
+from raftkv.client.operation import Kind, Operation
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.batch_stream import Answer, BatchStream
 from raftkv.client.transport.interface import HEALTH_CHECK, GrpcCall, GrpcChannel
 from raftkv.client.transport.login import AUTHENTICATE, Login, is_over, needs_none
 from raftkv.client.transport.outcomes import CLOSED, CallFailed, failure_of, unreadable
+from raftkv.client.transport.renewal_stream import RenewalStream
 from raftkv.client.transport.silence import Silence
 from raftkv.errors import Code, Outcome
 from raftkv.net.grpc_status import CallEnded, End, NotConnected
@@ -81,6 +82,7 @@ class Connection:
         self._sharing = asyncio.Lock()
         self._shared: BatchStream | None = None
         self._streams: set[BatchStream] = set()
+        self._renewals: RenewalStream | None = None
         self._lacking: set[Kind] = set()
         """Kinds of requests for which the server does not implement an RPC."""
         login = self._login = access.login
@@ -93,6 +95,35 @@ class Connection:
     def is_ready(self) -> bool:
         """Whether the client is connected to the server now."""
         return bool(self._channels) and self._channels[0].is_open
+
+    @property
+    def is_draining(self) -> bool:
+        """Whether the server accepts no new calls, but still serves a stream of batches or renewals."""
+        return not self.is_ready and (self._is_shared_usable() or self._can_renew())
+
+    def has_stream_for(self, operation: Operation[Any]) -> bool:
+        """Return whether an operation can be sent without a new call."""
+        if operation.kind.path == paths.LEASE_KEEP_ALIVE:
+            return self._can_renew()
+        return not operation.alone and self._is_shared_usable() and len(operation.request) < _SHARED_BYTES_MAX
+
+    def open_renewals(self) -> None:
+        """Open the `RenewalStream`, unless it is open or would need another channel."""
+        if self._can_renew() or self._token is None or not self.is_ready or not self._channels[0].has_room:
+            return
+        if self._renewals is not None:
+            self._renewals.close()
+        call = self._channels[0].begin(paths.LEASE_KEEP_ALIVE, metadata=self.metadata())
+        self._renewals = RenewalStream(call, self._token)
+
+    def _can_renew(self) -> bool:
+        return self._renewals is not None and self._renewals.is_open and self._renewals.token == self._token
+
+    def end_batches(self) -> None:
+        """End the shared stream after its last answer."""
+        shared, self._shared = self._shared, None
+        if shared is not None:
+            shared.retire()
 
     @property
     def token(self) -> str | None:
@@ -268,6 +299,8 @@ class Connection:
         if kind in self._lacking and kind.otherwise is not None:
             kind = kind.otherwise
         try:
+            if kind.path == paths.LEASE_KEEP_ALIVE and not self.is_ready and self._renewals and self._can_renew():
+                return kind.parse(await self._renewals.ask(request, timeout))
             channel = self._free_channel() or await self._another_channel()
             metadata = self.metadata()
             return kind.parse(
@@ -307,4 +340,6 @@ class Connection:
         self.retired = self._is_closed = True
         for stream in self._streams:
             stream.close()
+        if self._renewals is not None:
+            self._renewals.close()
         await asyncio.gather(*(channel.close() for channel in self._channels))

@@ -85,6 +85,8 @@ class Engine:
         self._watch_pool: WatchPool | None = None
         self._session: Session | None = None
         self._is_opening_session = False
+        self._has_leases = False
+        self._has_had_batches = False
         self._in_flight: set[InFlightCall] = set()
         self._others: set[asyncio.Task[Any]] = set()
         self._beside: set[asyncio.Task[None]] = set()
@@ -224,6 +226,14 @@ class Engine:
         task.add_done_callback(self._beside.discard)
         return task
 
+    def expect_renewals(self) -> None:
+        """Prepare to renew leases while a member hands its clients over; see `renewal_stream.py`."""
+        self._has_leases = True
+        current = self._pool.current
+        # An open stream would delay a stop of etcd by seconds, and can occupy a thread of grpcio.
+        if current is not None and self._has_had_batches and current.access.channels is None:
+            current.open_renewals()
+
     def watch_pool(self) -> WatchPool:
         """Return the connection for watches, created on first use."""
         if self._closed:
@@ -273,14 +283,20 @@ class Engine:
         """Send operations from the queue, as long as the number of calls in flight is below its limit."""
         self._flush_due = False
         limits, queue, pool = self._limits, self._queue, self._pool
+        waiting: list[Operation[Any]] = []  # These need a new connection, and must not hold back the others.
         while not (self._closed or self._moving):
             head = queue.first()
             if head is None:
                 break
             connection = pool.usable()
             if connection is None:
-                break
-            if self._search.is_due(connection):
+                connection = pool.draining
+                if connection is None or not connection.is_draining:
+                    break
+                if not self._can_drain(connection, head):
+                    waiting.append(queue.pop())
+                    continue
+            elif self._search.is_due(connection):
                 self._search.begin(connection)
                 self.spawn(self._search.run(connection, self._move))
             if connection.batches is False and ((head.in_doubt and not head.kind.is_idempotent) or not head.kind.path):
@@ -310,7 +326,13 @@ class Engine:
                     session.number_all(operations)
                 connection.batches_in_flight += 1
                 self._start(InFlightCall(connection, operations, batched=True))
+        queue.put_back(waiting)
         queue.let_in()
+
+    def _can_drain(self, connection: Connection, operation: Operation[Any]) -> bool:
+        """Return whether an operation can use a draining connection, and be repeated if that ends meanwhile."""
+        is_repeatable = operation.is_repeatable or self._session_for(connection) is not None
+        return is_repeatable and connection.has_stream_for(operation)
 
     async def _move(self, current: Connection, leader: Connection) -> None:
         """Change the connection between calls, so that none overtakes an earlier one, or is repeated."""
@@ -445,6 +467,10 @@ class Engine:
     # Results and failures.
 
     def _batch_answered(self, call: InFlightCall, response: store_pb2.BatchResponse) -> None:
+        if not call.connection.batches:
+            self._has_had_batches = True
+            if self._has_leases:
+                self.expect_renewals()
         call.connection.batches, call.connection.cluster_version = True, response.cluster_version
         operations, answers = call.operations, response.answers
         if len(answers) != len(operations):

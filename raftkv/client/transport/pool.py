@@ -8,6 +8,9 @@
 A doubt only starts attempts to connect, one for each endpoint. The next endpoint is tried when the previous one has
 refused, or has not answered within `STAGGER_S`. The doubted address comes last, because a load balancer can lead it to
 another member. `silence.py` decides when to doubt, and `endpoint.py` paces the attempts and their dials.
+
+After a GOAWAY, a connection is *draining*: it takes no new calls, but its open streams are used until another connection
+has answered.
 """
 
 from __future__ import annotations
@@ -55,6 +58,7 @@ class Pool:
     Attributes:
         addresses: "HOST:PORT" or "https://HOST:PORT", in order of preference.
         current: the connection in use; None before the first one, and after it has broken.
+        draining: the previous connection while there is no current one, if it had open streams when it was left.
         is_reachable: whether there is a connection, or no attempt has failed since the last one.
         on_change: called when `usable` might have another result.
         on_replaced: called with a doubted connection when another one has answered, and with whether it was silent.
@@ -63,6 +67,7 @@ class Pool:
     def __init__(self, access: Access, limits: Limits, endpoints: Mapping[str, Endpoint] | None = None) -> None:
         self.addresses = access.endpoints
         self.current: Connection | None = None
+        self.draining: Connection | None = None
         self.is_reachable = False
         self.silence = Silence(limits.stall_s, len(self.addresses))
         self.on_change: Callable[[], None] = lambda: None
@@ -135,6 +140,8 @@ class Pool:
 
     def reject(self, connection: Connection) -> None:
         """Retire a broken connection, or try once to replace one whose server cannot serve."""
+        if connection is self.draining:
+            connection.end_batches()  # Refused batches would be repeated without a pause.
         if connection is not self.current:
             return
         if self._doubted_at < math.inf:
@@ -177,7 +184,8 @@ class Pool:
 
     async def close(self) -> None:
         """Close every connection, and cancel its calls."""
-        self.current, self._is_closed = None, True
+        self.current = self.draining = None
+        self._is_closed = True
         self.on_change, self.on_replaced = lambda: None, lambda *_: None  # Break the reference cycle with the owner.
         self._end_search()
         for connection in list(self._open):
@@ -269,7 +277,7 @@ class Pool:
 
     async def _answers(self, connection: Connection, timeout: float) -> bool:
         """Connect. A replacement must also answer a call, because a proxy accepts connections without a server."""
-        is_replacement = self.current is not None
+        is_replacement = self.current is not None or (self.draining is not None and self.draining.is_draining)
         return await connection.connect() and (not is_replacement or await connection.probe(timeout))
 
     def _hang_up(self, dial: asyncio.Task[bool], dials: _Dials) -> None:
@@ -301,9 +309,15 @@ class Pool:
         log.warning("lost %s", connection.address)
         self.current = None
         self.silence.left()
-        self.retire(connection)
+        if connection.is_draining:
+            self.draining = connection
+        else:
+            self.retire(connection)
 
     def _use(self, connection: Connection) -> None:
+        if self.draining is not None:
+            self.retire(self.draining)
+            self.draining = None
         self.current, self.is_reachable = connection, True
         connection.keep(is_kept=True)
         self._next = (self.addresses.index(connection.address) + 1) % len(self.addresses)
