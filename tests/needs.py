@@ -22,6 +22,7 @@ PACKAGES = {
     "etcdctl": "Debian: etcd-client",
     "git": "Debian: git",
     "go": "Debian: golang-go golang-etcd-server-dev",
+    "haproxy": "Debian: haproxy",
     "ip": "Debian: iproute2",
     "minio": "conda-forge: minio-server",
     "mkfs.ext4": "Debian: e2fsprogs",

@@ -1,17 +1,21 @@
 """Moves the clients of a stopping member to other members, a few at a time.
 
-    ports closed │ a GOAWAY for each connection ──────────────► │ pause │ each stream ends ─► │ the node stops
+    │ a GOAWAY for each connection ──────────────► │ pause │ each stream ends ─► │ the node stops
+    │ ports closed                                 │ ports open                  │
 
 The member serves as usual meanwhile. A client that has received its GOAWAY connects elsewhere, and still gets events and
 renewals on its old streams. When these end, it only has to open new ones. If all clients left together, they would
 get nothing while they wait for their TLS handshakes, and lose their leases.
+
+The ports are closed so that a balancer does not send the same clients back. A client that still dials after the last
+GOAWAY has found no other member, and is served again until the node stops.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 log = logging.getLogger("raftkv.server")
@@ -30,13 +34,19 @@ Actions = Sequence[Callable[[], None]]
 
 
 async def hand_over_clients(
-    goaways: Actions, stream_ends: Callable[[], Actions], *, is_useful: Callable[[], bool], within_s: float
+    goaways: Actions,
+    stream_ends: Callable[[], Actions],
+    *,
+    reopen: Callable[[], Awaitable[None]],
+    is_useful: Callable[[], bool],
+    within_s: float,
 ) -> None:
     """Send the GOAWAYs, and then end the streams, both at an even pace.
 
     Args:
         goaways: a function for each connection, which asks its client to connect elsewhere.
         stream_ends: returns a function for each open stream, which ends it.
+        reopen: accepts connections again.
         is_useful: the handover ends as soon as this returns False.
         within_s: maximum duration.
     """
@@ -45,11 +55,14 @@ async def hand_over_clients(
         return
     log.info("handing %d connections over to other members, for up to %.1f s", len(goaways), duration_s)
     await _spread(goaways, GOAWAY_SHARE * duration_s, is_useful)
+    old_streams = stream_ends()
+    if is_useful():
+        await reopen()
     await _spread((), PAUSE_SHARE * duration_s, is_useful)
     if not is_useful():
         log.info("the handover ends early: no client remains, or no quorum can receive them")
         return
-    await _spread(stream_ends(), (1 - GOAWAY_SHARE - PAUSE_SHARE) * duration_s, is_useful)
+    await _spread(old_streams, (1 - GOAWAY_SHARE - PAUSE_SHARE) * duration_s, is_useful)
 
 
 async def _spread(actions: Actions, duration_s: float, is_useful: Callable[[], bool]) -> None:

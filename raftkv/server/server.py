@@ -457,6 +457,7 @@ class Server:
         await hand_over_clients(
             clients.goaways(),
             self._services.stream_endings,
+            reopen=clients.reopen,
             is_useful=lambda: clients.has_connections and self._can_hand_over(),
             within_s=end - now(),
         )

@@ -46,15 +46,20 @@ async def now(monkeypatch):
     return lambda: times[0]
 
 
-async def times_of_handover(now, count, *, useful_s=PROGRAM_S):
+async def times_of_handover(now, count, *, useful_s=PROGRAM_S, reopened=None):
     goaways, ends = [], []
 
     def note(times):
         times.append(now())
 
+    async def reopen():
+        if reopened is not None:
+            note(reopened)
+
     await hand_over_clients(
         [partial(note, goaways)] * count,
         lambda: [partial(note, ends)] * 2 * count,
+        reopen=reopen,
         is_useful=lambda: now() < useful_s,
         within_s=HANDOVER_MAX_S,
     )
@@ -78,6 +83,15 @@ async def test_a_handover_ends_when_it_is_no_longer_useful(now):
     assert 0 < len(goaways) < 500
     assert not ends
     assert now() < 1.1
+
+
+@pytest.mark.parametrize("is_useful", [True, False])
+async def test_the_ports_open_again_after_the_last_goaway_unless_the_handover_ends_early(now, is_useful):
+    reopened = []
+
+    goaways, _ = await times_of_handover(now, 1000, useful_s=PROGRAM_S if is_useful else 1.0, reopened=reopened)
+
+    assert reopened == ([goaways[-1]] if is_useful else [])
 
 
 def test_the_longest_stop_fits_the_time_limits_of_service_managers():

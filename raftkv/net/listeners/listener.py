@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Final, cast
 
+from raftkv.errors import ListenError
 from raftkv.net.addresses import is_tls
 from raftkv.net.http2.frames import PREFACE
 from raftkv.net.listeners.exchange import Answer, Exchange, Identity
@@ -136,6 +137,14 @@ class Listener:
             self._is_accepting = False
             for server in self._servers:
                 server.close()
+
+    async def reopen(self) -> None:
+        """Undo `stop_accepting`, unless another process has taken a port meanwhile."""
+        try:
+            self.bind()
+        except ListenError as error:
+            log.warning("%s", error)
+        await self.open()
 
     def goaways(self) -> list[Callable[[], None]]:
         """Return a function for each client that might have another member to use, which asks it to connect again."""

@@ -51,7 +51,7 @@ class Serving:
         is_leaderless: whether there has been no leader for so long that calls which require one fail.
         is_defragmenting: set during a defragmentation, for which requests wait until their own deadlines.
         is_data_wrong: set while this member's data differs from that of a quorum. It then serves no keys.
-        is_handing_over: set when the server accepts no more connections, but still serves those that it has.
+        is_handing_over: set while the server sends its clients to other members, and still serves them.
         is_stopping: set when the server begins to stop.
     """
 

@@ -13,7 +13,7 @@ import json
 from collections.abc import Awaitable, Callable, Mapping
 from urllib.parse import parse_qs
 
-from raftkv.errors import RequestError
+from raftkv.errors import STOPPED, RequestError
 from raftkv.pb import rpc_pb2
 from raftkv.server import Sources
 from raftkv.server.background.corruption import binding
@@ -86,6 +86,7 @@ class Probes:
         return plain('{"health":"true","reason":""}')
 
     async def _check_health(self, excluded: set[str], *, serializable: bool) -> None:
+        self._require_running()
         if not serializable and not self._node.raft.leader:
             raise RequestError("RAFT NO LEADER")
         try:
@@ -98,12 +99,22 @@ class Probes:
     async def _is_alive(self) -> None:
         """A node that applies a backlog or defragments is alive, although a read waits. A restart would set it back."""
         if not (self._node.pacer.is_catching_up or self._node.serving.is_defragmenting):
-            await self._serializable_read()
+            await self._read_local()
+
+    def _require_running(self) -> None:
+        """A stopping member can still read, but balancers must send it no more clients."""
+        if self._sources.stopping.is_set():
+            raise RequestError(STOPPED)
 
     async def _serializable_read(self) -> None:
+        self._require_running()
+        await self._read_local()
+
+    async def _read_local(self) -> None:
         await self._node.read_local(lambda machine: machine.revision, timeout_s=HEALTH_TIMEOUT_S)
 
     async def _linearizable_read(self) -> None:
+        self._require_running()
         await self._node.read(lambda machine: machine.revision, timeout_s=HEALTH_TIMEOUT_S)
 
     async def _data_corruption(self) -> None:
