@@ -8,7 +8,6 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from xdist.scheduler.worksteal import MIN_PENDING, WorkStealingScheduling
 
 from raftkv.system.process import family_of
 
@@ -27,6 +26,8 @@ def pytest_configure(config):
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config, log):
+    from tests.times.scheduler import LongestFirst  # The environments of tests/compat have no xdist.
+
     return LongestFirst(config, log) if config.getoption("dist") == "worksteal" else None
 
 
@@ -53,27 +54,6 @@ def longest_first(cases, seconds):
     for file in dict.fromkeys(map(file_of, cases)):
         total_s[folder_of(file)] += seconds.get(file, UNKNOWN_FILE_S)
     return [indexes[folder] for folder, _ in total_s.most_common()]
-
-
-class LongestFirst(WorkStealingScheduling):
-    """Gives an idle worker the longest folder that is left. After the last one, workers take tests from each other.
-
-    The files of a folder stay together, because they share clusters. This also keeps the heaviest tests apart.
-    """
-
-    _folders = None
-
-    def check_schedule(self):
-        if self._folders is None and self.collection:
-            kept = Path(__file__).with_name("quick.tsv" if self.config.option.markexpr == "not long" else "long.tsv")
-            self._folders = longest_first(self.collection, wall_times(kept))
-        for node, own in self.node2pending.items():
-            while self._folders and len(own) < MIN_PENDING and not node.shutting_down:
-                indexes = self._folders.pop(0)
-                self.pending[:] = sorted(set(self.pending).difference(indexes))
-                own.extend(indexes)
-                node.send_runtest_some(indexes)
-        super().check_schedule()
 
 
 class Stopwatch:

@@ -39,3 +39,11 @@ def test_a_parallel_run_runs_each_test_once_and_saves_the_cpu_time_of_children(t
     assert len(wall_times(tmp_path / "times.tsv")) == 6
     (row,) = (line for line in (tmp_path / "times.tsv").read_text().splitlines() if "test_busy" in line)
     assert float(row.split()[1]) >= 0.3
+
+
+@pytest.mark.long
+def test_the_plugins_load_in_the_environments_of_other_clients():
+    program = "import sys; sys.modules.update(xdist=None, google=None, click=None); from tests import conftest\n"
+    program += "for plugin in conftest.pytest_plugins: __import__(plugin)"
+
+    subprocess.run([sys.executable, "-c", program], cwd=Path(__file__).parents[2], check=True)
