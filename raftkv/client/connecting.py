@@ -146,7 +146,10 @@ def _access(
     login = login_of(user, password, with_environment=endpoints is None and channels is None)
     if channels is None:
         tls = tls_of(ca_cert, cert, key, with_environment=endpoints is None)
-        return Access(parse_endpoints(endpoints, tls=tls is not None, refuses_login=endpoints is not None), tls, login)
+        parsed = parse_endpoints(
+            endpoints, tls=tls is not None, refuses_login=endpoints is not None, warns_of_path=True
+        )
+        return Access(parsed, tls, login)
     for name, value in {"endpoints": endpoints, "ca_cert": ca_cert, "cert": cert, "key": key}.items():
         if value is not None:
             raise ConfigError(f"{name} cannot be combined with channels, which have their own addresses and TLS")

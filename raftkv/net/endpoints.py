@@ -23,6 +23,8 @@ _IPV4: Final = re.compile(r"[0-9.]+")
 _LOGIN: Final = re.compile(r"(https?://)[^/?#]*@", re.IGNORECASE)
 """Pattern for the user name and password in a URL."""
 LOGIN_IGNORED: Final = "the user name and password in an endpoint are ignored; give them separately"
+_PATH: Final = re.compile(r"https?://[^/?#]*/+[^/?#\"']", re.IGNORECASE)
+PATH_IGNORED: Final = "the path in an endpoint is ignored, and does not limit the keys; for a prefix of all keys, use"
 _NOT_SHOWN: Final = (
     f"an endpoint that may contain a password is malformed; a user and a password are given separately; {_ALLOWED}"
 )
@@ -59,8 +61,17 @@ def without_login(endpoint: str) -> str:
     return _LOGIN.sub(r"\1", endpoint)
 
 
+def has_path(endpoint: str) -> bool:
+    """Return whether an endpoint is a URL with a path, which a user might take for a namespace."""
+    return _PATH.search(endpoint) is not None
+
+
 def parse_endpoints(
-    endpoints: str | Iterable[str] | None = None, *, tls: bool = False, refuses_login: bool = False
+    endpoints: str | Iterable[str] | None = None,
+    *,
+    tls: bool = False,
+    refuses_login: bool = False,
+    warns_of_path: bool = False,
 ) -> tuple[str, ...]:
     """Return each endpoint as `HOST:PORT`, `https://HOST:PORT` for TLS, or `unix://PATH`, in order, without duplicates.
 
@@ -72,6 +83,7 @@ def parse_endpoints(
         tls: whether the user gave certificates.
         refuses_login: reject a URL with a user name or a password. Otherwise, both are ignored with a warning, as in
             etcdctl.
+        warns_of_path: warn the caller of `connect` that a path is ignored.
 
     Raises:
         ConfigError: an endpoint is malformed. The message never contains a user name or a password.
@@ -100,6 +112,8 @@ def parse_endpoints(
                 "an endpoint contains a user name or a password; allowed are the arguments user= and password="
             )
         warnings.warn(LOGIN_IGNORED, stacklevel=3)
+    if warns_of_path and any(map(has_path, parts)):
+        warnings.warn(f"{PATH_IGNORED} namespace=", stacklevel=4)
     default = SECURE if tls or any(scheme == SECURE for scheme, _ in parsed) else ""
     return tuple(dict.fromkeys((default if scheme is None else scheme) + at for scheme, at in parsed))
 

@@ -198,3 +198,10 @@ def test_the_user_of_a_namespace_and_root_list_its_queues_schedules_and_locks(ra
 
                 assert (queue["name"], schedule["name"]) == (f"{prefix}mails", f"{prefix}schedules/clean_up")
                 assert (schedule["period"], holders[f"{prefix}master"]) == ("1h", this_process())
+
+
+@pytest.mark.long
+def test_a_path_in_an_endpoint_gets_one_warning(raftkv, kv):
+    done = raftkv("--endpoints", f"http://{kv.endpoints[0]}/shop/", "ls")
+
+    assert (done.code, done.err.count(b"use --namespace")) == (0, 1)

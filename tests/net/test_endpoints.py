@@ -144,3 +144,18 @@ def test_endpoints_default_to_the_environment_and_then_to_localhost(monkeypatch:
 
     monkeypatch.delenv("RAFTKV_ENDPOINTS")
     assert parse_endpoints() == ("127.0.0.1:2379",)
+
+
+async def test_a_client_warns_its_caller_of_a_path_in_an_endpoint():
+    with pytest.warns(UserWarning, match="namespace=") as seen:  # noqa: PT031 - both are counted
+        raftkv.connect("127.0.0.1:1,http://127.0.0.1:2/shop/").close()
+        await raftkv.aio.connect(["HTTP://127.0.0.1:1/shop"]).close()
+
+    assert [one.filename for one in seen] == [__file__] * 2
+
+
+@pytest.mark.parametrize("endpoint", ["http://a:1/", "a:1/", "http://a:1/?x=/y", "unix:///run/kitchen"])
+def test_an_endpoint_without_a_path_gets_no_warning(endpoint, recwarn):
+    parse_endpoints(endpoint, warns_of_path=True)
+
+    assert not recwarn
