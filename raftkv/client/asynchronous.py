@@ -79,6 +79,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         self.endpoints = endpoints
         access = Access(endpoints, tls, login, channels, prefer_leader, namespace)
         self.sender: AsyncSender = AsyncSender(access, timeout, limits)
+        self.op = Operations(self.sender.home.namespace)
 
     async def put(
         self,
@@ -867,7 +868,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
     def __getitem__(self, key: Key) -> KeyReference:
         """Refer to a key in a condition, without a request: `kv["config/mode"].value == b"blue"`."""
-        return KeyReference(key)
+        return KeyReference(key, self.sender.home.namespace)
 
     async def close(self) -> None:
         """Release locks and elections, and close the connections. Later calls raise `Cancelled`.
@@ -934,7 +935,7 @@ class AsyncTxn(TxnBuilder):
     """A transaction. Create it with `AsyncClient.txn`."""
 
     def __init__(self, client: SendingClient) -> None:
-        super().__init__()
+        super().__init__(client.sender.home.namespace)
         self._client = client
 
     async def commit(self, *, timeout: Duration | None = None) -> TxnResult:

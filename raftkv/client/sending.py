@@ -196,7 +196,7 @@ class AsyncSender(Sender):
         self._loop: asyncio.AbstractEventLoop | None = None
         self._is_closed = False
         self._closing: asyncio.Future[None] | None = None
-        self.home: AsyncHome = AsyncHome(self.engine)
+        self.home: AsyncHome = AsyncHome(self.engine, access.stored_key(b""))
         super().__init__(access, timeout, limits, self.home)
 
     def send(self, operation: Operation[T], timeout: Duration | None) -> Coroutine[Any, Any, T]:

@@ -69,7 +69,7 @@ class Txn(TxnBuilder):
     """A transaction. Create it with `Client.txn`."""
 
     def __init__(self, client: SendingClient) -> None:
-        super().__init__()
+        super().__init__(client.sender.home.namespace)
         self._client = client
 
     commit = blocking(AsyncTxn.commit)
@@ -114,6 +114,7 @@ class Client(Closing):
         self.endpoints = endpoints
         access = Access(endpoints, tls, login, channels, prefer_leader, namespace)
         self.sender = BlockingSender(access, timeout, limits)
+        self.op = Operations(self.sender.home.namespace)
         self._closed = False
 
     put = blocking(AsyncClient.put)
@@ -335,7 +336,7 @@ class Client(Closing):
 
     @described_by(AsyncClient.__getitem__)
     def __getitem__(self, key: Key) -> KeyReference:
-        return KeyReference(key)
+        return KeyReference(key, self.sender.home.namespace)
 
     @property
     def maintenance(self) -> Maintenance:

@@ -1,11 +1,14 @@
 """Conditions, operations and the builder of transactions.
 
 kv.txn().when(kv["mode"].value == b"blue").then(kv.op.put("mode", "green")).otherwise(kv.op.get("mode")).commit()
+
+Keys are relative to a namespace, so each part has the `namespace` of the client that created it: its prefix, which is
+empty for the whole store. A part that no client has created has None, and fits every transaction.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from operator import index
@@ -36,10 +39,12 @@ class Condition:
     Attributes:
         compare: the condition as a protobuf message.
         others: further conditions that must also hold.
+        namespace: the prefix to which its keys are relative.
     """
 
     compare: rpc_pb2.Compare
     others: tuple[rpc_pb2.Compare, ...] = ()
+    namespace: bytes | None = None
 
     def __repr__(self) -> str:
         compares = (text_format.MessageToString(compare, as_one_line=True) for compare in (self.compare, *self.others))
@@ -55,15 +60,16 @@ _NOT_READ = "kv[key] reads nothing, and is only for conditions of a transaction;
 class Operand:
     """One attribute of a key. Comparing an attribute with `==`, `!=`, `<` or `>` creates a `Condition`."""
 
-    __slots__ = ("_field", "_key")
+    __slots__ = ("_field", "_key", "_namespace")
     __hash__ = None  # type: ignore[assignment]
 
     def __bool__(self) -> bool:
         raise TypeError(_NOT_READ)
 
-    def __init__(self, key: bytes, field: str) -> None:
+    def __init__(self, key: bytes, field: str, namespace: bytes | None) -> None:
         self._key = key
         self._field = field
+        self._namespace = namespace
 
     def __repr__(self) -> str:
         return f"<raftkv {self._field} of the key {self._key!r}: compare it to build a condition>"
@@ -92,16 +98,17 @@ class Operand:
             setattr(compare, self._field, index(other))
         else:
             raise TypeError(f"{self._field} is compared with an int, not with {type(other).__name__}")
-        return Condition(compare)
+        return Condition(compare, (), self._namespace)
 
 
 class KeyReference:
     """A key in a condition, created by `kv["the/key"]`. This sends no request."""
 
-    __slots__ = ("_key",)
+    __slots__ = ("_key", "_namespace")
 
-    def __init__(self, key: Key) -> None:
+    def __init__(self, key: Key, namespace: bytes | None = None) -> None:
         self._key = to_bytes(key)
+        self._namespace = namespace
 
     def __repr__(self) -> str:
         return f"<raftkv key {self._key!r}: for conditions of a transaction; kv.get reads it>"
@@ -112,27 +119,27 @@ class KeyReference:
     @property
     def value(self) -> Operand:
         """The value. If the key does not exist, a condition on its value never holds, not even `!=`."""
-        return Operand(self._key, "value")
+        return Operand(self._key, "value", self._namespace)
 
     @property
     def version(self) -> Operand:
         """Number of puts since the key was created; 0 if the key does not exist."""
-        return Operand(self._key, "version")
+        return Operand(self._key, "version", self._namespace)
 
     @property
     def create_revision(self) -> Operand:
         """Revision at which the key was created; 0 if the key does not exist."""
-        return Operand(self._key, "create_revision")
+        return Operand(self._key, "create_revision", self._namespace)
 
     @property
     def mod_revision(self) -> Operand:
         """Revision of the last put; 0 if the key does not exist."""
-        return Operand(self._key, "mod_revision")
+        return Operand(self._key, "mod_revision", self._namespace)
 
     @property
     def lease(self) -> Operand:
         """ID of the key's lease; 0 if the key has no lease."""
-        return Operand(self._key, "lease")
+        return Operand(self._key, "lease", self._namespace)
 
     @property
     def exists(self) -> Condition:
@@ -160,12 +167,16 @@ class TxnOperation:
 
     op: rpc_pb2.RequestOp
     counter: CounterChange | None = None
+    namespace: bytes | None = None
 
 
 class Operations:
     """Creates the operations of transactions, such as `kv.op.put(...)`, with the arguments of the client's methods."""
 
-    __slots__ = ()
+    __slots__ = ("_namespace",)
+
+    def __init__(self, namespace: bytes | None = None) -> None:
+        self._namespace = namespace
 
     def __repr__(self) -> str:
         return "<raftkv operations for transactions: put, get, range, delete, increment, txn>"
@@ -173,11 +184,11 @@ class Operations:
     def put(self, key: Key, value: Value, *, lease: SupportsIndex = 0, previous: bool = False) -> TxnOperation:
         """Store a value. The result of this operation is a `PutResult`."""
         request = calls.put_request(key, value, lease=lease, previous=previous)
-        return TxnOperation(rpc_pb2.RequestOp(request_put=request))
+        return TxnOperation(rpc_pb2.RequestOp(request_put=request), None, self._namespace)
 
     def get(self, key: Key) -> TxnOperation:
         """Read one key. The result is a `RangeResult`, whose `first` is None if the key does not exist."""
-        return TxnOperation(rpc_pb2.RequestOp(request_range=calls.get_request(key)))
+        return TxnOperation(rpc_pb2.RequestOp(request_range=calls.get_request(key)), None, self._namespace)
 
     def range(
         self,
@@ -194,14 +205,14 @@ class Operations:
         request = calls.range_request(
             start, end, prefix=prefix, limit=limit, sort=sort, descending=descending, keys_only=keys_only
         )
-        return TxnOperation(rpc_pb2.RequestOp(request_range=request))
+        return TxnOperation(rpc_pb2.RequestOp(request_range=request), None, self._namespace)
 
     def delete(
         self, key: Key | None = None, *, prefix: Key | None = None, end: Key | None = None, previous: bool = False
     ) -> TxnOperation:
         """Delete keys. The result of this operation is a `DeleteResult`."""
         request = calls.delete_request(key, prefix=prefix, end=end, previous=previous)
-        return TxnOperation(rpc_pb2.RequestOp(request_delete_range=request))
+        return TxnOperation(rpc_pb2.RequestOp(request_delete_range=request), None, self._namespace)
 
     def increment(self, key: Key, by: int = 1, *, least: int | None = None) -> TxnOperation:
         """Add a number to a counter. An increment is only allowed in `then`. The result of this operation is an
@@ -218,23 +229,27 @@ class Operations:
         """
         floor = None if least is None else calls.whole("least", least)
         change = CounterChange(to_bytes(key), calls.whole("by", by), floor)
-        return TxnOperation(rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=change.key)), change)
+        return TxnOperation(rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=change.key)), change, self._namespace)
 
     def txn(self, transaction: TxnBuilder) -> TxnOperation:
         """Nest a transaction in another transaction. The result of this operation is a `TxnResult`."""
         if transaction.counters:
             raise ConfigError("a nested transaction cannot contain kv.op.increment; put it in the outer one")
         with _copying_nested():
-            return TxnOperation(rpc_pb2.RequestOp(request_txn=transaction.request))
+            return TxnOperation(rpc_pb2.RequestOp(request_txn=transaction.request), None, transaction.namespace)
 
 
 OPERATIONS = Operations()
 
 
 class TxnBuilder:
-    """Builds a transaction. `when`, `then` and `otherwise` can be called several times, and add to earlier calls."""
+    """Builds a transaction. `when`, `then` and `otherwise` can be called several times, and add to earlier calls.
 
-    def __init__(self) -> None:
+    They raise ConfigError for a condition or an operation from a client with another namespace.
+    """
+
+    def __init__(self, namespace: bytes | None = None) -> None:
+        self.namespace = namespace
         self.request = rpc_pb2.TxnRequest()
         self.counters: dict[int, CounterChange] = {}
         """The counters that this transaction increments, by their index among the operations of `then`."""
@@ -249,12 +264,14 @@ class TxnBuilder:
         for condition in conditions:
             if not isinstance(condition, Condition):
                 raise ConfigError(f"when() takes conditions like kv['key'].version == 0, not {condition!r}")
+            self.namespace = _common_namespace(self.namespace, (condition,))
             self.request.compare.extend((condition.compare, *condition.others))
         return self
 
     def then(self, *operations: TxnOperation) -> Self:
         """Add operations to apply if all conditions hold."""
         requests = encoded(operations, may_count=True)
+        self.namespace = _common_namespace(self.namespace, operations)
         for place, operation in enumerate(operations, len(self.request.success)):
             if operation.counter is not None:
                 self.counters[place] = operation.counter
@@ -264,9 +281,30 @@ class TxnBuilder:
 
     def otherwise(self, *operations: TxnOperation) -> Self:
         """Add operations to apply if a condition does not hold."""
+        requests = encoded(operations)
+        self.namespace = _common_namespace(self.namespace, operations)
         with _copying_nested():
-            self.request.failure.extend(encoded(operations))
+            self.request.failure.extend(requests)
         return self
+
+
+def _common_namespace(namespace: bytes | None, parts: Iterable[Condition | TxnOperation]) -> bytes | None:
+    """Return the namespace of a transaction with these parts, or raise ConfigError if one would act on other keys."""
+    for part in parts:
+        if namespace is None:
+            namespace = part.namespace
+        elif part.namespace is not None and part.namespace != namespace:
+            kind = "a condition or fence" if isinstance(part, Condition) else "an operation"
+            raise ConfigError(
+                f"{kind} of {_client_text(part.namespace)} cannot be used by {_client_text(namespace)}; "
+                "create all parts of a transaction with clients of one namespace"
+            )
+    return namespace
+
+
+def _client_text(namespace: bytes) -> str:
+    name = namespace.decode(errors="backslashreplace")
+    return f"a client in the namespace {name!r}" if name else "a client without a namespace"
 
 
 @contextmanager

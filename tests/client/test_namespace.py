@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import pickle
+import queue
 import uuid
+from dataclasses import replace
 
 import pytest
 
@@ -11,7 +13,9 @@ import raftkv
 import raftkv.aio
 from raftkv.adapters.django.cache import RaftkvCache
 from raftkv.adapters.rate_limits import RaftkvStorage
+from raftkv.client.scheduling.periods import RunState
 from raftkv.client.threads.direct_line import CALLS_BEFORE
+from tests.docs.page import ROOT, Page
 from tests.support import WAIT_S
 
 pytestmark = pytest.mark.usefixtures("patient_leaving")
@@ -162,3 +166,117 @@ async def test_both_clients_of_a_member_have_the_namespace(tmp_path):
 
         async with raftkv.aio.member(tmp_path, namespace="shop/", **options) as outer:
             assert [item.name async for item in outer.range()] == ["eu/a"]
+
+
+@pytest.fixture(params=[("a/", "b/"), ("a/", None), (None, "a/"), ("a/", "a/b/")], ids=str)
+def namespaces(request, name):
+    return [one and f"{name}/{one}" for one in request.param]
+
+
+@pytest.fixture
+def strangers(endpoint, namespaces):
+    own, other = (raftkv.connect(endpoint, namespace=one, timeout=WAIT_S) for one in namespaces)
+    with own, other:
+        yield own, other
+
+
+def operations_of(kv, key):
+    op, jobs = kv.op, kv.queue(key)
+    nested = op.txn(kv.txn().when(kv[key].exists))
+    return [op.put(key, 1), op.get(key), op.range(prefix=key), op.delete(key), nested, jobs.adding("", id="a")]
+
+
+def refused():
+    return pytest.raises(raftkv.ConfigError, match="clients of one namespace")
+
+
+def test_a_transaction_refuses_the_operations_of_another_namespace(strangers, name):
+    own, other = strangers
+    for operation in [*operations_of(other, name), own.op.txn(other.txn().then(other.op.delete(name)))]:
+        for add in (own.txn().then, own.txn().otherwise):
+            with refused():
+                add(operation)
+    with refused():
+        own.txn().then(other.op.increment(name))
+
+
+def test_a_transaction_refuses_the_conditions_and_fences_of_another_namespace(strangers, name):
+    own, other = strangers
+    other.queue(name).put("")
+    with (
+        other.lock(f"{name}-lock") as lock,
+        other.semaphore(f"{name}-slots", 2) as slot,
+        other.leading(f"{name}-leader") as term,
+        other.queue(name).get(timeout=WAIT_S) as job,
+    ):
+        for condition in (other[name].missing, other[name].lease == 0, lock.fence, slot.fence, term.fence, job.fence):
+            assert other.txn().when(condition).commit().succeeded
+            with refused():
+                own.txn().when(condition)
+
+
+def test_a_job_is_not_finished_with_the_writes_of_another_namespace(strangers, name):
+    own, other = strangers
+    own.queue(name).put("")
+    job = own.queue(name).get(timeout=WAIT_S)
+
+    with refused():
+        job.done(other.queue(name).adding(""))
+
+    job.done()
+    assert (own.queue(name).count(), other.queue(name).count()) == (0, 0)
+
+
+async def test_asyncio_clients_refuse_the_parts_of_another_namespace(endpoint, namespaces, name):
+    own, other = (raftkv.aio.connect(endpoint, namespace=one, timeout=WAIT_S) for one in namespaces)
+    async with own, other, other.lock(f"{name}-lock") as lock:
+        await own.queue(name).put("")
+        job = await own.queue(name).get(timeout=WAIT_S)
+        for operation in operations_of(other, name):
+            with refused():
+                await job.done(operation)
+        for condition in (lock.fence, other[name].exists):
+            with refused():
+                own.txn().when(condition)
+        await job.done(own.op.put(name, ""))
+
+
+async def test_clients_of_one_namespace_share_operations_and_fences(shop, endpoint, name):
+    async with raftkv.aio.connect(endpoint, namespace=f"{name}/".encode()) as other, other.lock("lock") as lock:
+        for operation in [*operations_of(other, "a"), raftkv.Client.op.put("b", "")]:
+            assert shop.txn().when(lock.fence, other["c"].missing).then(operation).commit().succeeded
+
+
+def test_a_run_has_its_stored_name_as_id_and_refuses_another_namespace(strangers, namespaces, name):
+    def bill(run):
+        with refused():
+            run.done(other.op.put(f"{name}-paid", ""))
+        with refused():
+            other.txn().when(run.fence)
+        ids.put(run.id)
+
+    own, other = strangers
+    ids = queue.Queue()
+    own.put(name, bytes(RunState(0, 1, True, 1)))
+
+    with own.every("1d", bill, name=name):
+        assert ids.get(timeout=WAIT_S).partition("@")[0] == (namespaces[0] or "") + name
+
+
+def test_a_schedule_that_moves_as_in_the_manual_loses_no_period(shop, endpoint, name):
+    def bill(run):
+        runs.put(int(run.at.timestamp()))
+
+    runs, day_s = queue.Queue(), 86_400
+    (steps,) = (one.text for one in Page(ROOT / "docs/python-client.md").blocks if "schedules/bill" in one.text)
+    shop.put("schedules/bill", bytes(RunState(0, 1, True, 1)))
+    with shop.every("1d", bill):
+        today = runs.get(timeout=WAIT_S)
+    three_days_ago = replace(RunState.parse(shop.get("schedules/bill").value), at=today - 3 * day_s)
+    shop.put("schedules/bill", bytes(three_days_ago))
+
+    exec(steps, {"kv": shop})
+
+    with raftkv.connect(endpoint, namespace=f"{name}/shop/") as moved, moved.every("1d", bill, missed="all"):
+        assert [runs.get(timeout=WAIT_S) for _ in range(3)] == [today - 2 * day_s, today - day_s, today]
+    assert shop.count() == shop.count(prefix="shop/")

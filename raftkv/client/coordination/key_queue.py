@@ -62,10 +62,10 @@ class QueueEntry:
     was_full: bool = False
     has_waited: bool = False
 
-    @property
-    def is_held(self) -> Condition:
-        """A condition that makes a transaction fail if the member has left the queue."""
-        return Condition(requests.created_at(self.key, self.revision), (requests.attached_to(self.key, self.lease),))
+    def fence(self, namespace: bytes) -> Condition:
+        """Return a condition that makes a transaction fail if the member has left the queue."""
+        is_attached = requests.attached_to(self.key, self.lease)
+        return Condition(requests.created_at(self.key, self.revision), (is_attached,), namespace)
 
     def is_same(self, item: KeyValue) -> bool:
         """Return whether `item` is this member's key and is still attached to the member's lease."""

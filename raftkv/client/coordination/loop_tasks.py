@@ -51,6 +51,9 @@ class LoopTask(Protocol):
 class EngineProvider(Protocol):
     """Provides the client's current `Engine`, which is replaced in a forked child or on another event loop."""
 
+    namespace: bytes
+    """The prefix of the client's keys; empty without a namespace."""
+
     def usable(self) -> Engine: ...
     def add(self, user: LoopTask) -> None: ...
     def discard(self, user: LoopTask) -> None: ...
@@ -73,8 +76,9 @@ class Dispatchers(WeakValueDictionary[bytes, Any]):
 class AsyncHome:
     """The engine and the background tasks of an `AsyncClient`."""
 
-    def __init__(self, usable: Callable[[], Engine]) -> None:
+    def __init__(self, usable: Callable[[], Engine], namespace: bytes = b"") -> None:
         self.usable = usable
+        self.namespace = namespace
         self.dispatchers: Final = Dispatchers()
         self.loop: asyncio.AbstractEventLoop | None = None
         self._users: set[LoopTask] = set()

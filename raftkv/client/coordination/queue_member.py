@@ -139,7 +139,7 @@ class AsyncQueueMember:
     @property
     def fence(self) -> Condition:
         """A condition for transactions that holds while this member is the owner."""
-        return self.hold.place.is_held
+        return self.hold.place.fence(self._home.namespace)
 
     @property
     def is_ours(self) -> bool:

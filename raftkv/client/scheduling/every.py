@@ -107,7 +107,7 @@ class TakenRun:
     """
 
     def __init__(self, schedule: PeriodicJob, term: Any, state: RunState, revision: int) -> None:
-        self.id = _id_of(schedule.name, state)
+        self.id = schedule.id_of(state)
         self.at = datetime.fromtimestamp(state.at, UTC)
         self.attempt = state.attempt
         self.lost = term.lost
@@ -246,6 +246,10 @@ class PeriodicJob:
         """Whether this process could call the job now."""
         return True
 
+    def id_of(self, state: RunState) -> str:
+        """Return the ID of a run. It includes the namespace, because other systems receive the IDs of all."""
+        return f"{self._client.sender.access.namespace or ''}{self.name}@{time_text(state.at)}"
+
     def is_closed(self) -> bool:
         """Whether the job must no longer be called. In a forked child, the parent's schedules are closed."""
         return self._is_closed or os.getpid() != self._pid
@@ -282,7 +286,8 @@ class PeriodicJob:
             RequestError: no server has answered in time.
         """
         put = rpc_pb2.PutRequest(key=self.name.encode(), value=bytes(state))
-        txn = TxnBuilder().when(*([term.fence] if is_fenced else []), KeyReference(self.name).mod_revision == known)
+        txn = TxnBuilder(self._client.sender.home.namespace)
+        txn.when(*([term.fence] if is_fenced else []), KeyReference(self.name).mod_revision == known)
         txn.then(TxnOperation(rpc_pb2.RequestOp(request_put=put)), *writes)
         txn.otherwise(OPERATIONS.get(self.name), OPERATIONS.get(term.key))
         txn.request.usesReserve = state.is_done  # A full store delays the next run, but lets this one end.
@@ -464,7 +469,7 @@ class PeriodicJob:
     async def _call_accompanied(self, state: RunState, term: Any, revision: int) -> TakenRun:
         refund = self._refund(state, revision) if self._repeats else None
         period_s = self._periods.after(state.at) - state.at
-        progress = RunInProgress(self._client.sender, _id_of(self.name, state), period_s, refund)
+        progress = RunInProgress(self._client.sender, self.id_of(state), period_s, refund)
         await progress.begin()
         is_interrupted = False
         try:
@@ -603,7 +608,3 @@ class Schedule(PeriodicJob, Closing):
         finished(self._end())
         if self._runner.can_wait and threading.current_thread() not in (self._thread, *self._job_threads.running()):
             self._thread.join()
-
-
-def _id_of(name: str, state: RunState) -> str:
-    return f"{name}@{time_text(state.at)}"

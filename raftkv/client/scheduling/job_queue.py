@@ -54,7 +54,8 @@ class Jobs:
         """Return an operation that adds a job as part of a transaction. The arguments are those of `put`."""
         due_ns = _due_ns(delay, at)
         request = self._store.add(new_key(id, due_ns), to_bytes(value, "value"), due_ns)
-        return TxnOperation(request.success[0] if len(request.success) == 1 else rpc_pb2.RequestOp(request_txn=request))
+        op = request.success[0] if len(request.success) == 1 else rpc_pb2.RequestOp(request_txn=request)
+        return TxnOperation(op, None, self._client.sender.home.namespace)
 
     def stop(self) -> None:
         """End every `for job in queue` over this object: at once if it waits, and otherwise after its current job.

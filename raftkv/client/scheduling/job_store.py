@@ -31,7 +31,7 @@ from typing import Final
 
 from raftkv.client.calls import Key, to_bytes
 from raftkv.client.coordination.key_queue import QueueEntry
-from raftkv.client.transaction import TxnBuilder, TxnOperation
+from raftkv.client.transaction import TxnBuilder
 from raftkv.client.values import KeyValue, RangeResult, TxnResult
 from raftkv.errors import ConfigError
 from raftkv.pb import key_queue_requests as requests
@@ -346,11 +346,11 @@ class JobStore:
         is_same = requests.created_at(job.item.key, job.item.create_revision)
         return RequestOp(request_txn=TxnRequest(compare=[is_next, is_same], success=[undo]))
 
-    def finish(self, job: StoredJob, claim: QueueEntry | None, writes: Sequence[TxnOperation]) -> TxnBuilder:
-        """Delete a job and apply `writes` if `claim` still exists, and otherwise read the job's claim. Without `claim`,
-        the condition is that no worker has claimed the job since.
+    def finish(self, job: StoredJob, claim: QueueEntry | None, builder: TxnBuilder) -> TxnBuilder:
+        """Delete a job and apply the writes in `builder` if `claim` still exists, and otherwise read the job's claim.
+        Without `claim`, the condition is that no worker has claimed the job since.
         """
-        builder, taken = TxnBuilder().then(*writes), self.taken + job.key
+        taken = self.taken + job.key
         request = builder.request
         request.usesReserve = True
         request.compare.extend([_unchanged(job.item), _missing(taken)] if claim is None else _held(claim))

@@ -33,7 +33,7 @@ from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import blocking, finished, settled
 from raftkv.client.transacting import commit, too_small
-from raftkv.client.transaction import Condition, TxnOperation
+from raftkv.client.transaction import Condition, TxnBuilder, TxnOperation
 from raftkv.durations import Duration
 from raftkv.errors import ConfigError, LeaseLost, Outcome, RequestError
 
@@ -95,7 +95,7 @@ class TakenJob:
     @property
     def fence(self) -> Condition:
         """A condition for transactions that holds while this worker has the job."""
-        return self._claim.entry.is_held
+        return self._claim.entry.fence(self._client.sender.home.namespace)
 
     @property
     def fencing_token(self) -> int:
@@ -175,7 +175,8 @@ class TakenJob:
 
     async def _commit(self, entry: QueueEntry | None, writes: tuple[TxnOperation, ...], timeout: float) -> bool:
         """Send the transaction of `JobStore.finish`. Returns False if its condition does not hold."""
-        sender, txn = self._client.sender, self._store.finish(self._claim.job, entry, writes)
+        sender = self._client.sender
+        txn = self._store.finish(self._claim.job, entry, TxnBuilder(sender.home.namespace).then(*writes))
         result = await retried_while_busy(
             lambda: commit(sender, txn, timeout), timeout=sender.seconds(timeout), sender=sender, is_repeatable=False
         )

@@ -78,6 +78,7 @@ class Runner:
     """
 
     def __init__(self, access: Access, limits: Limits) -> None:
+        self.namespace = access.stored_key(b"")
         self._access = access
         self._created_in = os.getpid()
         self._limits = limits

@@ -17,6 +17,7 @@ import raftkv
 import raftkv.aio
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX
 from raftkv.client.scheduling.periods import RunState
+from tests.client.in_namespace import NAMESPACE
 from tests.support import WAIT_S, wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("patient_leaving")]
@@ -67,7 +68,7 @@ async def test_a_periodic_job_of_an_asyncio_client_is_a_coroutine(endpoint: str,
         log = await kv.get(f"{name}-log")
 
     assert log is not None
-    assert log.text.startswith(f"{name}@")
+    assert log.text.removeprefix(NAMESPACE).startswith(f"{name}@")
 
 
 async def test_a_periodic_job_of_an_asyncio_client_can_be_a_plain_function(endpoint: str, name: str) -> None:
@@ -392,7 +393,7 @@ def test_a_cron_schedule_runs_at_its_local_time(kv: raftkv.Client, name: str) ->
     runs: queue.Queue[raftkv.Run] = queue.Queue()
 
     with kv.every("0 3 1 7 *", runs.put, name=name, timezone="Europe/Berlin", missed="all"):
-        assert [runs.get(timeout=WAIT_S).id for _ in range(2)] == [
+        assert [runs.get(timeout=WAIT_S).id.removeprefix(NAMESPACE) for _ in range(2)] == [
             f"{name}@{year}-07-01T01:00:00Z" for year in (2024, 2025)
         ]
 

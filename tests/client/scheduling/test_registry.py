@@ -16,6 +16,7 @@ import raftkv
 from raftkv.client.scheduling.periods import Interval, RunState
 from raftkv.client.scheduling.registry import PREFIX, Registration, StoredSchedule, function_of, stored_schedules
 from raftkv.client.threads.forwarding import finished
+from tests.client.in_namespace import NAMESPACE
 from tests.support import WAIT_S, wait_for
 
 pytestmark = pytest.mark.usefixtures("patient_leaving")
@@ -32,7 +33,7 @@ def function(module: str, name: str, runs: queue.Queue[str]) -> Callable[[raftkv
     """Return a job `module.name`, which reports its module and the name of its schedule."""
 
     def job(run: raftkv.Run) -> None:
-        runs.put(f"{module} in {run.id.partition('@')[0]}")
+        runs.put(f"{module} in {run.id.removeprefix(NAMESPACE).partition('@')[0]}")
 
     job.__module__, job.__name__, job.__qualname__ = module, name, name
     return job
