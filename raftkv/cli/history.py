@@ -132,7 +132,9 @@ def revert(
         kept = rpc_pb2.PutRequest(key=key, value=found[0].value, ignore_lease=True)
         exists = rpc_pb2.Compare(key=key, target=rpc_pb2.Compare.VERSION, result=rpc_pb2.Compare.GREATER, version=0)
         success, failure = rpc_pb2.RequestOp(request_put=kept), rpc_pb2.RequestOp(request_put=put)
-        caller.call(paths.TXN, compare=[exists], success=[success], failure=[failure])
+        done = caller.call(paths.TXN, compare=[exists], success=[success], failure=[failure])
+    if found[0].lease and not done.succeeded:
+        click.echo("warning: the key had a lease, and is permanent now; if it was a lock, delete it again", err=True)
     click.echo("OK")
 
 

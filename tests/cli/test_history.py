@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftkv.cli.history import revisions_of
+from raftkv.cli.history import changes_of_range, revisions_of
 from raftkv.net.caller import Timeouts
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from tests.cli.conftest import Command, Outcome, running_etcd
@@ -101,6 +101,9 @@ class Recorded:
         last = [one for one in self._kvs if one.mod_revision <= at][-1:]
         return rpc_pb2.RangeResponse(header=self._header, kvs=[one for one in last if one.version])
 
+    def call_at(self, *_):
+        return rpc_pb2.StatusResponse(version="3.5.30")
+
     def stream(self, *_: object) -> nullcontext[Recorded]:
         return nullcontext(self)
 
@@ -140,6 +143,48 @@ def test_history_is_complete_and_ends(versions: dict[int, int], compacted: int, 
     server: Any = Recorded(versions, revision=5001, compacted=compacted)
 
     assert [one.mod_revision for one in revisions_of(server, b"k")] == expected
+
+
+class OldEtcd(Recorded):
+    """Answers a progress request at once, and sends one old event in each round, like etcd 3.4.23."""
+
+    def call_at(self, *_):
+        return rpc_pb2.StatusResponse(version="3.4.23")
+
+    def stream(self, *_):
+        self._outbox, self._unsent, self._watch_id = [], list(self._kvs), 0
+        return nullcontext(self)
+
+    def send(self, message):
+        self._outbox.append(rpc_pb2.WatchResponse(header=self._header, watch_id=self._watch_id, created=True))
+        if rpc_pb2.WatchRequest.FromString(message).create_request.start_revision < -1:
+            self._outbox.append(rpc_pb2.WatchResponse(watch_id=self._watch_id, canceled=True, compact_revision=-1))
+            if self._unsent:
+                self._outbox.append(rpc_pb2.WatchResponse(events=[mvcc_pb2.Event(kv=self._unsent.pop(0))]))
+        self._watch_id += 1
+
+    def read(self, wake=None):
+        progress = rpc_pb2.WatchResponse(header=self._header, watch_id=-1)
+        return (progress if wake else self._outbox.pop(0)).SerializeToString()
+
+
+@pytest.mark.parametrize("versions", [{}, {2: 1, 3: 2, 4: 3, 5: 0}])
+def test_history_is_complete_on_an_etcd_that_reports_progress_early(versions):
+    server = OldEtcd(versions, revision=9)
+
+    assert [one.mod_revision for one in revisions_of(server, b"k")] == list(versions)
+    assert [one.mod_revision for one in changes_of_range(server, b"k", b"l")] == list(versions)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("flags", [(), ("--ttl", "10m")])
+def test_revert_warns_if_a_key_becomes_permanent(call, flags):
+    call("put", "login", "in", *flags)
+    revision = str(revisions(call, "login")[-1][0])
+    assert call("revert", "login", revision).err == b""
+    call("del", "login")
+
+    assert (b"is permanent now" in call("revert", "login", revision).err) == bool(flags)
 
 
 @pytest.fixture

@@ -4,18 +4,22 @@ with their headers.
 
 from __future__ import annotations
 
+import re
 import socket
 import threading
 import time
 from collections.abc import Iterator
 from contextlib import suppress
 
-from raftkv.errors import Cancelled, DeadlineExceeded, RequestError, Unavailable
+from raftkv.errors import Cancelled, DeadlineExceeded, PermissionDenied, RequestError, Unavailable
+from raftkv.net.blocking_channel import Call
 from raftkv.net.caller import PAUSE_BETWEEN_ROUNDS_S, Caller, summary
 from raftkv.pb import paths, rpc_pb2
 
 _PROGRESS = rpc_pb2.WatchRequest(progress_request=rpc_pb2.WatchProgressRequest()).SerializeToString()
 ASK_AGAIN_S = 0.3
+_ALWAYS_COMPACTED = -2
+"""Before its first compaction, etcd counts as compacted at revision -1."""
 
 
 class Following:
@@ -25,6 +29,7 @@ class Following:
         self._caller = caller
         self._request = request
         self._is_accepted = False
+        self._needs_exact_progress = False
         self._is_known = True
         """False after a server has rejected the login token, until it accepts a new one. A second rejection in a row
         ends the watch.
@@ -49,7 +54,11 @@ class Following:
             yield from self._responses()
 
     def responses_with_progress(self) -> Iterator[rpc_pb2.WatchResponse]:
-        """Like `responses`, but keep requesting progress, because etcd drops a request while the watch is behind."""
+        """Like `responses`, but keep requesting progress, because etcd drops a request while the watch is behind.
+
+        On every version of etcd, a response without events follows all events up to its revision.
+        """
+        self._needs_exact_progress = True
         ended = threading.Event()
 
         def ask_again() -> None:
@@ -108,6 +117,9 @@ class Following:
         """Create the watch at one server, and yield all its responses. Sends the progress requests while it waits."""
         with self._caller.stream(endpoint, paths.WATCH, (("hasleader", "true"),)) as stream:
             stream.send(rpc_pb2.WatchRequest(create_request=self._request).SerializeToString())
+            if self._needs_exact_progress and self._reports_progress_early(endpoint):
+                yield from _with_probed_progress(stream, self._request.key)
+                return
             while True:
                 try:
                     message = stream.read(wake=self._progress_wanted)
@@ -118,6 +130,15 @@ class Following:
                 if message is None:
                     return
                 yield rpc_pb2.WatchResponse.FromString(message)
+
+    def _reports_progress_early(self, endpoint: str) -> bool:
+        """Return whether the server might answer a progress request before it has sent the earlier events."""
+        try:
+            status = self._caller.call_at(endpoint, paths.STATUS, rpc_pb2.StatusRequest(), self._caller.timeouts.call_s)
+        except PermissionDenied:  # Only later versions restrict this call.
+            return False
+        version = tuple(map(int, re.findall(r"\d+", status.version)))
+        return (3,) <= version < (3, 4, 31) or (3, 5) <= version < (3, 5, 13)
 
     def _goes_on_with_another_login(self, refusal: str) -> bool:
         if not self._is_known or not self._caller.drop_rejected_token(refusal):
@@ -139,3 +160,29 @@ class Following:
         if response.events:
             self._last_revision = response.events[-1].kv.mod_revision
         return bool(response.events)
+
+
+def _with_probed_progress(stream: Call, key: bytes) -> Iterator[rpc_pb2.WatchResponse]:
+    """Yield the responses of the stream's first watch, and its progress, without a progress request or a write.
+
+    etcd serves the watches that are behind in rounds, up to 512 in each. A round first cancels those that begin at a
+    compacted revision, and then sends events to the others. A *probe* is such a watch. If no event arrives between the
+    ends of two probes, a whole round has found none.
+    """
+    create = rpc_pb2.WatchCreateRequest(key=key, start_revision=_ALWAYS_COMPACTED)
+    probe = rpc_pb2.WatchRequest(create_request=create).SerializeToString()
+    created: rpc_pb2.ResponseHeader | None = None
+    quiet_since: rpc_pb2.ResponseHeader | None = None
+    stream.send(probe)
+    while (message := stream.read()) is not None:
+        response = rpc_pb2.WatchResponse.FromString(message)
+        if response.watch_id <= 0:  # The first watch, or a refusal.
+            quiet_since = None
+            yield response
+        elif response.created:
+            created = response.header
+        else:
+            if quiet_since is not None:
+                yield rpc_pb2.WatchResponse(header=quiet_since, watch_id=-1)
+            quiet_since = created
+            stream.send(probe)
