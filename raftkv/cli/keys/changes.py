@@ -65,11 +65,11 @@ class Counts:
 
 
 def changes_of(
-    rows: Spool[Row], prefix: bytes, stored: Stored, pruned: bytes, counts: Counts, move: Move
+    rows: Spool[Row], prefix: bytes, stored: Stored, pruned: bytes | None, counts: Counts, move: Move
 ) -> Iterator[Change]:
     """Yield the changes that give the cluster the settings in these rows, with `prefix` before each key.
 
-    Other keys that begin with `pruned` are deleted, unless it is empty. Keys of renewed leases stay, because no export
+    Other keys that begin with `pruned` are deleted, unless it is None. Keys of renewed leases stay, because no export
     has them. Stored work stays as it is. The work in the rows is added to `move`; its lacking keys are not counted yet.
 
     Raises:
@@ -91,7 +91,7 @@ def changes_of(
         return
     if not prefix + rows.bounds[0]:
         raise BadInput(next(iter(rows))[1], "a key is empty")
-    items = stored.current_keys(pruned, prefix_end(pruned)) if pruned else _stored_at(rows, prefix, stored)
+    items = stored.current_keys(pruned, prefix_end(pruned)) if pruned is not None else _stored_at(rows, prefix, stored)
     item = next(items, None)
     previous: Row | None = None
     for row in rows:
@@ -101,14 +101,14 @@ def changes_of(
             continue
         previous, key = row, prefix + name
         while item is not None and item.key < key:
-            if pruned:
+            if pruned is not None:
                 yield from lacking(item)
             item = next(items, None)
         old = item if item is not None and item.key == key else None
         if value is None:
             counts.left_out += 1
         elif work := work_in_file(key, value):
-            move.add(key, work, exists=old is not None)
+            move.add(key, value, work, exists=old is not None)
             if old is not None and old.value == value:
                 counts.unchanged += 1
                 move.unchanged_count += 1
@@ -126,7 +126,7 @@ def changes_of(
             yield key, line, value, expiry, old.value, None
         if old is not None:
             item = next(items, None)
-    while pruned and item is not None:
+    while pruned is not None and item is not None:
         yield from lacking(item)
         item = next(items, None)
 

@@ -79,9 +79,10 @@ def import_(
     from raftkv.cli.keys.writing import Writer
 
     is_json, counts, move = wants_json(settings), Counts(), Move()
-    if prune and not prefix:
-        raise bad_arguments("--prune needs a --prefix that is not empty, below which it deletes keys")
+    if prune and not prefix and not settings.namespace:
+        raise bad_arguments("--prune needs a --prefix that is not empty, or a --namespace, below which it deletes keys")
     folder = _folder_of(prefix)
+    pruned = folder if prune else None
     with ExitStack() as stack:
         rows, changes = stack.enter_context(Spool[Row]()), stack.enter_context(Spool["Change"]())
         try:
@@ -93,13 +94,13 @@ def import_(
                 kv = stack.enter_context(client_of(settings))
                 writer = Writer(kv)
                 progress.describe = lambda: bar("comparing", counts.total - counts.deleted, len(rows))
-                changes.extend(writer.checked(changes_of(rows, added, Stored(kv), folder * prune, counts, move)))
+                changes.extend(writer.checked(changes_of(rows, added, Stored(kv), pruned, counts, move)))
                 progress.show("reading the history of queues and schedules" if move.lacking else "")
                 has_settings = counts.changed + counts.unchanged > move.unchanged_count
-                is_renamed = added != _folder_of(strip_prefix or "")
+                is_renamed = _folder_of(strip_prefix or "") not in (added, os.fsencode(settings.namespace) + added)
                 with caller_of(settings) as caller:
                     work = move.chosen(
-                        kv, caller, is_forced=with_jobs, has_settings=has_settings, is_renamed=is_renamed
+                        kv, caller, settings, is_forced=with_jobs, has_settings=has_settings, is_renamed=is_renamed
                     )
                 changes.extend(writer.checked(changes_of_work(rows, added, work)))
         except BadInput as error:

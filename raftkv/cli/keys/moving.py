@@ -8,32 +8,32 @@ The store's keys and history tell these apart:
 | is empty, or the user has passed --with-jobs | all but the jobs that the history shows as finished |
 | has settings of the file | nothing. The history is not read, because it can be long |
 | shows in its history how the file's first job was created | what it has not had since then |
-| has its whole history, and has never had these queues | all, unless the keys get another prefix |
+| has its whole history, and has never had these queues | all, unless the keys get another prefix, or it has had this work under one |
 | any other | nothing |
 
 The third row continues an interrupted import beside workers: jobs are written in order, before the settings. In the store
 that the export came from, it writes nothing: all jobs of the file have existed there after the first one was created.
 Keys that exist are never overwritten.
+
+The store is always the whole one, also with --namespace. An export does not name its namespace, so only the history
+tells a copy between namespaces from a move to a new cluster.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
-from itertools import groupby
-from operator import attrgetter
-from typing import Final
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
 
+from raftkv.cli.clients import caller_of
 from raftkv.cli.history import changes_of_range
+from raftkv.cli.keys.job_history import AREAS_WITH_VALUES, Step, steps_of
 from raftkv.cli.keys.work import Work
+from raftkv.cli.options import Settings
 from raftkv.client import Client
 from raftkv.client.scheduling.job_store import id_of
 from raftkv.errors import Compacted, PermissionDenied
 from raftkv.net.caller import Caller
-from raftkv.pb import mvcc_pb2
-
-_AREAS_WITH_VALUES: Final = (b"jobs", b"jobs.delayed", b"failed")
-"""Each job is in exactly one of these areas of its queue."""
+from raftkv.pb import paths
 
 
 @dataclass(slots=True)
@@ -70,18 +70,21 @@ class Move:
         self.doubtful_count = 0
         self._past = _Past()
         self._first: Work | None = None
+        self._schedule_values: set[bytes] = set()
 
-    def add(self, key: bytes, work: Work, *, exists: bool) -> None:
+    def add(self, key: bytes, value: bytes, work: Work, *, exists: bool) -> None:
         """Record a key of the file."""
         if work.queue and (self._first is None or work < self._first):
             self._first = work
+        if not work.queue:
+            self._schedule_values.add(value)
         if exists:
             self._past.present.add(work)
         else:
             self.lacking[key] = work
 
     def chosen(
-        self, kv: Client, caller: Caller, *, is_forced: bool, has_settings: bool, is_renamed: bool
+        self, kv: Client, caller: Caller, settings: Settings, *, is_forced: bool, has_settings: bool, is_renamed: bool
     ) -> dict[bytes, Work]:
         """Return the part of `lacking` that may be written.
 
@@ -97,7 +100,7 @@ class Move:
         if has_settings and not is_forced:
             self.doubtful_count = sum(work in wanted for work in self.lacking.values())
             return {}
-        is_empty = _is_empty(kv)
+        is_empty = _is_empty(settings, caller, min(self.lacking))
         queues = {work.queue for work in (*wanted, *past.present) if work.queue}
         for queue in sorted(queues):
             self._read_queue(kv, caller, queue, wanted)
@@ -105,7 +108,10 @@ class Move:
         if is_empty or is_forced:
             chosen = possible
         elif past.arrived_at or (
-            not is_renamed and not past.has_used_queues and _has_whole_history(kv, min(self.lacking))
+            not is_renamed
+            and not past.has_used_queues
+            and _has_whole_history(kv, min(self.lacking))
+            and not self._is_copy(settings)
         ):
             for schedule in (work for work in possible if not work.queue):
                 self._read_schedule(caller, schedule)
@@ -118,39 +124,59 @@ class Move:
     def _read_queue(self, kv: Client, caller: Caller, queue: bytes, wanted: set[Work]) -> None:
         """Read the keys before the history, so that a job that ends in between appears in both."""
         past = self._past
-        ids: set[bytes] = set()  # A job keeps its ID, but not its KEY, when it is postponed or fails.
-        for area in _AREAS_WITH_VALUES:
+        current: set[bytes] = set()
+        for area in AREAS_WITH_VALUES:
             prefix = queue + area + b"/"
-            ids.update(id_of(key[len(prefix) :]) for key in _current_keys(kv, prefix))
-        past.has_used_queues |= bool(ids)
-        past.present.update(work for work in wanted if work.queue == queue and id_of(work.name) in ids)
-        changes = changes_of_range(caller, queue + b"failed/", queue + b"taken0")
-        for revision, together in groupby(changes, key=attrgetter("mod_revision")):
-            self._record(queue, revision, together, wanted)
+            current.update(key[len(prefix) :] for key in _current_keys(kv, prefix))
+        past.has_used_queues |= bool(current)
+        by_id: dict[bytes, list[Work]] = {}
+        for work in wanted:
+            if work.queue == queue:
+                by_id.setdefault(id_of(work.name), []).append(work)
+        origins: dict[bytes, list[Work]] = {}  # The wanted jobs that each name in the store has come from.
+        for step in steps_of(caller, queue):
+            self._record(queue, step, origins, by_id)
+        for name in current:
+            # A job that the file has, too, does not stand for another one with its ID, unless it has come from that.
+            is_in_file = Work(queue, name) in past.present
+            past.present.update(origins.get(name, ()) if is_in_file else by_id.get(id_of(name), ()))
 
-    def _record(self, queue: bytes, revision: int, changes: Iterable[mvcc_pb2.KeyValue], wanted: set[Work]) -> None:
-        """Record the changes of one revision in a queue."""
+    def _record(
+        self, queue: bytes, step: Step, origins: dict[bytes, list[Work]], by_id: dict[bytes, list[Work]]
+    ) -> None:
+        """Follow the wanted jobs through a step of the history."""
         past = self._past
-        created, deleted, unclaimed = set[bytes](), set[bytes](), set[bytes]()
-        for change in changes:
-            area, _, name = change.key[len(queue) :].partition(b"/")
-            if area in _AREAS_WITH_VALUES and change.version == 1:
-                created.add(name)
-            elif area in _AREAS_WITH_VALUES and change.version == 0:
-                deleted.add(name)
-            elif area == b"taken" and change.version == 0:
-                unclaimed.add(name)
-        past.has_used_queues |= bool(created or deleted)
-        is_by_worker = deleted <= unclaimed  # Otherwise, somebody has deleted waiting jobs, perhaps the whole queue.
-        for name in deleted:
-            # A job that has failed before is in the file under its ID.
-            for work in {Work(queue, name), Work(queue, id_of(name))} & wanted:
-                past.deleted_at[work] = revision
-                if is_by_worker:
-                    past.finished.add(work)
-        past.finished.difference_update(Work(queue, name) for name in created)  # It was postponed, or has failed.
-        if not deleted and self._first is not None and self._first.queue == queue and self._first.name in created:
-            past.arrived_at = revision
+        past.has_used_queues = True
+        alike = by_id.get(id_of(step.old or step.new), [])
+        works: list[Work] = []
+        if step.old in origins:
+            works = origins.pop(step.old)
+        elif step.old:  # Its beginning is compacted, so it might have had any name with this ID.
+            works = [work for work in alike if work.name == step.old] or alike
+        past.deleted_at.update(dict.fromkeys(works, step.revision))
+        if step.is_finished:
+            past.finished.update(works)
+        if step.new and alike:
+            origins[step.new] = [work for work in alike if work in works or work.name == step.new]
+            past.finished.difference_update(origins[step.new])
+        if step.is_arrival and Work(queue, step.new) == self._first:
+            past.arrived_at = step.revision
+
+    def _is_copy(self, settings: Settings) -> bool:
+        """Return whether the store has had the file's jobs under any prefix. Without jobs, the schedules decide.
+
+        Tenants have schedules of the same name, so those are recognized by their values.
+        """
+        job_names = {key.rpartition(b"/")[2] for key, work in self.lacking.items() if work.queue}
+        unseen = set(job_names or self._schedule_values)
+        with caller_of(replace(settings, namespace="")) as whole:
+            if _key_count(whole) is None:
+                return bool(settings.namespace)
+            for change in changes_of_range(whole, b"\0", b"\0"):
+                unseen.discard(change.key.rpartition(b"/")[2] if job_names else change.value)
+                if not unseen:
+                    return True
+        return False
 
     def _read_schedule(self, caller: Caller, schedule: Work) -> None:
         for change in changes_of_range(caller, schedule.name, schedule.name + b"\0"):
@@ -161,11 +187,19 @@ def _current_keys(kv: Client, prefix: bytes) -> Iterator[bytes]:
     return (item.key for item in kv.range(prefix=prefix, keys_only=True))
 
 
-def _is_empty(kv: Client) -> bool:
+def _is_empty(settings: Settings, caller: Caller, readable_key: bytes) -> bool:
+    if caller.call(paths.RANGE, key=readable_key).header.revision == 1:
+        return True  # Nothing was ever written. A user with one prefix can see this, too.
+    with caller_of(replace(settings, namespace="")) as whole:
+        return _key_count(whole) == 0
+
+
+def _key_count(caller: Caller) -> int | None:
+    """Return None unless the user may read all keys."""
     try:
-        return not kv.count()
+        return int(caller.call(paths.RANGE, key=b"\0", range_end=b"\0", count_only=True).count)
     except PermissionDenied:
-        return False
+        return None
 
 
 def _has_whole_history(kv: Client, readable_key: bytes) -> bool:

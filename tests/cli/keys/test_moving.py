@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import signal
 import threading
 
 import pytest
 
-from raftkv import connect
+from raftkv import aio, connect
 from raftkv.cli.exits import Exit
 from raftkv.cli.keys.writing import Writer
 from tests.cli.conftest import PATIENCE_S
 from tests.cli.keys.test_import import content, lines, undo_of
+from tests.client.in_namespace import NAMESPACE, USER, restrict
 from tests.server.process import servers_in
+from tests.state.auth.signing_in import PASSWORD
 
 pytestmark = pytest.mark.long
 
@@ -266,3 +269,128 @@ def test_an_undo_that_includes_other_writes_says_so_and_asks(call, kv, monkeypat
     done = call("import", "-", stdin=lines(**{f"k{number}": "" for number in range(200)}))
 
     assert (b"others have written meanwhile" in done.out, "--yes" in undo_of(done)) == (True, False)
+
+
+SETBACKS = {
+    "postponed": lambda _, job: job.postpone(0.001),
+    "failed": lambda _, job: job.fail("x", pause=0.001),
+    "retried": lambda queue, job: (job.fail("x", retry=False), queue.retry(job.id)),
+}
+
+
+@pytest.mark.parametrize("own_id", [None, "own"])
+@pytest.mark.parametrize("setback", SETBACKS)
+@pytest.mark.parametrize("end", ["deleted", "given up", "paused", "finished", "compacted and finished"])
+def test_with_jobs_restores_a_job_after_setbacks_unless_it_has_finished(call, kv, app, own_id, setback, end):
+    queue = kv.queue(app)
+    queue.put("a", id=own_id)
+    exported = call("export").out
+    for _ in range(2):
+        SETBACKS[setback](queue, queue.get(timeout=PATIENCE_S))
+    if "compacted" in end:
+        compact(kv)
+    if "finished" in end:
+        finish(kv, app, 1)
+    elif end != "deleted":
+        queue.get(timeout=PATIENCE_S).fail("x", pause=8, retry=end == "paused")
+    kv.delete(prefix=app)
+
+    call("import", "-", "--with-jobs", stdin=exported)
+
+    assert [job.text for job in queue.jobs()] == ([] if "finished" in end else ["a"])
+
+
+@pytest.mark.parametrize("delay", [None, 600])
+def test_a_job_whose_follow_up_has_its_id_counts_as_finished(call, kv, app, delay):
+    queue = kv.queue(app)
+    queue.put("first", id="own")
+    exported = call("export").out
+    queue.get(timeout=PATIENCE_S).done(queue.adding("second", id="own", delay=delay))
+    kv.delete(prefix=app)
+
+    call("import", "-", "--with-jobs", stdin=exported)
+
+    assert queue.count() == 0
+
+
+def test_a_failed_job_comes_back_although_a_later_one_with_its_id_has_finished(call, kv, app):
+    queue = kv.queue(app)
+    queue.put("first", id="own")
+    queue.get(timeout=PATIENCE_S).fail("x", retry=False)
+    queue.put("second", id="own")
+    exported = call("export").out
+    finish(kv, app, 1)
+    kv.delete(prefix=app)
+
+    call("import", "-", "--with-jobs", stdin=exported)
+
+    assert [job.text for job in queue.jobs()] == ["first"]
+
+
+async def test_jobs_that_were_deleted_while_running_differ_from_those_finished_together(call, kv, app):
+    kv.queue(app).put_many(map(str, range(20)))
+    exported = call("export").out
+    async with aio.connect(kv.endpoints) as worker:
+        jobs = [await worker.queue(app).get(timeout=PATIENCE_S) for _ in range(20)]
+        await asyncio.gather(*(job.done() for job in jobs[2:]))
+        kv.delete(prefix=app)
+
+    call("import", "-", "--with-jobs", stdin=exported)
+
+    assert {job.text for job in kv.queue(app).jobs()} == {job.text for job in jobs[:2]}
+
+
+@pytest.fixture
+def new_store(tmp_path):
+    with servers_in(tmp_path) as servers, connect(servers.start().ready().endpoint, timeout=PATIENCE_S) as client:
+        yield client
+
+
+def test_work_moves_into_a_namespace_of_a_new_cluster_but_is_not_copied_within_it(call, kv, app, raftkv, new_store):
+    def import_(data, *flags):
+        return raftkv("--endpoints", new_store.endpoints[0], "import", "-", *flags, stdin=data).out
+
+    fill(kv, app)
+    exported, schedule = (call("--namespace", app, "export", prefix).out for prefix in ("", "bill"))
+    new_store.put("other", "1")
+
+    assert b"left out" not in import_(exported, "--namespace", "prod/")
+    finish(new_store, "prod/mails", 2)
+    for flags in (["--namespace", "staging/"], ["--prefix", "test/"], []):
+        assert import_(exported, *flags).startswith(b"1 created")
+    assert import_(schedule, "--namespace", "timer/").startswith(b"0 created")
+    assert b"left out" not in import_(exported, "--namespace", "staging/", "--with-jobs")
+
+
+def test_a_user_with_one_namespace_moves_jobs_to_an_unused_store_only(call, kv, app, raftkv, new_store):
+    kv.queue(app).put("a")
+    exported, (endpoint,) = call("export").out, new_store.endpoints
+    restrict(endpoint)
+    command = "--endpoints", endpoint, "--user", f"{USER}:{PASSWORD.format(name=USER)}", "import", "-", "--namespace"
+
+    assert raftkv(*command, NAMESPACE, stdin=exported).out.startswith(b"1 created")
+    assert b"--with-jobs adds" in raftkv(*command, f"{NAMESPACE}staging/", stdin=exported).out
+
+
+def test_an_emptied_namespace_gets_no_finished_job_again_after_a_compaction(call, kv, app):
+    kv.put("other", "1")
+    kv.queue(f"{app}mails").put("a")
+    exported = call("--namespace", app, "export").out
+    finish(kv, f"{app}mails", 1)
+    compact(kv)
+
+    call("--namespace", app, "import", "-", stdin=exported)
+
+    assert kv.count(prefix=app) == 0
+
+
+def test_a_prune_of_a_namespace_needs_no_prefix_and_can_be_undone(call, kv, app, raftkv):
+    kv.put_many({"a": "outside", "z": "outside", f"{app}old": "1"})
+    kv.queue(f"{app}mails").put("a")
+    before = content(kv)
+
+    done = call("--namespace", app, "import", "-", "--prune", stdin=b"new: 1")
+
+    assert content(kv).keys() ^ before.keys() == {f"{app}old".encode(), f"{app}new".encode()}
+    raftkv(*undo_of(done))
+    assert content(kv) == before
