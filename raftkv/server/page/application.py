@@ -161,7 +161,7 @@ class Application:
         newest = await self._range(request, 0)
         reader = JobReader(self, store, None)
         found = [await reader.find(item.key.removeprefix(store.failed).decode(), "failed") for item in newest.kvs]
-        fields = ("id", "attempts", "failed_at", "worker", "error", "traceback")
+        fields = ("id", "attempts", "failed_at", "worker", "error", "traceback", "mod_revision")
         rows = [
             {field: getattr(job, field) for field in fields} | {"value": _base64(job.value[:VALUE_BYTES_MAX])}
             for job, _ in filter(None, found)
@@ -174,6 +174,18 @@ class Application:
         from raftkv.client.scheduling.job_store import JobStore
 
         return {"is_retried": await retry_job(self, JobStore(asked.name), asked.text, None)}
+
+    async def delete_failed(self, asked: Question) -> Json:
+        """Delete a failed job, if it is still the one that has failed at the revision."""
+        await import_client()
+        from raftkv.client import calls
+        from raftkv.client.scheduling.job_store import JobStore
+
+        store = JobStore(asked.name)
+        item = await self.send(calls.get(store.failed + asked.text.encode()), None)
+        if item is None or item.mod_revision != asked.revision:
+            return {"is_deleted": False}
+        return {"is_deleted": (await self.send(calls.txn(store.delete(item, 0)), None)).succeeded}
 
     async def retry_all(self, asked: Question) -> Json:
         """Retry the next of the jobs that had failed at a revision (0: now). `after` is None after the last one."""
@@ -205,6 +217,7 @@ QUESTIONS: Final[dict[str, Callable[[Application, Question], Awaitable[Json]]]] 
     "failed": Application.failed,
     "retry": Application.retry,
     "retry-all": Application.retry_all,
+    "delete-failed": Application.delete_failed,
 }
 """The methods by the last part of their path."""
 

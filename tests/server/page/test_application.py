@@ -264,4 +264,7 @@ def test_a_user_sees_and_changes_only_what_its_roles_allow(tmp_path: Path) -> No
         for what in ("folder", "search", "failed"):
             assert [ask(what, name).status for name in (b"bob/mails", b"secret/mails", b"")] == [200, 403, 403]
         assert [ask(what, b"bob/mails").status for what in ("retry", "retry-all")] == [403, 403]
+        (row,) = ask("failed", b"bob/mails").json["rows"]
+        job = {"name": b64(b"bob/mails"), "text": "job", "revision": row["mod_revision"]}
+        assert http.post("/page/delete-failed", job, bob).status == 403
         assert "ConnectionError" in json.dumps(ask("failed", b"bob/mails").json)

@@ -191,3 +191,59 @@ def test_pages_in_the_history_of_the_browser_leave_connections_for_the_current_o
     for _ in range(8):
         visit("key=again")
         browser.see("#key .value", "here")
+
+
+def test_a_deleted_key_with_a_lease_does_not_become_permanent_unasked(kv, browser, visit):
+    permanent = kv.put("login", "out").revision
+    kv.put("login", "in", ttl=600)
+    visit("key=login")
+    browser.click("#delete")
+    assert "cannot be restored" in browser.answer(yes=True)
+    browser.see("#key", "had a lease")
+    assert browser.texts("#restore") == []
+
+    browser.click(f"#version-{permanent}")
+    browser.click("#restore")
+    assert "permanent" in browser.answer(yes=True)
+    browser.see("#key", "was restored")
+    assert kv.get("login").text == "out"
+
+
+def test_a_restored_value_keeps_the_lease_and_the_editor_says_when_that_is_gone(kv, browser, visit):
+    first = kv.put("session", "1", ttl=600).revision
+    kv.put("session", "2", ttl=600)
+    visit("key=session")
+    browser.click(f"#version-{first}")
+    browser.click("#restore")
+    browser.see("#key", "was restored")
+    assert kv.get("session").lease
+
+    browser.click("#edit")
+    kv.delete("session")
+    browser.click("#editor button", "Save")
+    browser.see("#editor button", "Save as a permanent key")
+    assert kv.get("session") is None
+
+
+def test_a_failed_job_is_deleted_unless_another_has_taken_its_place(kv, browser, visit):
+    def fail(value):
+        jobs.put(value, id="own")
+        jobs.get(timeout=WAIT_S).fail(value, retry=False)
+
+    jobs = kv.queue("hopeless")
+    fail("first")
+    visit("")
+    browser.click("nav a", "Queues")
+    browser.click("#queues td button", "1")
+    browser.click("#failed button", "Delete")
+    jobs.delete("own")
+    fail("second")
+    jobs.put("waiting", id="own")
+    browser.answer(yes=True)
+    browser.see("#retried", "was not deleted")
+
+    browser.see("#failed summary", "second")
+    browser.click("#failed button", "Delete")
+    browser.answer(yes=True)
+    browser.see("#retried", "was deleted")
+    assert ([job.text for job in jobs.jobs()], kv.count(prefix="hopeless/failed")) == (["waiting"], 0)

@@ -15,6 +15,8 @@ export function editableText(item) {
   return text.includes("\r") && !hasCrlf(text) ? null : text;
 }
 
+export const hasLease = (item) => Boolean(item?.lease) && item.lease !== "0";
+
 /** Whether the page has a text that is not saved. */
 export function hasDraft() {
   return [...document.querySelectorAll("#editor :is(textarea, input)")].some((field) => field.value !== field.dataset.stored);
@@ -101,8 +103,8 @@ export function editor({ item, name, compared, onSaved, onCancelled }) {
         return;
       }
       const what = !current ? "was deleted in the meantime" : seen.get(key) ? "has changed in the meantime" : "exists already";
+      button.textContent = hasLease(seen.get(key)) && !hasLease(current) ? "Save as a permanent key" : "Save anyway";
       seen.set(key, current);
-      button.textContent = "Save anyway";
       trouble.replaceChildren(element("p", { class: "bad" }, `Not saved: the key ${what}.`), ...(current ? [compared({ value }, current)] : []));
     } catch (error) {
       isInDoubt ||= !error.isLasting;

@@ -1,4 +1,4 @@
-// The newest failed jobs of one queue, which can be retried.
+// The newest failed jobs of one queue, which can be retried or deleted.
 
 import { byId, count, counted, element, keep, say, time } from "./dom.js";
 import { failureOf } from "./editor.js";
@@ -8,11 +8,11 @@ import { fromBase64, visible, visibleText } from "./text.js";
 const panel = byId("failed");
 let chosen = null;
 let failedCount = 0;
-let onRetried = null;
+let onChanged = null;
 
-export function chooseQueue(queue, afterRetry) {
+export function chooseQueue(queue, afterChange) {
   chosen = queue;
-  onRetried = afterRetry;
+  onChanged = afterChange;
   panel.hidden = false;
   byId("retry-all").hidden = true;
   say(panel.querySelector("h3"), `Failed jobs of ${visibleText(queue.name)}`);
@@ -33,7 +33,7 @@ export async function showFailed() {
   const found = await post("/page/failed", { name: queue.key });
   if (queue !== chosen) return;
   failedCount = found.count;
-  keep(panel.querySelector("ul"), found.rows, (job) => `${job.id} ${job.failed_at}`, (job) => failedJob(queue, job));
+  keep(panel.querySelector("ul"), found.rows, (job) => `${job.id} ${job.mod_revision}`, (job) => failedJob(queue, job));
   byId("retry-all").hidden = found.count < 2;
   const more = `These are the newest ${found.rows.length} of ${count(found.count)}; raftkv queue list shows all.`;
   say(panel.querySelector(":scope > .soft"), found.is_cut ? more : found.count ? "" : "None.");
@@ -46,6 +46,7 @@ function failedJob(queue, job) {
     {},
     element("div", {}, element("b", { class: "key" }, visibleText(job.id)), " ", element("span", { class: "soft" }, visibleText(facts))),
     element("button", { onclick: (event) => retry(queue, job, event.target) }, "Retry"),
+    element("button", { class: "danger", onclick: (event) => remove(queue, job, event.target) }, "Delete"),
     element(
       "details",
       {},
@@ -56,18 +57,33 @@ function failedJob(queue, job) {
   );
 }
 
-async function retry(queue, job, button) {
-  button.disabled = true;
-  try {
+function retry(queue, job, button) {
+  return change(button, async () => {
     const { is_retried: isRetried } = await post("/page/retry", { name: queue.key, text: job.id });
     if (isRetried) tell(`${visibleText(job.id)} is back in its queue.`, "good");
     else tell(`${visibleText(job.id)} was not retried: it is no longer among the failed jobs, or an unfinished job has the same ID.`, "bad");
+  });
+}
+
+function remove(queue, job, button) {
+  if (!confirm(`Delete the failed job ${visibleText(job.id)} of ${visibleText(queue.name)}?\n\nIt cannot be retried afterwards.`)) return;
+  return change(button, async () => {
+    const { is_deleted: isDeleted } = await post("/page/delete-failed", { name: queue.key, text: job.id, revision: job.mod_revision });
+    if (isDeleted) tell(`${visibleText(job.id)} was deleted.`, "good");
+    else tell(`${visibleText(job.id)} was not deleted: it was retried or deleted in the meantime.`, "bad");
+  });
+}
+
+async function change(button, write) {
+  button.disabled = true;
+  try {
+    await write();
   } catch (error) {
     tell(failureOf(error), "bad");
   }
   button.disabled = false;
   panel.focus({ preventScroll: true }); // The button is about to disappear.
-  await onRetried();
+  await onChanged();
 }
 
 /** Retry the jobs that have failed until now, some with each request. A job that fails again stays. */
@@ -93,7 +109,7 @@ async function retryAll({ target: button }) {
   }
   button.disabled = false;
   panel.focus({ preventScroll: true });
-  await onRetried();
+  await onChanged();
 }
 
 byId("retry-all").addEventListener("click", retryAll);

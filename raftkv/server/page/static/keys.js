@@ -2,7 +2,7 @@
 
 import { go, place } from "./address.js";
 import { byId, bytes as sized, count, duration, element, say } from "./dom.js";
-import { deleteIfUnchanged, editableText, editor, failureOf, mayDiscard, putIfUnchanged } from "./editor.js";
+import { deleteIfUnchanged, editableText, editor, failureOf, hasLease, mayDiscard, putIfUnchanged } from "./editor.js";
 import { indented } from "./json.js";
 import { post } from "./server.js";
 import { difference, fromBase64, hasCrlf, textOf, visible, visibleText } from "./text.js";
@@ -140,9 +140,8 @@ export async function refreshKey() {
 }
 
 async function showExpiry(state) {
-  const lease = state.current?.lease;
-  if (!lease || lease === "0") return;
-  const { TTL: seconds = 0 } = await post("/v3/lease/timetolive", { ID: lease });
+  if (!hasLease(state.current)) return;
+  const { TTL: seconds = 0 } = await post("/v3/lease/timetolive", { ID: state.current.lease });
   if (state !== shown) return;
   state.expiry = ` · expires in ${duration(Number(seconds))}`;
   if (isCurrent(state)) say(byId("expiry"), state.expiry);
@@ -166,21 +165,22 @@ function partsOf(state) {
   const bytes = fromBase64(chosen.value);
   const text = textOf(bytes);
   const facts = [`revision ${count(chosen.mod_revision)}`, `version ${count(chosen.version)}`, sized(bytes.length), hasCrlf(text) && "CRLF"];
-  const lease = isCurrent(state) && chosen.lease && chosen.lease !== "0" ? `lease ${BigInt(chosen.lease).toString(16)}` : null;
+  const lease = isCurrent(state) && hasLease(chosen) ? `lease ${BigInt(chosen.lease).toString(16)}` : null;
   const button = (id, label, onclick, more = {}) => element("button", { id, onclick, ...more }, label);
   const toggle = () => {
     isAsStored = !isAsStored;
     draw(state);
   };
+  const hasLostLease = !current && hasLease(chosen); // As a permanent key, a lock would be held for ever.
   const actions = [
     isCurrent(state) && editableText(chosen) !== null && button("edit", "Edit", () => edit(state), { class: "primary" }),
-    !isCurrent(state) && button("restore", "Restore this version", () => restore(state)),
+    !isCurrent(state) && !hasLostLease && button("restore", "Restore this version", () => restore(state)),
     laidOut(text) !== text && button("as-stored", isAsStored ? "Show indented" : "Show as stored", toggle),
     isCurrent(state) && button("delete", "Delete", () => remove(state), { class: "danger" }),
   ];
   return [
     element("p", { class: "soft" }, facts.filter(Boolean).join(" · "), element("span", { id: "expiry", title: lease }, lease && state.expiry)),
-    current ? null : element("p", { class: "warn" }, "The key has been deleted."),
+    current ? null : element("p", { class: "warn" }, "The key has been deleted.", hasLostLease ? " This version had a lease, so it cannot be restored: it would never expire." : null),
     element("p", { class: "actions" }, actions.filter(Boolean)),
     element("div", { class: "versions", role: "group", "aria-label": "Versions" }, versions.map((version) => versionButton(state, version))),
     valueOf(chosen, isCurrent(state) ? null : current),
@@ -218,7 +218,9 @@ function readable(whole) {
 
 /** Restore an old value, unless the key has changed since it was shown. */
 function restore(state) {
-  const { key, chosen, current } = state;
+  const { key, chosen, current, versions } = state;
+  const hadLease = hasLease(current ? chosen : versions[0]);
+  if (hadLease && !hasLease(current) && !confirm("This key had a lease. Restore the value in a permanent key, which never expires?")) return;
   const write = async () => (await putIfUnchanged(key, chosen.value ?? "", current)).succeeded;
   return change(state, write, `The value of revision ${chosen.mod_revision} was restored.`, "Not restored");
 }
@@ -226,7 +228,8 @@ function restore(state) {
 /** Delete the key, unless it has changed since it was shown. */
 function remove(state) {
   const { key, current } = state;
-  if (!confirm(`Delete ${visible(fromBase64(key))}?\n\nYou can restore it here until the history is compacted.`)) return;
+  const after = hasLease(current) ? "It has a lease, so it cannot be restored." : "You can restore it here until the history is compacted.";
+  if (!confirm(`Delete ${visible(fromBase64(key))}?\n\n${after}`)) return;
   return change(state, () => deleteIfUnchanged(current), "Deleted.", "Not deleted");
 }
 
