@@ -199,7 +199,9 @@ def _invoke(words: list[str], obj: object) -> object:
 
 def report(message: str, code: int) -> int:
     """Print an error as one line on stderr, in color on a terminal."""
-    line = " ".join(message.split())
+    from raftkv.cli.lab.reaching import advice_after
+
+    line = " ".join(message.split()) + advice_after(message)
     click.echo(f"{click.style('Error:', fg='red', bold=True)} {line}", err=True)
     return code
 

@@ -15,6 +15,7 @@ import click
 from raftkv.cli.answers import call, call_each
 from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import AlreadyReported, Failure
+from raftkv.cli.lab.reaching import advice_after
 from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import Integer, Settings, given, settings_of, shared_flag
 from raftkv.errors import PermissionDenied, RequestError
@@ -102,7 +103,7 @@ def health(ctx: click.Context) -> None:
         for one in sick:
             click.echo(f"{one.endpoint} is unhealthy: failed to commit proposal: {one.error}", err=True)
     if sick:
-        raise Failure("unhealthy cluster")
+        raise Failure("unhealthy cluster" + advice_after(sick[0].error))
 
 
 @endpoint.subcommand("hashkv", "Show the hash of each server's data.", examples=HASHKV_EXAMPLES, shared_options=CLUSTER)
@@ -162,7 +163,8 @@ def _ask_all(
     ):
         if isinstance(outcome, RequestError):
             errors.append(outcome)
-            click.echo(f"Failed to get the {what} of endpoint {address} ({outcome.message})", err=True)
+            advice = advice_after(outcome.message)
+            click.echo(f"Failed to get the {what} of endpoint {address} ({outcome.message}){advice}", err=True)
         else:
             found.append((address, outcome))
     return found, errors

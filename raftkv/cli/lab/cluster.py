@@ -21,6 +21,7 @@ from rich.console import Console
 from rich.table import Table
 
 from raftkv.cli.clients import login_of_settings
+from raftkv.cli.lab.reaching import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, directions
 from raftkv.cli.options import FiniteRange, settings_of
 from raftkv.errors import RaftkvError
 from raftkv.extras import import_server
@@ -32,9 +33,6 @@ from raftkv.lab.cluster.probe import NodeAnswer
 from raftkv.lab.drill.rolling import Rolling, rolling_restart, upgrade
 from raftkv.lab.errors import LabError
 from raftkv.system import logs
-
-DEFAULT_DIRECTORY = Path(".raftkv/local")
-
 
 SCRIPT = "python cluster/local.py"
 """Shows how to call `raftkv cluster` in a source checkout, where raftkv might not be installed."""
@@ -48,6 +46,10 @@ class _Helpful(click.Command):
     def get_help(self, ctx: click.Context) -> str:
         is_installed = ctx.find_root().info_name != "local.py"
         return super().get_help(ctx).replace(SCRIPT, "raftkv cluster" if is_installed else SCRIPT)
+
+    def get_short_help_str(self, limit: int = 45) -> str:
+        """Return the whole first sentence. The list of commands wraps it."""
+        return super().get_short_help_str(sys.maxsize)
 
 
 class Commands(_Helpful, click.Group):
@@ -69,7 +71,7 @@ def _dir_option(name: str, **settings: Any) -> Callable[..., Any]:
         type=click.Path(file_okay=False, path_type=Path),
         default=DEFAULT_DIRECTORY,
         show_default=True,
-        envvar="RAFTKV_LOCAL_DIR",
+        envvar=DIRECTORY_VARIABLE,
         help="Directory for the cluster's state, data and logs.",
         **settings,
     )
@@ -170,13 +172,7 @@ def up(
     click.echo(f"{len(cluster.names)} nodes are serving; data and logs are in {directory}\n")
     for name, node in cluster.state.nodes.items():
         click.echo(f"  {name}  {node.endpoint}" + (f"  {node.http_url}/v3/" if node.http_url else ""))
-    endpoints = ",".join(cluster.endpoints.values())
-    click.echo()
-    for prefix, more in (("ETCDCTL_", {"ETCDCTL_API": "3"}), ("RAFTKV_", {})):
-        variables = {f"{prefix}ENDPOINTS": endpoints} | more
-        if cluster.certificates is not None:
-            variables |= cluster.certificates.variables(prefix)
-        click.echo("export " + " ".join(f"{name}={shlex.quote(value)}" for name, value in variables.items()))
+    click.echo(f"\n{directions(cluster)}")
 
 
 @local.command()
@@ -202,6 +198,9 @@ def status(as_json: bool, cluster: LocalCluster) -> None:
     Console(width=None if sys.stdout.isatty() else 120).print(table)
     if cuts:
         click.echo("links: " + ", ".join(cuts))
+    is_in_demo = click.get_current_context().obj is not None
+    if not is_in_demo:
+        click.echo(f"\n{directions(cluster)}")
 
 
 @local.command()
