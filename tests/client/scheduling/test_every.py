@@ -375,7 +375,7 @@ def test_a_run_that_outlasts_its_period_is_reported(node: str, name: str, caplog
         wait_for(lambda: "has not ended after 1 s" in caplog.text, "warning", timeout_s=WAIT_S)
         may_end.set()
 
-    assert f"run {name}@" in caplog.text
+    assert f"run {name}@" in caplog.text.replace(NAMESPACE, "")
 
 
 def test_the_leader_of_a_schedule_is_logged_once(node: str, name: str, caplog: pytest.LogCaptureFixture) -> None:
