@@ -13,10 +13,8 @@ from typing import Any, Final
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.job_keys import TAKEN
 from raftkv.pb.key_queue_requests import key_of
+from raftkv.pb.txns import OPERATION_WEIGHT, Txn
 from raftkv.version import COMPOUND_COMMANDS, JOB_CLAIMS
-
-OPERATION_WEIGHT: Final = 2
-"""Cost of an operation in a transaction, in plain puts. A deletion takes up to twice as long as a put."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -43,26 +41,6 @@ class MemberCommand:
     """A command that only members create. The service or task that does so checks and audits the call."""
 
     changes_data: bool
-
-
-def txn_weight(request: rpc_pb2.TxnRequest) -> int:
-    """Estimate how long it takes to apply a transaction with its nested transactions, as a number of plain puts."""
-    weight, has_field = len(request.compare), rpc_pb2.RequestOp.HasField
-    for branch in filter(None, (request.success, request.failure)):
-        weight += OPERATION_WEIGHT * len(branch)
-        for operation in branch:
-            if has_field(operation, "request_txn"):
-                weight += txn_weight(operation.request_txn)
-    return weight
-
-
-def _txn_puts(request: rpc_pb2.TxnRequest) -> bool:
-    """Return whether a transaction or one of its nested transactions can put keys."""
-    return any(
-        operation.HasField("request_put") or (operation.HasField("request_txn") and _txn_puts(operation.request_txn))
-        for branch in (request.success, request.failure)
-        for operation in branch
-    )
 
 
 def _txn_keys(request: rpc_pb2.TxnRequest) -> Iterator[bytes]:
@@ -104,8 +82,8 @@ COMMANDS: Final[Mapping[str, ClientCommand | MemberCommand]] = {
         first_version=0,
         is_applied_once=True,
         changes_data=True,
-        adds_data=_txn_puts,
-        weight=txn_weight,
+        adds_data=lambda txn: bool(Txn(txn).put_keys),
+        weight=lambda txn: Txn(txn).weight,
         audited_method=paths.TXN,
         audited_fields=lambda txn: {"keys": list(_txn_keys(txn))},
     ),

@@ -85,6 +85,18 @@ def put_result(revision: int) -> bytes:
     return _PUT_RESULT_HEADS[len(encoded)] + encoded
 
 
+def put_response(revision: int, previous: bytes | None) -> bytes:
+    """Return a PutResponse, given a serialized KeyValue as its `prev_kv`."""
+    return revision_header(revision) + (b"" if previous is None else tags.field(tags.PUT_PREVIOUS, previous))
+
+
+@lru_cache(maxsize=4)
+def deletion_start(revision: int, deleted: int) -> bytes:
+    """Return a DeleteRangeResponse without `prev_kvs`. Most deletions of a txn have the same one."""
+    return revision_header(revision) + (tags.DELETE_COUNT + varint(deleted) if deleted else b"")
+
+
+@lru_cache(maxsize=1024)
 def result_head(operation: str, size: int) -> bytes:
     """Return the head of an operation's response in a TxnResponse."""
     return tags.nested_head(tags.TXN_RESULTS, _RESULTS[operation], size)

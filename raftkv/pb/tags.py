@@ -38,6 +38,8 @@ RANGE_SERIALIZABLE: Final = tag_of(rpc_pb2.RangeRequest, "serializable")
 RANGE_KVS: Final = tag_of(rpc_pb2.RangeResponse, "kvs")
 RANGE_COUNT: Final = tag_of(rpc_pb2.RangeResponse, "count")
 STREAMED_RANGE: Final = tag_of(rpc_pb2.RangeStreamResponse, "range_response")
+PUT_PREVIOUS: Final = tag_of(rpc_pb2.PutResponse, "prev_kv")
+DELETE_COUNT: Final = tag_of(rpc_pb2.DeleteRangeResponse, "deleted")
 DELETE_PREVIOUS: Final = tag_of(rpc_pb2.DeleteRangeResponse, "prev_kvs")
 
 TXN_RESULTS: Final = tag_of(rpc_pb2.TxnResponse, "responses")

@@ -38,11 +38,11 @@ from raftkv.errors import (
 from raftkv.node import Node
 from raftkv.pb import key_queue_requests, rpc_pb2, store_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES, SMALL_BYTES_MAX
+from raftkv.pb.txns import Txn
 from raftkv.server.calls.context import Context
 from raftkv.server.space.keeper import SpaceKeeper
 from raftkv.state.machine import Alarms
 from raftkv.state.mvcc import validate
-from raftkv.state.mvcc.commands import is_readonly
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 from raftkv.version import LONG_KEYS
 
@@ -74,22 +74,23 @@ class WriteChecks:
             return False
         return not (self.is_full() or self.is_making_room() or self.alarms())
 
-    def validate(self, command: store_pb2.Command) -> None:
-        """Raise the same errors as etcd if a client may not send this command.
+    def validate(self, command: store_pb2.Command) -> Txn | None:
+        """Raise the same errors as etcd if a client may not send this command. For a txn, returns its decoded form.
 
         Raises:
             InvalidArgument: the request is malformed or too large.
             Unavailable: the cluster is new or has just been upgraded, and it is not known yet whether all members
                 support such a long key.
         """
-        validate.check_command(command, self.txn_ops_max)
+        txn = validate.check_command(command, self.txn_ops_max)
         size = command.ByteSize()
         if size > self.request_bytes_max:
             raise InvalidArgument(REQUEST_TOO_LARGE)
         if size > KEY_BYTES_MAX and self.is_undecided(LONG_KEYS):
-            longest = command.put.key or _longest_key_put(command.txn)
-            if len(longest) > KEY_BYTES_MAX:
+            is_long = len(command.put.key) > KEY_BYTES_MAX if txn is None else txn.puts_key_above(KEY_BYTES_MAX)
+            if is_long:
                 raise Unavailable(LONG_KEYS_UNDECIDED.format(limit=KEY_BYTES_MAX), outcome=Outcome.NOT_APPLIED)
+        return txn
 
     def try_admit(self, command: store_pb2.Command) -> bool:
         """Admit a valid command and return True, or return False if it must wait.
@@ -229,14 +230,4 @@ def _takes_lock(txn: rpc_pb2.TxnRequest) -> bool:
 
 
 def _only_reads(command: store_pb2.Command) -> bool:
-    return command.HasField("range") or (command.HasField("txn") and is_readonly(command.txn))
-
-
-def _longest_key_put(request: rpc_pb2.TxnRequest) -> bytes:
-    """Return the longest key that a transaction or its nested transactions can put; empty if they put no key."""
-    keys = (
-        _longest_key_put(operation.request_txn) if operation.HasField("request_txn") else operation.request_put.key
-        for branch in (request.success, request.failure)
-        for operation in branch
-    )
-    return max(keys, key=len, default=b"")
+    return command.HasField("range") or (command.HasField("txn") and Txn(command.txn).is_readonly)

@@ -67,6 +67,9 @@ LONE_BYTES_MAX = 16 * 1024
 QUIET_S = 0.05
 SEND_AWAY_MAX_S = 0.4
 
+_Weights = dict[int, int]
+"""The time to apply each write of a batch, in plain puts, by its position."""
+
 
 @dataclass(slots=True)
 class _Steps:
@@ -74,18 +77,10 @@ class _Steps:
 
     reads: list[int] = field(default_factory=list)
     local_reads: list[int] = field(default_factory=list)
-    writes: list[int] = field(default_factory=list)
-    waiting_writes: list[int] = field(default_factory=list)
+    writes: _Weights = field(default_factory=dict)
+    waiting_writes: _Weights = field(default_factory=dict)
     """Not admitted yet. They must not delay the other writes."""
     of_workers: list[int] = field(default_factory=list)
-
-
-@dataclass(slots=True)
-class _Part:
-    """Writes of a batch that are submitted together. `weight` is the time to apply them, in plain puts."""
-
-    positions: list[int] = field(default_factory=list)
-    weight: int = 0
 
 
 class StoreService:
@@ -230,7 +225,7 @@ class StoreService:
         steps = _Steps()
         for position, command in enumerate(request.commands):
             try:
-                limits.validate(command)
+                txn = limits.validate(command)
                 operation = command.WhichOneof("operation")
                 if operation == "range":
                     (steps.local_reads if command.range.serializable else steps.reads).append(position)
@@ -241,7 +236,8 @@ class StoreService:
                 if uses_reserve and is_from_worker(command):
                     steps.of_workers.append(position)
                 is_admitted = (admits_all and not uses_reserve) or limits.try_admit(command)
-                (steps.writes if is_admitted else steps.waiting_writes).append(position)
+                weight = txn.weight if txn else CLIENT_COMMANDS[operation].weight(getattr(command, operation))
+                (steps.writes if is_admitted else steps.waiting_writes)[position] = weight
             except RequestError as error:
                 answers[position] = as_result(error)
         return steps
@@ -271,31 +267,30 @@ class StoreService:
             return [as_result(error)] * count
 
     async def _write_later(
-        self, request: store_pb2.BatchRequest, positions: list[int], answers: list[Any], context: Context
+        self, request: store_pb2.BatchRequest, positions: _Weights, answers: list[Any], context: Context
     ) -> None:
         commands = [request.commands[position] for position in positions]
         errors = await self._limits.admit_later(self._node, commands, context)
         for position, error in zip(positions, errors, strict=True):
             answers[position] = error
-        admitted = [position for position in positions if answers[position] is None]
+        admitted = {position: weight for position, weight in positions.items() if answers[position] is None}
         if admitted:
             await self._write(request, admitted, answers, context)
 
     async def _write(
-        self, request: store_pb2.BatchRequest, positions: list[int], answers: list[Any], context: Context
+        self, request: store_pb2.BatchRequest, positions: _Weights, answers: list[Any], context: Context
     ) -> None:
-        parts = _parts(request, positions)
+        parts = _parts(positions)
         if len(parts) > 1:  # One log entry with so many commands would take too long to apply.
-            await asyncio.gather(*(self._write(request, part.positions, answers, context) for part in parts))
+            await asyncio.gather(*(self._write(request, part, answers, context) for part in parts))
             return
-        (part,) = parts
         if len(positions) == len(request.commands):
             batch = request
         else:
             batch = store_pb2.BatchRequest(commands=[request.commands[position] for position in positions])
         try:
             commands = batch.SerializeToString()
-            results = await submit(self._node, commands, len(positions), context, operations=part.weight)
+            results = await submit(self._node, commands, len(positions), context, operations=sum(positions.values()))
         except RequestError as error:
             results = [as_result(error)] * len(positions)
         for position, result in zip(positions, results, strict=True):
@@ -359,19 +354,16 @@ def _not_too_many(raw: bytes) -> store_pb2.BatchRequest:
     return request
 
 
-def _parts(request: store_pb2.BatchRequest, positions: list[int]) -> list[_Part]:
+def _parts(weights: _Weights) -> list[_Weights]:
     """Divide the writes of a batch into parts that take about as long as BATCH_COMMANDS_MAX plain puts."""
-    part = _Part()
-    parts = [part]
-    for position in positions:
-        command = request.commands[position]
-        operation = command.WhichOneof("operation")
-        weight = CLIENT_COMMANDS[operation].weight(getattr(command, operation))
-        if part.weight and part.weight + weight > BATCH_COMMANDS_MAX:
-            part = _Part()
-            parts.append(part)
-        part.positions.append(position)
-        part.weight += weight
+    parts: list[_Weights] = [{}]
+    total = 0
+    for position, weight in weights.items():
+        if total and total + weight > BATCH_COMMANDS_MAX:
+            parts.append({})
+            total = 0
+        parts[-1][position] = weight
+        total += weight
     return parts
 
 

@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError, Message
 
-from raftkv.command_table import txn_weight
 from raftkv.errors import InvalidArgument, Outcome, RequestError, request_error
 from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.encode_requests import as_batch, command_head
 from raftkv.pb.fast_parse import has_only_key_and_value, plain_key
+from raftkv.pb.txns import OPERATION_WEIGHT, Txn
 from raftkv.server.calls.call_groups import GroupHandler, ReadRequest
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
@@ -26,20 +25,18 @@ from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.plain_puts import is_plain
 from raftkv.state.mvcc import validate
-from raftkv.state.mvcc.commands import as_compare_and_put, is_readonly, is_serializable
+from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 
-COMPARE_AND_PUT_BYTES_MAX: Final = 32 * 1024
-"""Like `GROUPED_TXN_BYTES_MAX`, for a transaction that is about as much work as a put."""
-GROUPED_TXN_BYTES_MAX: Final = 4096
+GROUPED_TXN_BYTES_MAX: Final = 32 * 1024
 """A transaction above this size is submitted to the log separately, so that other transactions do not wait for it."""
 GROUPED_WEIGHT_MAX: Final = 16
-"""A transaction with a higher `txn_weight` is submitted separately. Otherwise, the transactions of many callers could
+"""A transaction that can take more plain puts' time is submitted separately. Otherwise, the transactions of many callers could
 be grouped into one log entry with tens of thousands of operations.
 """
 LARGE_TXNS_AT_ONCE: Final = 16
 """Maximum number of large transactions that are checked in one iteration of the event loop, each in up to 0.5 ms."""
 GROUPED_READS_MAX: Final = 4
-"""A transaction that reads more keys than this is answered separately, because its response can be large."""
+"""A transaction that has more reads of values is answered separately, because its response can be large."""
 DELETES_AT_ONCE: Final = 16
 """Maximum number of range deletions in flight. Once a deletion is in the log, it delays all later writes, and must be
 applied even if its client has disconnected.
@@ -87,9 +84,10 @@ class KvService:
                 prepare=self._txn_command,
                 execute=submit_group,
                 read=StateMachine.read_txns,
+                read_long=lambda txn, context: read_long(txn.request, context),
                 short_reads_max=SHORT_GETS_MAX // GROUPED_READS_MAX,
                 writes=True,
-                request_bytes_max=COMPARE_AND_PUT_BYTES_MAX,
+                request_bytes_max=GROUPED_TXN_BYTES_MAX,
             ),
         }
 
@@ -129,13 +127,17 @@ class KvService:
             return await self._write(command, context)
 
     async def txn(self, request: rpc_pb2.TxnRequest, context: Context) -> Any:
-        weight = txn_weight(request)
-        if weight > GROUPED_WEIGHT_MAX:
+        if Txn(request, GROUPED_WEIGHT_MAX).weight > GROUPED_WEIGHT_MAX:
             await self._pace.turn()
-        command = self._valid_command(txn=request)
-        if is_readonly(request):
-            return await self._read(request, context, is_local=is_serializable(request), weight=READ_WEIGHT)
-        return await self._write(command, context, operations=weight)
+        try:
+            command = store_pb2.Command(txn=request)
+        except DecodeError:
+            raise InvalidArgument(validate.NESTED_TOO_DEEPLY) from None
+        txn = self._limits.validate(command)
+        assert txn is not None, "a txn was not decoded"
+        if txn.is_readonly:
+            return await self._read(request, context, is_local=txn.is_serializable, weight=READ_WEIGHT)
+        return await self._write(command, context, operations=txn.weight)
 
     async def compact(self, request: rpc_pb2.CompactionRequest, context: Context) -> Any:
         """With the option `physical`, respond only after this node has removed the compacted versions.
@@ -152,10 +154,7 @@ class KvService:
 
     def _valid_command(self, **operation: Message) -> store_pb2.Command:
         """Convert a request to a command. Raises the errors of `WriteChecks.validate`."""
-        try:
-            command = store_pb2.Command(**operation)  # type: ignore[arg-type]  # One of the fields of its oneof.
-        except DecodeError:
-            raise InvalidArgument(validate.NESTED_TOO_DEEPLY) from None
+        command = store_pb2.Command(**operation)  # type: ignore[arg-type]  # One of the fields of its oneof.
         self._limits.validate(command)
         return command
 
@@ -178,23 +177,19 @@ class KvService:
     def _delete_of_one(self, request: rpc_pb2.DeleteRangeRequest) -> bytes | None:
         return None if request.range_end else self._admitted(self._valid_command(delete_range=request))
 
-    def _txn_command(self, request: rpc_pb2.TxnRequest) -> bytes | rpc_pb2.TxnRequest | None:
-        """A short txn that only reads is returned as it is. A txn that might take long joins no group."""
-        # While these variables exist, protobuf reuses their objects instead of creating new ones.
-        success, failure, compares = request.success, request.failure, request.compare
-        if as_compare_and_put(request) and _only_gets(failure, 1) and not request.usesReserve:
-            # This txn is valid. Its general checks would take ten times as long as recognizing it.
-            fast = self._fast_command("txn", request.SerializeToString())
-            if fast is not None:
-                return fast
-        if request.ByteSize() > min(GROUPED_TXN_BYTES_MAX, self._limits.request_bytes_max):
+    def _txn_command(self, request: rpc_pb2.TxnRequest) -> bytes | ReadRequest | None:
+        """A txn that only reads needs no command. One that might take long joins no group."""
+        txn = Txn(request, GROUPED_WEIGHT_MAX)
+        unused_weight = OPERATION_WEIGHT * min(txn.lengths[1:])  # Only one branch runs.
+        if txn.count > GROUPED_WEIGHT_MAX or txn.weight - unused_weight > GROUPED_WEIGHT_MAX:
             return None
-        if _is_short_read(compares, success[:] + failure[:], min(GROUPED_READS_MAX, self._limits.txn_ops_max)):
-            return request
-        if txn_weight(request) > GROUPED_WEIGHT_MAX:
-            return None
-        command = self._valid_command(txn=request)
-        return None if is_readonly(request) else self._admitted(command)
+        validate.check_decoded(txn, self._limits.txn_ops_max)
+        if txn.is_readonly:
+            is_short = txn.value_reads <= GROUPED_READS_MAX and request.ByteSize() <= self._limits.request_bytes_max
+            return ReadRequest(txn, txn.is_serializable, len(txn.read_ranges)) if is_short else None
+        needs_admission = request.usesReserve or txn.puts_key_above(KEY_BYTES_MAX)
+        command = None if needs_admission else self._fast_command("txn", request.SerializeToString())
+        return command or self._admitted(self._valid_command(txn=request))
 
     def _fast_command(self, operation: str, request: bytes) -> bytes | None:
         """Admit a serialized request that is known to be valid, unless the store might refuse it."""
@@ -209,25 +204,3 @@ def _valid_range(request: rpc_pb2.RangeRequest) -> ReadRequest:
     """Raises InvalidArgument if the request is malformed."""
     validate.check_range(request)
     return ReadRequest(request, request.serializable, 1 if request.range_end else 0)
-
-
-def _is_short_read(
-    compares: Sequence[rpc_pb2.Compare], operations: Sequence[rpc_pb2.RequestOp], operations_max: int
-) -> bool:
-    """Return whether a txn only gets a few single keys. Such a txn can skip the general checks, which take ten times as
-    long as this test.
-    """
-    if not _only_gets(operations, operations_max - len(compares)):
-        return False
-    return all(compare.key and not compare.range_end for compare in compares[:])
-
-
-def _only_gets(branch: Sequence[rpc_pb2.RequestOp], count_max: int) -> bool:
-    """Return whether a branch of a txn has nothing but up to `count_max` linearizable gets of single keys."""
-    if len(branch) > count_max:
-        return False
-    for operation in branch[:]:  # A slice avoids the IndexError that ends each loop over a repeated field.
-        get = operation.request_range  # If the operation is no range request, this message is empty.
-        if not get.key or get.range_end or get.serializable or get.sort_order or get.sort_target:
-            return False
-    return True

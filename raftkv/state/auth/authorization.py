@@ -16,6 +16,7 @@ from raftkv.errors import PERMISSION_DENIED, PermissionDenied
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.job_keys import JOBS, NOTES, TAKEN
 from raftkv.pb.key_queue_requests import end_of, key_of
+from raftkv.pb.txns import Txn
 from raftkv.state.auth.caller import Caller
 from raftkv.state.auth.key_set import KeySet
 from raftkv.state.auth.users import Rights, UserTable
@@ -66,25 +67,15 @@ def check_lease_keys(rights: Rights, leases: Iterable[int], lease_is_in: LeaseIs
         raise PermissionDenied(PERMISSION_DENIED)
 
 
-def check_txn(rights: Rights, request: rpc_pb2.TxnRequest, lease_is_in: LeaseIsIn) -> None:
+def check_txn(rights: Rights, txn: Txn, lease_is_in: LeaseIsIn) -> None:
     if rights.is_root:
         return
-    for compare in request.compare:
-        check_range(rights, compare.key, compare.range_end)
-    for operation in (*request.success, *request.failure):
-        match operation.WhichOneof("request"):
-            case "request_range":
-                check_range(rights, operation.request_range.key, operation.request_range.range_end)
-            case "request_put":
-                check_put(rights, operation.request_put, lease_is_in)
-            case "request_delete_range":
-                check_delete_range(rights, operation.request_delete_range)
-            case "request_txn":
-                check_txn(rights, operation.request_txn, lease_is_in)
-            case None:
-                pass  # A txn operation that contains no request changes nothing, so it needs no permission.
-            case unknown:
-                raise AssertionError(f"an operation of kind {unknown} has no permission check")
+    may_read = rights.reads.covers_all(txn.read_keys, txn.read_ranges)
+    if not (may_read and rights.writes.covers_all(txn.put_keys + txn.deleted_keys, txn.deleted_ranges)):
+        raise PermissionDenied(PERMISSION_DENIED)
+    if txn.leases:
+        for lease in set(txn.leases):
+            check_lease(rights, lease, lease_is_in)
 
 
 def check_increment(rights: Rights, request: store_pb2.IncrementRequest, lease_is_in: LeaseIsIn) -> None:
@@ -116,7 +107,7 @@ JUDGES: Final[Mapping[str, Judge | None]] = MappingProxyType(
     {
         "put": lambda rights, command, lease_is_in: check_put(rights, command.put, lease_is_in),
         "delete_range": lambda rights, command, _: check_delete_range(rights, command.delete_range),
-        "txn": lambda rights, command, lease_is_in: check_txn(rights, command.txn, lease_is_in),
+        "txn": lambda rights, command, lease_is_in: check_txn(rights, Txn(command.txn), lease_is_in),
         "increment": lambda rights, command, lease_is_in: check_increment(rights, command.increment, lease_is_in),
         "lock": lambda rights, command, lease_is_in: check_lock(rights, command.lock, lease_is_in),
         "claim": lambda rights, command, lease_is_in: check_claim(rights, command.claim, lease_is_in),

@@ -8,7 +8,8 @@ means that the range has no upper bound.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
+from itertools import starmap
 from operator import itemgetter
 from typing import Final
 
@@ -49,6 +50,14 @@ class KeySet:
         if at % 2 == 0:
             return False
         return at == len(self._borders) or (end is not None and end <= self._borders[at])
+
+    def covers_all(self, keys: Iterable[bytes], ranges: Collection[tuple[bytes, bytes]]) -> bool:
+        """Return whether the set contains all of these keys and ranges."""
+        borders = self._borders
+        for key in keys:
+            if bisect_right(borders, key) % 2 == 0:
+                return False
+        return not ranges or all(starmap(self.covers, ranges))
 
     def holds_all(self, next_key: Callable[[bytes], bytes | None]) -> bool:
         """Return whether this set contains every key of another set.

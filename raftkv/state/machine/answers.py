@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from raftkv.errors import CorruptionError, RequestError, as_result
 from raftkv.immutable import immutable
 from raftkv.pb import rpc_pb2, settings_pb2, store_pb2
+from raftkv.pb.txns import Txn
 from raftkv.state.lease import commands as lease_commands
 from raftkv.state.machine.compound import increment, lock
 from raftkv.state.machine.job_claims import claim
@@ -55,6 +56,7 @@ def apply_command(
     store: Store,
     command: store_pb2.Command,
     operation: str | None,
+    txn: Txn | None,
     wanted: bool,
     entry_term: int,
     *,
@@ -64,12 +66,14 @@ def apply_command(
     """Apply a command that changes only the store, in steps (`Store.in_steps`). Returns None if no response is needed.
 
     `work` limits how many keys and bytes the compares and deletions of a log entry may process, and is equal on all
-    nodes. `answers` limits the size of responses.
+    nodes. `answers` limits the size of responses. `txn` is the decoded form of a command that is a txn.
 
     Raises:
         CorruptionError: only newer versions know this kind of command. Skipping it would make the states diverge.
     """
     try:
+        if txn is not None:
+            return (yield from commands.txn_in_steps(store, txn, wanted=wanted, work=work, answers=answers))
         match operation:
             case "put":
                 return commands.put(store, command.put, wanted=wanted)
@@ -80,8 +84,6 @@ def apply_command(
                         store, deletion, wanted=wanted, work=work, answers=answers
                     )
                 )
-            case "txn":
-                return (yield from commands.txn_in_steps(store, command.txn, wanted=wanted, work=work, answers=answers))
             case "increment":
                 return increment(store, command.increment)
             case "lock":

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from raftkv.pb import rpc_pb2
+from raftkv.pb.txns import Txn
 from raftkv.state.auth import Caller, UserTable, authorization
 from raftkv.state.machine.users import lease_is_in
 from raftkv.state.mvcc.store import Store
@@ -29,9 +30,9 @@ class ReadAuthorizer:
         if (users := self._users()).is_on:
             authorization.check_range(users.rights_of(caller), key, b"")
 
-    def check_txn(self, caller: Caller, request: rpc_pb2.TxnRequest) -> None:
+    def check_txn(self, caller: Caller, txn: Txn) -> None:
         if (users := self._users()).is_on:
-            authorization.check_txn(users.rights_of(caller), request, self._lease_is_in)
+            authorization.check_txn(users.rights_of(caller), txn, self._lease_is_in)
 
     def check_leases(self, caller: Caller, leases: Callable[[], Iterable[int]]) -> None:
         """Check whether the caller may read the keys that are attached to these leases."""

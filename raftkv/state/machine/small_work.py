@@ -11,15 +11,17 @@ or an expiry time then, because both need the transaction.
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Sequence
+from collections.abc import Container
 from typing import Final
 
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.job_keys import JOBS, NOTES
 from raftkv.pb.key_queue_requests import key_of
+from raftkv.pb.txns import Txn
 from raftkv.state.lease.commands import ends_no_lease
+from raftkv.state.machine.application import Parsed
 from raftkv.state.machine.job_claims import COUNTED_MAX
-from raftkv.state.machine.plain_puts import MANY_COMMANDS, PlainPuts
+from raftkv.state.machine.plain_puts import MANY_COMMANDS
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, VERSION
 from raftkv.state.mvcc.store import Store
 
@@ -34,18 +36,18 @@ CLAIM: Final = WORK_MAX // 2
 LEASE_KEYS_MAX: Final = 16
 
 _kind_of = store_pb2.Command.WhichOneof
-_kind_in_txn = rpc_pb2.RequestOp.WhichOneof
-_VALUE = rpc_pb2.Compare.VALUE
 
 Leases = Container[int] | None
 """The leases that commands may use; None for all."""
 
 
-def work_of(store: Store, commands: Sequence[store_pb2.Command], puts: PlainPuts | None, *, has_users: bool) -> float:
+def work_of(store: Store, parsed: Parsed, *, has_users: bool) -> float:
     """Return the most work that the commands of an entry can be; infinite unless they are small work.
 
-    `puts` is their result of `plain_puts`, if there are many.
+    Decoded txns are added to `parsed`.
     """
+    batch, puts, txns = parsed
+    commands = batch.commands
     leases: Leases = None
     if store.is_committing and (not store.leases.is_readable or (has_users and puts is not None)):
         leases = () if has_users else store.leases.known
@@ -55,12 +57,17 @@ def work_of(store: Store, commands: Sequence[store_pb2.Command], puts: PlainPuts
     if len(commands) >= MANY_COMMANDS:  # Checking them would take as long as applying them.
         return math.inf
     work = 0.0
-    for command in commands[:]:  # A slice avoids the IndexError that ends each loop over a repeated field.
+    # A slice avoids the IndexError that ends each loop over a repeated field.
+    for position, command in enumerate(commands[:]):
         kind = _kind_of(command, "operation")
         if kind == "put":
             work += _of_put(command.put, leases)
         elif kind == "txn":
-            work += _of_txn(command.txn, leases)
+            txn = txns.get(position) or Txn(command.txn, TXN_OPERATIONS_MAX)
+            if txn.count > TXN_OPERATIONS_MAX:
+                return math.inf
+            txns[position] = txn
+            work += _of_txn(txn, leases)
         elif store.is_committing and not _fits_into_commit(store, command, kind, is_first=not work):
             return math.inf
         else:
@@ -78,23 +85,13 @@ def _of_deletion(deletion: rpc_pb2.DeleteRangeRequest) -> float:
     return math.inf if deletion.range_end else READ if deletion.prev_kv else 1
 
 
-def _of_txn(txn: rpc_pb2.TxnRequest, leases: Leases) -> float:
+def _of_txn(txn: Txn, leases: Leases) -> float:
     """Both branches count."""
-    compares, success, failure = txn.compare, txn.success, txn.failure
-    if len(compares) + len(success) + len(failure) > TXN_OPERATIONS_MAX:
+    if txn.has_nested or txn.read_ranges or txn.deleted_ranges or txn.puts_key_above(KEY_BYTES_MAX):
         return math.inf
-    work = 1.0
-    for compare in compares[:]:
-        work += math.inf if compare.range_end else READ if compare.target == _VALUE else 1
-    for operation in success[:] + failure[:]:
-        kind = _kind_in_txn(operation, "request")
-        if kind == "request_put":
-            work += _of_put(operation.request_put, leases)
-        elif kind == "request_delete_range":
-            work += _of_deletion(operation.request_delete_range)
-        else:
-            work += READ if kind == "request_range" and not operation.request_range.range_end else math.inf
-    return work
+    if leases is not None and not all(map(leases.__contains__, txn.leases)):
+        return math.inf
+    return 1 + txn.count + (READ - 1) * txn.value_reads
 
 
 def _fits_into_commit(store: Store, command: store_pb2.Command, kind: str | None, *, is_first: bool) -> bool:

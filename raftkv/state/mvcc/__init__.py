@@ -31,6 +31,8 @@ uncommitted ones.
     environment     LMDB: maps and transactions  commands        put, delete range, txn, compaction
     store           counters, put, delete, get   reading         range with all its options, in slices
     selection       finds the visible keys       key_blocks      cached counts and answers of ranges
+    comparisons     the comparisons of a txn     read_txns       txns that only read
+    short_ranges    a range in one step          range_options   filters and orders of ranges
     creation_order  keys by create revision, for the queues behind locks
     free_jobs       the free jobs of queues      sorted_keys     a large sorted set
     compaction      physical removal             hashing         HashKV

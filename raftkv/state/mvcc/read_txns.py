@@ -4,18 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
+from typing import cast
 
 from raftkv.pb import rpc_pb2
 from raftkv.pb.encode_responses import result_head, txn_start
-from raftkv.state.mvcc.commands import check_range, holds_now, succeeds
-from raftkv.state.mvcc.reading import pinned, read_range, read_range_slices
+from raftkv.pb.txns import Txn
+from raftkv.state.mvcc.commands import check_range
+from raftkv.state.mvcc.comparisons import all_hold, holds
+from raftkv.state.mvcc.reading import pinned, read_range_slices, read_short_range
 from raftkv.state.mvcc.responses import PART_BYTES
 from raftkv.state.mvcc.selection import SLICE_KEYS
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import COMPARED_BYTES_MAX, Allowance
 
 
-def read_txn_slices(store: Store, request: rpc_pb2.TxnRequest, *, slice_keys: int = SLICE_KEYS) -> Iterator[bytes]:
+def read_txn_slices(store: Store, txn: Txn, *, slice_keys: int = SLICE_KEYS) -> Iterator[bytes]:
     """Yield the serialized response in pieces, some of them empty, with only `revision` in the header. Between two
     pieces, the caller may write, commit, or compact. An error can come after some pieces.
 
@@ -26,24 +29,29 @@ def read_txn_slices(store: Store, request: rpc_pb2.TxnRequest, *, slice_keys: in
         ResourceExhausted: the response is too large.
     """
     revision = store.revision
-    return pinned(store, revision, _pieces(store, request, revision, slice_keys))
+    return pinned(store, revision, _pieces(store, txn, revision, slice_keys))
 
 
-def read_short_txn(store: Store, request: rpc_pb2.TxnRequest) -> bytes:
-    """Like `read_txn_slices`, in one step, for a txn with a few single keys. It needs no pin and no limit of its size."""
-    head, ranges = _branch(store, request, store.revision, succeeded=holds_now(store, request))
+def read_short_txn(store: Store, txn: Txn) -> bytes | None:
+    """Like `read_txn_slices`, in one step, for a txn with a few reads. Returns None if it compares a range, or reads a
+    long one.
+    """
+    if txn.read_ranges and (store.disk_waits.must_stop() or any(compare.range_end for compare in txn.compares)):
+        return None
+    succeeded = all(holds(store, compare, None, store.latest(compare.key)) for compare in txn.compares)
+    head, ranges = _branch(store, txn, store.revision, succeeded=succeeded)
     parts = [head]
     for one in ranges:
-        found = read_range(store, one)
+        found = read_short_range(store, one)
+        if found is None:
+            return None
         parts += (result_head("range", len(found)), found)
     return b"".join(parts)
 
 
-def _branch(
-    store: Store, request: rpc_pb2.TxnRequest, revision: int, *, succeeded: bool
-) -> tuple[bytes, list[rpc_pb2.RangeRequest]]:
+def _branch(store: Store, txn: Txn, revision: int, *, succeeded: bool) -> tuple[bytes, list[rpc_pb2.RangeRequest]]:
     """Return the serialized response without results, and the ranges to read."""
-    ranges = [operation.request_range for operation in (request.success if succeeded else request.failure)[:]]
+    ranges = cast("list[rpc_pb2.RangeRequest]", txn.success if succeeded else txn.failure)
     for one in ranges:
         check_range(store, one, revision)
     store.operation_counts.txns += len(ranges) > 1
@@ -55,9 +63,9 @@ def _without_results(revision: int, succeeded: bool) -> bytes:
     return txn_start(revision, succeeded=succeeded)
 
 
-def _pieces(store: Store, request: rpc_pb2.TxnRequest, revision: int, slice_keys: int) -> Iterator[bytes]:
-    succeeded = yield from succeeds(store, request, Allowance(COMPARED_BYTES_MAX), revision)
-    head, ranges = _branch(store, request, revision, succeeded=succeeded)
+def _pieces(store: Store, txn: Txn, revision: int, slice_keys: int) -> Iterator[bytes]:
+    succeeded = yield from all_hold(store, txn.compares, Allowance(COMPARED_BYTES_MAX), revision)
+    head, ranges = _branch(store, txn, revision, succeeded=succeeded)
     with store.compactor.pinned(min([revision, *(one.revision for one in ranges if one.revision > 0)])):
         yield from _answers(store, ranges, revision, head, slice_keys)
 

@@ -7,7 +7,6 @@ Source: etcd 3.4 etcdserver/api/v3rpc/key.go.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from raftkv.errors import (
@@ -22,6 +21,7 @@ from raftkv.errors import (
 )
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.job_keys import CLAIMS_MAX, QUEUE_PREFIX_BYTES_MAX
+from raftkv.pb.txns import Deletion, Step, Txn
 
 MAX_TXN_OPS = 128
 """etcd's default of --max-txn-ops."""
@@ -42,7 +42,6 @@ FROM_KEY = b"\0"
 Interval = tuple[bytes, bytes]
 """The range of keys in a deletion: the first key, and the exclusive end, which can be `FROM_KEY`."""
 
-_kind_of = rpc_pb2.RequestOp.WhichOneof
 _SORT_ORDERS = frozenset(rpc_pb2.RangeRequest.SortOrder.values())
 _SORT_TARGETS = frozenset(rpc_pb2.RangeRequest.SortTarget.values())
 
@@ -66,14 +65,14 @@ def check_put(request: rpc_pb2.PutRequest) -> None:
         raise InvalidArgument(LEASE_PROVIDED)
 
 
-def check_delete_range(request: rpc_pb2.DeleteRangeRequest) -> None:
+def check_delete_range(request: rpc_pb2.DeleteRangeRequest | Deletion) -> None:
     """Raises: InvalidArgument."""
     if not request.key:
         raise InvalidArgument(KEY_NOT_PROVIDED)
 
 
-def check_txn(request: rpc_pb2.TxnRequest, max_txn_ops: int = MAX_TXN_OPS) -> None:
-    """Check a txn with everything nested in it, as etcd does.
+def check_txn(request: rpc_pb2.TxnRequest, max_txn_ops: int = MAX_TXN_OPS) -> Txn:
+    """Decode a txn, and check it with everything nested in it, as etcd does.
 
     Each of the lists `compare`, `success` and `failure` may have `max_txn_ops` entries. For a nested txn, this limit is
     reduced by the length of the outer txn's longest list. The total size of all nested txns is limited, too.
@@ -81,13 +80,23 @@ def check_txn(request: rpc_pb2.TxnRequest, max_txn_ops: int = MAX_TXN_OPS) -> No
     Raises:
         InvalidArgument: for example, a key is put twice, or put and deleted, on one path through the txn.
     """
-    for branch in _TxnCheck(TXN_OPS_TOTAL * max_txn_ops).check(request, max_txn_ops):
-        if branch.puts or branch.nested:  # Every conflict involves a put.
-            _changes(branch)
+    txn = Txn(request, TXN_OPS_TOTAL * max_txn_ops)
+    check_decoded(txn, max_txn_ops)
+    return txn
 
 
-def check_command(command: store_pb2.Command, max_txn_ops: int = MAX_TXN_OPS) -> None:
-    """Check one command of a batch.
+def check_decoded(txn: Txn, max_txn_ops: int) -> None:
+    """Like `check_txn`. `txn` must be complete, unless it exceeds `TXN_OPS_TOTAL`."""
+    _check_operations(txn, max_txn_ops, TXN_OPS_TOTAL * max_txn_ops, 0)
+    if txn.put_keys:  # A conflict is a put of a key that another operation changes, too.
+        changed = txn.put_keys + txn.deleted_keys
+        if txn.deleted_ranges or len(set(changed)) < len(changed):
+            _changes(txn.success)
+            _changes(txn.failure)
+
+
+def check_command(command: store_pb2.Command, max_txn_ops: int = MAX_TXN_OPS) -> Txn | None:
+    """Check one command of a batch. For a txn, returns its decoded form.
 
     Raises:
         InvalidArgument: the command is invalid, or clients are not allowed to send commands of this kind.
@@ -100,7 +109,7 @@ def check_command(command: store_pb2.Command, max_txn_ops: int = MAX_TXN_OPS) ->
         case "delete_range":
             check_delete_range(command.delete_range)
         case "txn":
-            check_txn(command.txn, max_txn_ops)
+            return check_txn(command.txn, max_txn_ops)
         case "increment":
             if not command.increment.key:
                 raise InvalidArgument(KEY_NOT_PROVIDED)
@@ -113,6 +122,7 @@ def check_command(command: store_pb2.Command, max_txn_ops: int = MAX_TXN_OPS) ->
             pass
         case _:
             raise InvalidArgument(KEY_NOT_FOUND)  # etcd returns this error for an empty operation in a txn.
+    return None
 
 
 def check_queue(prefix: bytes) -> None:
@@ -133,57 +143,33 @@ def _check_claim(claim: store_pb2.ClaimRequest) -> None:
         raise InvalidArgument("raftkv: a claim cannot both finish a job and write notes")
 
 
-@dataclass(slots=True)
-class _Branch:
-    """The operations on a branch of a txn that change keys."""
-
-    puts: list[bytes] = field(default_factory=list)
-    kept: set[bytes] = field(default_factory=set)
-    """Those keys in `puts` that keep their previous value or their previous lease."""
-    deletes: list[Interval] = field(default_factory=list)
-    nested: list[tuple[_Branch, _Branch]] = field(default_factory=list)
-
-
-class _TxnCheck:
-    """Checks the operations of a txn and its nested txns. `left` more comparisons and operations are allowed."""
-
-    def __init__(self, left: int) -> None:
-        self._left = left
-
-    def check(self, txn: rpc_pb2.TxnRequest, max_txn_ops: int, nesting: int = 0) -> tuple[_Branch, _Branch]:
-        """Check a txn with all nested txns, and return the changes of its `success` and `failure` branches."""
-        compares, success, failure = txn.compare, txn.success, txn.failure
-        counts = len(compares), len(success), len(failure)
-        self._left -= sum(counts)
-        if nesting > TXN_NESTING_MAX:
-            raise InvalidArgument(NESTED_TOO_DEEPLY)
-        if self._left < 0 or max(counts) > max_txn_ops:
-            raise InvalidArgument(TOO_MANY_OPERATIONS)
-        if compares and not all(compare.key for compare in compares):
+def _check_operations(txn: Txn, max_txn_ops: int, left: int, nesting: int) -> int:
+    """Check each comparison and operation by itself. `left` of them are allowed; returns how many remain."""
+    longest = max(txn.lengths)
+    left -= sum(txn.lengths)
+    if nesting > TXN_NESTING_MAX:
+        raise InvalidArgument(NESTED_TOO_DEEPLY)
+    if left < 0 or longest > max_txn_ops:
+        raise InvalidArgument(TOO_MANY_OPERATIONS)
+    for compare in txn.compares:
+        if not compare.key:
             raise InvalidArgument(KEY_NOT_PROVIDED)
-        left = max_txn_ops - max(counts)
-        return self._branch(success, left, nesting), self._branch(failure, left, nesting)
-
-    def _branch(self, operations: Sequence[rpc_pb2.RequestOp], max_txn_ops: int, nesting: int) -> _Branch:
-        found = _Branch()
-        for operation in operations or ():  # A loop over an empty repeated field takes a microsecond.
-            match _kind_of(operation, "request"):
-                case "request_put":
-                    put = operation.request_put
-                    found.puts.append(key := put.key)
-                    if not key or put.ignore_value or put.ignore_lease:  # Any other put is valid.
-                        check_put(put)
-                        found.kept.add(key)
-                case "request_range":
-                    check_range(operation.request_range)
-                case "request_delete_range":
-                    check_delete_range(deletion := operation.request_delete_range)
-                    found.deletes.append(_interval(deletion))
-                case "request_txn":
-                    found.nested.append(self.check(operation.request_txn, max_txn_ops, nesting + 1))
-                case _:
-                    raise InvalidArgument(KEY_NOT_FOUND)
-        return found
+    for step in txn.success + txn.failure:
+        if type(step) is list:
+            for key, _, _ in step:
+                if not key:
+                    raise InvalidArgument(KEY_NOT_PROVIDED)
+        elif type(step) is rpc_pb2.RangeRequest:
+            check_range(step)
+        elif type(step) is Deletion:
+            check_delete_range(step)
+        elif type(step) is rpc_pb2.PutRequest:
+            check_put(step)
+        elif type(step) is Txn:
+            left = _check_operations(step, max_txn_ops - longest, left, nesting + 1)
+        else:
+            raise InvalidArgument(KEY_NOT_FOUND)
+    return left
 
 
 @dataclass(slots=True)
@@ -209,26 +195,35 @@ class _Changes:
         self.kept |= kept
 
 
-def _changes(branch: _Branch) -> _Changes:
+def _changes(branch: list[Step]) -> _Changes:
     """Return the keys that a branch puts, and the ranges that it deletes, including nested txns. A key must not be put
     twice, or put and deleted, but both branches of a txn may change it, because only one is executed.
 
     Like etcd, raftkv allows a put of a key in a deleted range without an upper bound (range end 0x00). That put must
     not keep the previous value or lease, which the deletion removes; etcd 3.4 crashes in this case.
     """
-    found = _Changes(deletes=list(branch.deletes))
-    for success, failure in branch.nested:
-        then, otherwise = _changes(success), _changes(failure)
-        found.add_puts(then.puts | otherwise.puts, then.kept | otherwise.kept)
-        found.deletes += then.deletes + otherwise.deletes
-    keys = set(branch.puts)
-    if len(keys) < len(branch.puts):
+    found = _Changes(deletes=[_interval(step) for step in branch if type(step) is Deletion])
+    puts: list[bytes] = []
+    kept: set[bytes] = set()
+    for step in branch:
+        if type(step) is list:
+            puts += [key for key, _, _ in step]
+        elif type(step) is rpc_pb2.PutRequest:
+            puts.append(step.key)
+            if step.ignore_value or step.ignore_lease:
+                kept.add(step.key)
+        elif type(step) is Txn:
+            then, otherwise = _changes(step.success), _changes(step.failure)
+            found.add_puts(then.puts | otherwise.puts, then.kept | otherwise.kept)
+            found.deletes += then.deletes + otherwise.deletes
+    keys = set(puts)
+    if len(keys) < len(puts):
         raise InvalidArgument(DUPLICATE_KEY)
-    found.add_puts(keys, branch.kept)
+    found.add_puts(keys, kept)
     return found
 
 
-def _interval(request: rpc_pb2.DeleteRangeRequest) -> Interval:
+def _interval(request: Deletion) -> Interval:
     if not request.range_end:
         return request.key, request.key + b"\0"
     return request.key, request.range_end

@@ -24,6 +24,7 @@ from raftkv.errors import (
     ResourceExhausted,
 )
 from raftkv.pb import rpc_pb2
+from raftkv.pb.txns import Comparison, Deletion
 from raftkv.state.mvcc.reading import read_range, read_range_slices
 from raftkv.state.mvcc.selection import SLICE_KEYS, Slice, select_slices
 from raftkv.state.mvcc.store import Store
@@ -51,6 +52,8 @@ class Allowance:
     further reads of the entry are refused.
     """
 
+    __slots__ = ("_before", "_break_at", "_bytes", "_bytes_max", "_keys", "_keys_max")
+
     def __init__(self, bytes_max: int | None = None, *, keys_max: int | None = None) -> None:
         """If `bytes_max` or `keys_max` is set, it replaces the default limit."""
         self._keys = self._keys_max = KEYS_MAX if keys_max is None else keys_max
@@ -65,11 +68,11 @@ class Allowance:
 
     @property
     def is_spent(self) -> bool:
-        return min(self.left) < 0
+        return self._keys < 0 or self._bytes < 0
 
     def begin(self) -> None:
         """Begin to count the work of the next command in the same log entry."""
-        self._before = self.left
+        self._before = self._keys, self._bytes
 
     def begin_answer(self) -> None:
         """Begin the response to the next command of the log entry."""
@@ -121,7 +124,7 @@ class Allowance:
         """Count the deletion of one key as work of this log entry."""
         self._keys -= 1
 
-    def check_deletions(self, store: Store, ranges: Sequence[rpc_pb2.DeleteRangeRequest]) -> Iterator[None]:
+    def check_deletions(self, store: Store, ranges: Sequence[Deletion]) -> Iterator[None]:
         """Check, in steps, that the deletions of a txn do not process too many keys. A single deletion may delete any
         number. For several deletions, the total is limited, because each also reads the keys that earlier ones have
         deleted.
@@ -143,7 +146,7 @@ class Allowance:
                     yield
 
     def match_in_steps(
-        self, store: Store, compare: rpc_pb2.Compare, is_match: Callable[[bytes], bool], revision: int
+        self, store: Store, compare: Comparison, is_match: Callable[[bytes], bool], revision: int
     ) -> Generator[bytes, None, bool | None]:
         """Return whether `is_match` accepts the version of every key in the range of a comparison; None if there is no
         key. The search stops at the first mismatch, so later keys do not count as work.
@@ -172,12 +175,15 @@ class Allowance:
                 yield b""
         return None if is_empty else True
 
-    def count_comparison(self, has_key: bool) -> bool:
-        """Count the comparison of one key as `match_in_steps` does. Returns False instead if the limit is near."""
-        if self._keys < 1 or self._bytes < 0:
-            return False
+    def is_near_limit(self) -> bool:
+        """Return whether one more key would exceed the limit. Only `match_in_steps` may compare keys then."""
+        return self._keys < 1 or self._bytes < 0
+
+    def count_comparison(self, has_key: bool) -> None:
+        """Count the comparison of one key, and raise the same errors as `match_in_steps`."""
         self._keys -= has_key
-        return True
+        if self._bytes < 0:
+            self._check_compares()
 
     def compared(self, size: int) -> None:
         """Count the bytes of a value that a compare has read."""
@@ -210,7 +216,7 @@ class FormerAllowance(Allowance):
     def check_left(self) -> None:
         pass
 
-    def check_deletions(self, store: Store, ranges: Sequence[rpc_pb2.DeleteRangeRequest]) -> Iterator[None]:
+    def check_deletions(self, store: Store, ranges: Sequence[Deletion]) -> Iterator[None]:
         return iter(())
 
     def select(self, store: Store, key: bytes, range_end: bytes) -> Iterator[Slice]:
@@ -220,7 +226,7 @@ class FormerAllowance(Allowance):
         pass
 
     def match_in_steps(
-        self, store: Store, compare: rpc_pb2.Compare, is_match: Callable[[bytes], bool], revision: int
+        self, store: Store, compare: Comparison, is_match: Callable[[bytes], bool], revision: int
     ) -> Generator[bytes, None, bool | None]:
         is_empty = True
         slices = select_slices(store, compare.key, compare.range_end, revision, SLICE_KEYS, self._count)
@@ -234,8 +240,8 @@ class FormerAllowance(Allowance):
                 yield b""
         return None if is_empty else True
 
-    def count_comparison(self, has_key: bool) -> bool:
-        return super().count_comparison(has_key=True)
+    def count_comparison(self, has_key: bool) -> None:
+        super().count_comparison(has_key=True)
 
     def compared(self, size: int) -> None:
         pass

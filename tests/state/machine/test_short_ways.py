@@ -10,11 +10,13 @@ import pytest
 from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
+from raftkv.pb.txns import Txn
 from raftkv.state.machine import application
 from raftkv.state.machine.plain_puts import MANY_COMMANDS as MANY
 from raftkv.state.machine.plain_puts import PutResponses
 from raftkv.state.mvcc import commands as mvcc_commands
 from raftkv.state.mvcc import reading
+from raftkv.state.mvcc.work_limit import Allowance
 from tests.state.machine.support import US, apply, batch, delete, open_machine, put
 from tests.state.machine.test_plain_puts import numbered
 
@@ -22,8 +24,7 @@ from tests.state.machine.test_plain_puts import numbered
 def without_short_ways(patch):
     patch.setattr(application, "plain_puts", lambda *_: None)
     patch.setattr(application, "is_plain", lambda _: False)
-    patch.setattr(mvcc_commands, "as_compare_and_put", lambda _: None)
-    patch.setattr(mvcc_commands, "_is_one_number", lambda _: False)
+    patch.setattr(Allowance, "is_near_limit", lambda _: True)
     patch.setattr(mvcc_commands, "reads_previous", lambda _: True)
     patch.setattr(reading, "_is_plain_get", lambda _: False)
 
@@ -86,7 +87,7 @@ def test_short_ways_change_no_response_and_no_hash(tmp_path, monkeypatch, seed):
 
             assert comparable(applied.answers) == comparable(expected.answers)
             assert rpc.RangeResponse.FromString(short.gets([key])[0]) == rpc.RangeResponse.FromString(found[0])
-            assert rpc.TxnResponse.FromString(short.read_txn(read)) == rpc.TxnResponse.FromString(found[1])
+            assert rpc.TxnResponse.FromString(short.read_txn(Txn(read))) == rpc.TxnResponse.FromString(found[1])
             assert all(short.records.sessions.find(one) == general.records.sessions.find(one) for one in sessions)
             applied_together += isinstance(applied.answers, PutResponses)
 

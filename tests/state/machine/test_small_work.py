@@ -11,6 +11,7 @@ import pytest
 from raftkv.errors import DiskFullError
 from raftkv.pb import store_pb2
 from raftkv.pb.job_keys import JOBS
+from raftkv.pb.txns import Txn
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine.plain_puts import MANY_COMMANDS
 from raftkv.state.machine.small_work import LEASE_KEYS_MAX, WORK_MAX
@@ -369,3 +370,17 @@ def stored(path):
     """Return all records of a data file."""
     with lmdb.open(str(path), max_dbs=16, readonly=True) as file, file.begin() as txn:
         return {name: list(txn.cursor(file.open_db(name, txn, create=False))) for name, _ in list(txn.cursor())}
+
+
+@pytest.mark.parametrize("range_end", [b"", b"b"], ids=["small work", "left to the apply thread"])
+def test_a_txn_is_decoded_once_where_it_is_applied(machine, monkeypatch, range_end):
+    decoded, decode = [], Txn.__init__
+    monkeypatch.setattr(Txn, "__init__", lambda *arguments: decoded.append(decode(*arguments)))
+    entries = [batch(machine.applied_index + 1, Command(txn={"compare": [{"key": b"a", "range_end": range_end}]}))]
+
+    machine.lend()
+    count, _, _ = machine.apply_small(entries, None)
+    machine.take_back()
+    machine.apply(entries[count:])
+
+    assert (count, len(decoded)) == (0 if range_end else 1, 1)

@@ -18,6 +18,7 @@ from raftkv.errors import (
 )
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
+from raftkv.pb.txns import Txn
 from raftkv.raft.types import Entry, EntryKind, Membership
 from raftkv.state.machine import StateMachine
 from tests.state.machine.support import (
@@ -328,7 +329,7 @@ def test_a_read_only_txn_needs_no_log_entry(tmp_path: Path) -> None:
         success=[rpc.RequestOp(request_range=rpc.RangeRequest(key=b"a"))],
     )
 
-    answer = rpc.TxnResponse.FromString(machine.read_txn(request))
+    answer = rpc.TxnResponse.FromString(machine.read_txn(Txn(request)))
 
     assert answer.succeeded
     assert answer.responses[0].response_range.kvs[0].value == b"1"

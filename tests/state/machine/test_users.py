@@ -14,6 +14,7 @@ import pytest
 from raftkv.errors import InvalidArgument, PermissionDenied, RequestError, Unauthenticated
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
+from raftkv.pb.txns import Txn
 from raftkv.state.auth import THE_NODE, Caller
 from raftkv.state.auth.tokens import digest_of
 from raftkv.state.machine import StateMachine
@@ -93,7 +94,7 @@ def test_reads_need_the_permissions_of_their_caller(machine: StateMachine) -> No
     for read in (
         lambda: machine.range_bytes(rpc.RangeRequest(key=b"eve/1"), bob),
         lambda: machine.range_slices(rpc.RangeRequest(key=b"bob/", range_end=b"\0"), bob),
-        lambda: machine.read_txn(txn, bob),
+        lambda: machine.read_txn(Txn(txn), bob),
     ):
         with pytest.raises(PermissionDenied):
             read()

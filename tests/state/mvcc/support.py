@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftkv.pb import rpc_pb2 as rpc
+from raftkv.pb.txns import Txn
 from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.responses import LargeResponse
 from raftkv.state.mvcc.steps import result_of
@@ -19,7 +20,7 @@ def apply_delete(store: Store, request: rpc.DeleteRangeRequest, *, wanted: bool,
 
 def apply_txn(store: Store, request: rpc.TxnRequest, *, wanted: bool, work: Allowance | None = None) -> Any:
     work = work or Allowance(COMPARED_BYTES_MAX)
-    steps = commands.txn_in_steps(store, request, wanted=wanted, work=work, answers=Allowance())
+    steps = commands.txn_in_steps(store, Txn(request), wanted=wanted, work=work, answers=Allowance())
     return _parsed(result_of(steps), rpc.TxnResponse)
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from raftkv.errors import Compacted, FutureRevision, RequestError, ResourceExhausted
 from raftkv.pb import rpc_pb2 as rpc
+from raftkv.pb.txns import Txn
 from raftkv.state.mvcc import commands, work_limit
 from raftkv.state.mvcc.read_txns import read_txn_slices
 from raftkv.state.mvcc.store import Store
@@ -71,7 +72,7 @@ def test_all_slices_of_a_txn_see_the_same_revision(store: Store, compare: rpc.Co
     expected = apply_txn(store, request, wanted=True)
 
     pieces = []
-    for piece in read_txn_slices(store, request, slice_keys=3):
+    for piece in read_txn_slices(store, Txn(request), slice_keys=3):
         pieces.append(piece)
         change_everything(store)
 
@@ -83,7 +84,7 @@ def test_large_values_are_read_one_after_the_other(store: Store) -> None:
         put(store, b"large/%d" % number, bytes(1_400_000))
     request = rpc.TxnRequest(success=reads(*(rpc.RangeRequest(key=b"large/%d" % number) for number in range(10))))
 
-    sizes = [len(piece) for piece in read_txn_slices(store, request)]
+    sizes = [len(piece) for piece in read_txn_slices(store, Txn(request))]
 
     assert sum(sizes) > 14_000_000
     assert max(sizes) < 1_500_000
@@ -100,11 +101,11 @@ def test_a_txn_with_a_revision_that_cannot_be_read_is_refused(
     change_everything(store)
 
     with pytest.raises(error):
-        list(read_txn_slices(store, rpc.TxnRequest(success=reads(rpc.RangeRequest(key=b"a", revision=revision)))))
+        list(read_txn_slices(store, Txn(rpc.TxnRequest(success=reads(rpc.RangeRequest(key=b"a", revision=revision))))))
 
 
 def test_a_response_that_is_too_large_is_refused(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(work_limit, "BYTES_MAX", 100)
 
     with pytest.raises(ResourceExhausted):
-        list(read_txn_slices(store, rpc.TxnRequest(success=reads(rpc.RangeRequest(**ALL)))))
+        list(read_txn_slices(store, Txn(rpc.TxnRequest(success=reads(rpc.RangeRequest(**ALL))))))

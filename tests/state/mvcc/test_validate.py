@@ -18,6 +18,7 @@ from raftkv.errors import (
 )
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
+from raftkv.pb.txns import Txn
 from raftkv.state.mvcc.validate import (
     NESTED_TOO_DEEPLY,
     TXN_NESTING_MAX,
@@ -171,3 +172,11 @@ def test_a_batch_may_contain_only_client_operations() -> None:
     assert refused(check_command, store_pb2.Command(compaction=rpc.CompactionRequest())) is None
     assert refused(check_command, store_pb2.Command(put=rpc.PutRequest())) == KEY_NOT_PROVIDED
     assert refused(check_command, store_pb2.Command(txn=rpc.TxnRequest(success=[put(b"")]))) == KEY_NOT_PROVIDED
+
+
+def test_a_txn_above_the_limit_is_refused_without_being_decoded_whole():
+    request = rpc.TxnRequest(success=[nested([put(b"%d" % key) for key in range(50)], [])] * 50)
+
+    assert len(Txn(request, 200).put_keys) == 150
+    assert len(Txn(request).put_keys) == 2500
+    assert refused(check_txn, request) == TOO_MANY_OPERATIONS
