@@ -608,7 +608,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             timeout: seconds for each call.
 
         Raises:
-            ConfigError: `ttl` is not a whole number greater than 0.
+            ConfigError: `ttl` is not a duration greater than 0.
             RequestError: the lease was not granted.
         """
         return AsyncLease(self.sender.home, ttl, timeout=self.sender.seconds(timeout), on_lost=on_lost, renew=renew)

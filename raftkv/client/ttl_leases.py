@@ -156,7 +156,7 @@ def checked_lifetime(ttl: Duration | None, lease: SupportsIndex) -> int | None:
     """Return the TTL of a key in seconds.
 
     Raises:
-        ConfigError: the TTL is not a whole number greater than 0, or the key also has a lease.
+        ConfigError: the TTL is not a duration greater than 0, or the key also has a lease.
     """
     if ttl is not None and lease != 0:
         raise ConfigError("a key has either a ttl or a lease, not both")

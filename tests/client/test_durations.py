@@ -162,9 +162,18 @@ def test_blocks_take_every_form_of_a_duration(node, name, form):
         assert all(200 < kv.time_to_live(item.key) <= 300 for item in kv.range(prefix=name) if item.lease)
 
 
-@pytest.mark.parametrize("ttl", ["1500ms", timedelta(milliseconds=10), "-5s", "10"])
+@pytest.mark.parametrize("ttl", ["300", "299.5", 299.1, "299001ms", timedelta(seconds=299, microseconds=1)])
+def test_a_ttl_is_rounded_up_and_needs_no_unit(node, name, ttl):
+    with raftkv.connect(node) as kv, kv.lease(ttl) as lease:
+        kv.put(name, "", ttl=ttl)
+
+        assert lease.ttl == 300
+        assert kv.time_to_live(name) > 200
+
+
+@pytest.mark.parametrize("ttl", ["1m30", timedelta(0), "-5s", "-10", "", "nan"])
 def test_a_wrong_ttl_of_a_lock_is_refused_at_once(node, ttl):
-    with raftkv.connect(node) as kv, pytest.raises(raftkv.ConfigError, match="must be a whole number of seconds"):
+    with raftkv.connect(node) as kv, pytest.raises(raftkv.ConfigError, match="greater than 0"):
         kv.lock("deploy", ttl=ttl)
 
 

@@ -127,9 +127,9 @@ def test_a_closed_client_renews_no_lease(endpoint: str) -> None:
         lease.require()
 
 
-@pytest.mark.parametrize("ttl", [0, -1, 1.5, True, 2**63])
-def test_the_ttl_of_a_lease_must_be_whole_seconds(ttl: int) -> None:
-    with raftkv.connect("127.0.0.1:1") as kv, pytest.raises(raftkv.ConfigError, match="whole number of seconds"):
+@pytest.mark.parametrize("ttl", [0, -1, -0.5, True, 2**63])
+def test_the_ttl_of_a_lease_must_be_positive(ttl: int) -> None:
+    with raftkv.connect("127.0.0.1:1") as kv, pytest.raises(raftkv.ConfigError, match="greater than 0"):
         kv.lease(ttl)
 
 

@@ -157,8 +157,8 @@ def test_a_put_with_a_ttl_succeeds_after_its_shared_lease_was_revoked(
     assert name in kv
 
 
-@pytest.mark.parametrize("ttl", [0, -1, 1.5, "3", float("inf"), timedelta(milliseconds=1)])
-def test_a_ttl_of_a_key_must_be_whole_seconds(ttl: Any) -> None:
+@pytest.mark.parametrize("ttl", [0, -1, -0.5, "0", float("inf"), timedelta(milliseconds=-1)])
+def test_a_ttl_of_a_key_must_be_positive(ttl: Any) -> None:
     with raftkv.connect("127.0.0.1:1") as kv, pytest.raises(raftkv.ConfigError, match=r"^ttl is"):
         kv.put("k", "v", ttl=ttl)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
 import secrets
 import weakref
@@ -444,11 +445,12 @@ async def grant(home: EngineProvider, lease_id: int, ttl: int, timeout: float, *
 
 
 def checked_ttl(ttl: Duration) -> int:
-    """Return the seconds of a TTL, or raise ConfigError unless they are whole and greater than 0."""
-    seconds = in_seconds(ttl)
-    if isinstance(ttl, bool) or not 0 < seconds < 2**63 or seconds % 1:
-        raise ConfigError(f"ttl is {ttl!r}; it must be a whole number of seconds greater than 0, as {DURATION_FORMS}")
-    return int(seconds)
+    """Return the seconds of a TTL, rounded up, or raise ConfigError unless they are greater than 0."""
+    lacks_unit = isinstance(ttl, str) and ttl.replace(".", "", 1).isdecimal()  # As from an environment variable.
+    seconds = in_seconds(f"{ttl}s" if lacks_unit else ttl)
+    if isinstance(ttl, bool) or not 0 < seconds < 2**63:
+        raise ConfigError(f"ttl is {ttl!r}; it must be {DURATION_FORMS}, greater than 0")
+    return math.ceil(seconds)
 
 
 def checked_wait(timeout: Duration | None) -> float | None:
