@@ -58,9 +58,11 @@ class Txn:
         put_keys, deleted_keys, deleted_ranges: what it can change.
         leases: the leases that its puts name.
         value_reads: number of comparisons and operations that need stored values.
+        answer_reads: how many of these need them only for the response.
     """
 
     __slots__ = (
+        "answer_reads",
         "compares",
         "count",
         "deleted_keys",
@@ -93,7 +95,7 @@ class Txn:
         self.deleted_keys: list[bytes] = []
         self.deleted_ranges: list[tuple[bytes, bytes]] = []
         self.leases: list[int] = []
-        self.value_reads = 0
+        self.value_reads = self.answer_reads = 0
         self.has_nested = False
         if self.count > count_max:
             return
@@ -150,6 +152,7 @@ class Txn:
             elif kind == "request_range":
                 read = operation.request_range
                 self.value_reads += 1
+                self.answer_reads += 1
                 self._add_read(read.key, read.range_end)
                 steps.append(read)
             elif kind == "request_delete_range":
@@ -169,6 +172,7 @@ class Txn:
             self.read_keys.append(key)
         if prev_kv or put.ignore_value or put.ignore_lease:
             self.value_reads += 1
+            self.answer_reads += not put.ignore_value
             steps.append(put)
         elif steps and type(steps[-1]) is list:
             steps[-1].append((key, put.value, lease))
@@ -183,6 +187,7 @@ class Txn:
             self.deleted_keys.append(key)
         if prev_kv:
             self.value_reads += 1
+            self.answer_reads += 1
             self._add_read(key, range_end)
         steps.append(_new(Deletion, fields))
 
@@ -197,6 +202,7 @@ class Txn:
         self.deleted_ranges += nested.deleted_ranges
         self.leases += nested.leases
         self.value_reads += nested.value_reads
+        self.answer_reads += nested.answer_reads
         steps.append(nested)
 
 

@@ -41,10 +41,10 @@ Leases = Container[int] | None
 """The leases that commands may use; None for all."""
 
 
-def work_of(store: Store, parsed: Parsed, *, has_users: bool) -> float:
+def work_of(store: Store, parsed: Parsed, wanted: tuple[int, int] | None, *, has_users: bool) -> float:
     """Return the most work that the commands of an entry can be; infinite unless they are small work.
 
-    Decoded txns are added to `parsed`.
+    `wanted` is that of `Application.apply`. Decoded txns are added to `parsed`.
     """
     batch, puts, txns = parsed
     commands = batch.commands
@@ -54,12 +54,17 @@ def work_of(store: Store, parsed: Parsed, *, has_users: bool) -> float:
     if puts is not None:
         is_known = leases is None or all(map(leases.__contains__, filter(None, puts.leases)))
         return len(commands) if is_known else math.inf
-    if len(commands) >= MANY_COMMANDS:  # Checking them would take as long as applying them.
+    if len(commands) > WORK_MAX:
         return math.inf
+    is_wanted = wanted == (batch.origin, batch.incarnation)
+    others_count = 0
     work = 0.0
     # A slice avoids the IndexError that ends each loop over a repeated field.
     for position, command in enumerate(commands[:]):
         kind = _kind_of(command, "operation")
+        others_count += kind != "txn"  # Checking many of them would take as long as applying them.
+        if work > WORK_MAX or others_count >= MANY_COMMANDS:
+            return math.inf
         if kind == "put":
             work += _of_put(command.put, leases)
         elif kind == "txn":
@@ -67,7 +72,7 @@ def work_of(store: Store, parsed: Parsed, *, has_users: bool) -> float:
             if txn.count > TXN_OPERATIONS_MAX:
                 return math.inf
             txns[position] = txn
-            work += _of_txn(txn, leases)
+            work += _of_txn(txn, leases, is_answered=is_wanted or command.session != 0)
         elif store.is_committing and not _fits_into_commit(store, command, kind, is_first=not work):
             return math.inf
         else:
@@ -85,13 +90,14 @@ def _of_deletion(deletion: rpc_pb2.DeleteRangeRequest) -> float:
     return math.inf if deletion.range_end else READ if deletion.prev_kv else 1
 
 
-def _of_txn(txn: Txn, leases: Leases) -> float:
+def _of_txn(txn: Txn, leases: Leases, *, is_answered: bool) -> float:
     """Both branches count."""
     if txn.has_nested or txn.read_ranges or txn.deleted_ranges or txn.puts_key_above(KEY_BYTES_MAX):
         return math.inf
     if leases is not None and not all(map(leases.__contains__, txn.leases)):
         return math.inf
-    return 1 + txn.count + (READ - 1) * txn.value_reads
+    value_reads = txn.value_reads if is_answered else txn.value_reads - txn.answer_reads
+    return 1 + txn.count + (READ - 1) * value_reads
 
 
 def _fits_into_commit(store: Store, command: store_pb2.Command, kind: str | None, *, is_first: bool) -> bool:

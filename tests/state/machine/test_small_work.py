@@ -94,8 +94,10 @@ def committing(machine):
 
 
 def is_small(machine, *commands):
+    """Ask the member that answers. An advance of the clock has no answer."""
+    wanted = None if any(command.HasField("clock_advance") for command in commands) else US
     machine.lend()
-    return machine.apply_small([batch(machine.applied_index + 1, *commands)], None)[0] == 1
+    return machine.apply_small([batch(machine.applied_index + 1, *commands)], wanted)[0] == 1
 
 
 def fail_next_commit(patch, error):
@@ -384,3 +386,23 @@ def test_a_txn_is_decoded_once_where_it_is_applied(machine, monkeypatch, range_e
     machine.apply(entries[count:])
 
     assert (count, len(decoded)) == (0 if range_end else 1, 1)
+
+
+@pytest.mark.parametrize(
+    ("operation", "wanted", "session", "count"),
+    [
+        ({"request_put": {"key": b"old"}}, US, 0, 1),
+        ({"request_range": {"key": b"old"}}, None, 0, 1),
+        ({"request_range": {"key": b"old"}}, US, 0, 0),
+        ({"request_range": {"key": b"old"}}, None, 1, 0),
+        ({"request_put": {"key": b"old", "ignore_value": True}}, None, 0, 0),
+    ],
+)
+def test_many_txns_are_small_work_unless_this_member_reads_their_values(machine, operation, wanted, session, count):
+    commands = [Command(txn={"success": [operation]}, session=session)] * 2 * MANY_COMMANDS
+
+    machine.lend()
+    applied_count, _, _ = machine.apply_small([batch(machine.applied_index + 1, *commands)], wanted)
+    machine.take_back()
+
+    assert applied_count == count
