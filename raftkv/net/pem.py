@@ -14,13 +14,15 @@ from typing import Final
 _INVISIBLE: Final = re.compile(rb"\xef\xbb\xbf|\xff\xfe|\xfe\xff|\0")
 """Byte order marks, and the zero bytes of ASCII in UTF-16. Each part of a bundle can have its own encoding."""
 _NOT_ASCII: Final = re.compile(rb"[\x80-\xff]")
+_BLANKS: Final = b" \t\v\f?"
+"""A question mark stands for any character outside ASCII, such as a no-break space."""
 
 
 def clean_pem(content: bytes) -> bytes:
     """Return PEM in ASCII with LF line endings. Comments stay, so a block that is commented out remains unused."""
     text = _NOT_ASCII.sub(b"?", _INVISIBLE.sub(b"", content))
     text = text.replace(b"----------BEGIN ", b"-----\n-----BEGIN ")  # Joined files without a final newline.
-    text = b"".join(line.rstrip() + b"\n" for line in text.replace(b"\r\r\n", b"\n").splitlines())
+    text = b"".join(line.rstrip(_BLANKS) + b"\n" for line in text.replace(b"\r\r\n", b"\n").splitlines())
     return textwrap.dedent(text.decode()).encode()
 
 

@@ -28,6 +28,7 @@ EDITS = {
     "UTF-16 BE": lambda text: f"\ufeff{text}".encode("utf-16-be"),
     "CR": lambda text: text.replace("\n", "\r").encode(),
     "trailing spaces": lambda text: text.replace("\n", " \t\n").encode(),
+    "no-break spaces": lambda text: text.replace("\n", "\u00a0\n").encode(),
     "indented": lambda text: textwrap.indent(text, "    ").encode(),
     "no final newline": lambda text: text.rstrip().encode("utf-8-sig"),
 }
