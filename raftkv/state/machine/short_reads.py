@@ -27,8 +27,10 @@ READ_BYTES: Final = 1 << 20
 """When the responses have this total size, in bytes, the remaining requests must wait for the next step."""
 
 
-def read_each(requests: Sequence[T], read: Callable[[T], bytes]) -> list[bytes | RequestError]:
-    """Call `read` for one request after the other, and stop when the responses reach READ_BYTES."""
+def read_each(requests: Sequence[T], read: Callable[[T], bytes], *, long_bytes: int = 0) -> list[bytes | RequestError]:
+    """Call `read` for one request after the other, and stop when the responses reach READ_BYTES. A `LONG` one
+    counts as `long_bytes`, for the values that it might have read in vain.
+    """
     answers: list[bytes | RequestError] = []
     size = 0
     for request in requests:
@@ -38,7 +40,7 @@ def read_each(requests: Sequence[T], read: Callable[[T], bytes]) -> list[bytes |
             answers.append(as_result(error))
             continue
         answers.append(answer)
-        size += len(answer) or READ_BYTES // 4  # A long request might have read a large value in vain.
+        size += len(answer) or long_bytes
         if size >= READ_BYTES:
             break
     return answers
@@ -51,6 +53,8 @@ def read_gets(
     options for the same key share one read, because many clients often read the same key at the same time.
     """
     found: dict[bytes, bytes] = {}
+    counts = store.operation_counts
+    discarded_max = counts.discarded_bytes + READ_BYTES
     if len(requests) > RANGES_MAX:
         ranges = (place for place, one in enumerate(requests) if not isinstance(one, bytes) and one.range_end)
         requests = requests[: next(islice(ranges, RANGES_MAX, None), None)]
@@ -58,7 +62,7 @@ def read_gets(
     def read(request: Get) -> bytes:
         if not isinstance(request, bytes):
             judge.check_range(caller, request)
-            if request.range_end and store.disk_waits.must_stop():
+            if request.range_end and (counts.discarded_bytes >= discarded_max or store.disk_waits.must_stop()):
                 return LONG
             return read_short_range(store, request) or LONG
         answer = found.get(request)
@@ -66,7 +70,7 @@ def read_gets(
             judge.check_key(caller, request)
             answer = found[request] = read_key(store, request)
         else:
-            store.operation_counts.ranges += 1
+            counts.ranges += 1
         return answer
 
     return read_each(requests, read)

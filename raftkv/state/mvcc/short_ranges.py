@@ -121,15 +121,14 @@ def values_singly(store: Store, found: list[Found]) -> list[bytes] | None:
     read = store.value
     values = [read(found[0][1])]
     size = len(values[0])
-    if size * (len(found) - 1) > SHORT_BYTES:  # Neighbours tend to be alike, and giving up early wastes less.
-        return None
-    for start in range(1, len(found), COLD_RECORDS):
-        if store.disk_waits.must_stop():
-            return None
-        for _, packed in found[start : start + COLD_RECORDS]:
-            if size > SHORT_BYTES:
-                return None
+    if size * (len(found) - 1) <= SHORT_BYTES:  # Neighbours tend to be alike, and giving up early wastes less.
+        for number, (_, packed) in enumerate(found[1:]):
+            if size > SHORT_BYTES or (number % COLD_RECORDS == 0 and store.disk_waits.must_stop()):
+                break
             stored = read(packed)
             size += len(stored)
             values.append(stored)
-    return values
+    if len(values) == len(found):
+        return values
+    store.operation_counts.discarded_bytes += size
+    return None

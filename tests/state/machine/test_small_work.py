@@ -11,9 +11,11 @@ import pytest
 from raftkv.errors import DiskFullError
 from raftkv.pb import store_pb2
 from raftkv.pb.job_keys import JOBS
+from raftkv.pb.rpc_pb2 import RangeRequest
 from raftkv.pb.txns import Txn
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine.plain_puts import MANY_COMMANDS
+from raftkv.state.machine.short_reads import LONG
 from raftkv.state.machine.small_work import LEASE_KEYS_MAX, WORK_MAX
 from raftkv.state.machine.state_machine import SMALL_BYTES_MAX
 from raftkv.state.mvcc import lease_changes, store
@@ -406,3 +408,14 @@ def test_many_txns_are_small_work_unless_this_member_reads_their_values(machine,
     machine.take_back()
 
     assert applied_count == count
+
+
+@pytest.mark.parametrize(("key_count", "value_bytes", "read_count"), [(200, 1, 0), (3, 600_000, 2)])
+def test_long_ranges_delay_no_get_and_read_few_values_in_vain(machine, key_count, value_bytes, read_count):
+    apply(machine, *(put(b"k%d" % number, bytes(value_bytes)) for number in range(key_count)))
+
+    *ranges, got = machine.gets([RangeRequest(key=b"k", range_end=b"l")] * 20 + [b"old"])
+
+    assert ranges == [LONG] * 20
+    assert b"old" in got
+    assert machine.operation_counts.discarded_bytes // value_bytes == read_count
