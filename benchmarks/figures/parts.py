@@ -66,7 +66,7 @@ PARTS: Final = {
     "sustained": Part(
         100,
         "soak --against=etcd --operation=put --trial=flood",
-        "--minutes=0.4 --every=3 --compact-every=6 --flood-seconds=7 --wait-seconds=15",
+        "--minutes=1.2 --every=3 --compact-every=6 --flood-seconds=7 --wait-seconds=15",
         "--minutes=0.04 --every=0.5 --compact-every=1 --flood-seconds=1 --wait-seconds=1 --keys=1000",
     ),
     "workers": Part(20, "ordinary.workers --against=redis --repeats=1", "--seconds=1", "--seconds=0.1"),
