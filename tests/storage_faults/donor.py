@@ -16,7 +16,7 @@ import raftkv
 from raftkv.lab.cluster import LocalCluster
 from raftkv.state.machine import StateMachine, StoreLimits
 from tests.failover.load import nodes_agree
-from tests.storage_faults.small_serve import COMMAND
+from tests.small_limits import SEGMENTS, serve_command
 
 FLAGS = ("--snapshot-count", "60")
 MEMBER = "n2"
@@ -28,7 +28,9 @@ PUTS_A_TXN = 60
 
 def make_member(parent: Path, *, seed: int = 1) -> Path:
     """Create the data directory of a stopped member below `parent`."""
-    cluster = LocalCluster.create(parent / "cluster", proxy=False, command=COMMAND, flags=FLAGS, with_reaper=True)
+    cluster = LocalCluster.create(
+        parent / "cluster", proxy=False, command=serve_command(SEGMENTS), flags=FLAGS, with_reaper=True
+    )
     with cluster:
         cluster.up()
         fill(cluster, random.Random(seed))

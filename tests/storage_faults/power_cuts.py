@@ -25,7 +25,7 @@ from raftkv.lab.drill.traffic import Traffic
 from raftkv.lab.errors import LabError
 from tests.failover.load import load, write
 from tests.rigs.disks import DISK_BYTES, Disk, disks_at, missing_for_disks
-from tests.storage_faults import caching_serve
+from tests.storage_faults import start_caches
 
 NODES = 3
 VICTIMS = {"one": 1, "majority": 2, "all": 3}
@@ -78,7 +78,7 @@ def live(
     with_cache: bool = False,
 ) -> None:
     """Run one cluster with a cut of each of these kinds. `with_cache` lets its members renew start caches meanwhile."""
-    command, size = (caching_serve.COMMAND, caching_serve.DISK_BYTES) if with_cache else (SERVE, DISK_BYTES)
+    command, size = (start_caches.COMMAND, start_caches.DISK_BYTES) if with_cache else (SERVE, DISK_BYTES)
     cluster = LocalCluster.create(
         directory / "cluster", nodes=NODES, proxy=False, command=command, flags=FLAGS, with_reaper=True
     )
@@ -87,7 +87,7 @@ def live(
         disks = dict(zip(names, mounted, strict=True))
         cluster.up()
         if with_cache:
-            caching_serve.fill_until_cached(cluster)
+            start_caches.fill_until_cached(cluster)
         with load(cluster) as traffic:
             for kind in kinds:
                 write(traffic, rng.randint(*WRITES_BEFORE_CUT))
@@ -100,7 +100,7 @@ def live(
                     tell(summary, traffic)
         summary.acknowledged += traffic.counts.acknowledged
         summary.unknown += traffic.counts.unknown
-        summary.starts_with_cache += sum(cluster.log_path(name).read_text().count(caching_serve.USED) for name in names)
+        summary.starts_with_cache += sum(cluster.log_path(name).read_text().count(start_caches.USED) for name in names)
 
 
 def tell(summary: Summary, traffic: Traffic) -> None:

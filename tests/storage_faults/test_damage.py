@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.state.machine import StateMachine
-from tests.storage_faults import caching_serve
+from tests.storage_faults import start_caches
 from tests.storage_faults.damage import SCRATCH_PREFIX, Summary, run
 from tests.storage_faults.donor import make_member
 from tests.storage_faults.places import places_of
@@ -54,7 +54,7 @@ def test_the_undamaged_member_starts_from_its_cache(member: Path, caplog: pytest
 
     StateMachine.open(member / "state").close()
 
-    assert caching_serve.USED in caplog.text
+    assert start_caches.USED in caplog.text
 
 
 def test_damage_is_reported_with_the_file_or_changes_no_data(member: Path, scratch: Path) -> None:

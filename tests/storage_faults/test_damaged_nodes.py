@@ -15,10 +15,10 @@ import pytest
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.traffic import Traffic
 from tests.failover.load import nodes_agree, write
+from tests.small_limits import SEGMENTS, serve_command
 from tests.storage_faults.damage import Damage
 from tests.storage_faults.donor import FLAGS, MEMBER, copy_tree, fill
 from tests.storage_faults.places import Place, places_of
-from tests.storage_faults.small_serve import COMMAND
 from tests.storage_faults.support import has_ended, last_word
 from tests.support import wait_for
 
@@ -55,7 +55,11 @@ def is_ready_or_ended(cluster: LocalCluster) -> bool:
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
     cluster = LocalCluster.create(
-        tmp_path / "cluster", proxy=False, command=COMMAND, flags=(*FLAGS, "--auto-rebuild=false"), with_reaper=True
+        tmp_path / "cluster",
+        proxy=False,
+        command=serve_command(SEGMENTS),
+        flags=(*FLAGS, "--auto-rebuild=false"),
+        with_reaper=True,
     )
     with cluster:
         cluster.up()

@@ -20,10 +20,10 @@ from raftkv.storage import DataDir, Identity
 from raftkv.storage.set_aside import list_set_aside, set_aside
 from raftkv.transport.discovery import ask_for_roster, forward_change
 from tests.failover.load import nodes_agree, write
+from tests.small_limits import SEGMENTS, serve_command
 from tests.storage_faults import lost_disks
 from tests.storage_faults.donor import FLAGS, copy_tree, fill
 from tests.storage_faults.places import places_of
-from tests.storage_faults.small_serve import COMMAND
 from tests.storage_faults.support import last_word
 from tests.storage_faults.test_damaged_nodes import REFUSED, damage_of
 from tests.support import wait_for
@@ -33,7 +33,9 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
-    cluster = LocalCluster.create(tmp_path / "cluster", proxy=False, command=COMMAND, flags=FLAGS, with_reaper=True)
+    cluster = LocalCluster.create(
+        tmp_path / "cluster", proxy=False, command=serve_command(SEGMENTS), flags=FLAGS, with_reaper=True
+    )
     with cluster:
         cluster.up()
         yield cluster

@@ -12,9 +12,9 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.state.mvcc.start_cache import CACHE_FILE
 from tests.rigs.disks import disks_at, require_disks
 from tests.rigs.strace import require_strace
-from tests.storage_faults.caching_serve import COMMAND, DISK_BYTES, USED, fill_until_cached
 from tests.storage_faults.crash_points import fail_renewal
 from tests.storage_faults.power_cuts import Summary, live
+from tests.storage_faults.start_caches import COMMAND, DISK_BYTES, USED, fill_until_cached
 from tests.storage_faults.test_full_disks import fill, has_said
 from tests.support import wait_for
 
