@@ -77,19 +77,25 @@ class Site:
         shutil.copytree(directory.path / "root", self._certificates, dirs_exist_ok=True)  # For `cluster.tls`.
 
     def enable_users(self) -> None:
-        own_keys = auth_pb2.Permission(permType=auth_pb2.Permission.READWRITE, key=b"shop/", range_end=b"shop0")
         with self.caller() as caller:
-            for user in USERS:
-                caller.call(paths.USER_ADD, name=user, password=PASSWORD)
-                caller.call(paths.ROLE_ADD, name=user)
-                caller.call(paths.USER_GRANT_ROLE, user=user, role=user)
-            caller.call(paths.ROLE_GRANT_PERMISSION, name="shop", perm=own_keys)
-            caller.call(paths.AUTH_ENABLE)
+            for path, fields in user_requests():
+                caller.call(path, **fields)
 
     def caller(self, name: str | None = None) -> Caller:
         """Return a caller of any method as the user root, at any member or at this one."""
         endpoints = self.endpoints if name is None else [self.cluster.endpoint(name)]
         return Caller(endpoints, Timeouts(call_s=_CALL_S, dial_s=_CALL_S), tls=self.cluster.tls)
+
+
+def user_requests() -> Iterator[tuple[str, dict[str, object]]]:
+    """Yield the path and the fields of each call that is needed to create `USERS` and enable authentication."""
+    own_keys = auth_pb2.Permission(permType=auth_pb2.Permission.READWRITE, key=b"shop/", range_end=b"shop0")
+    for user in USERS:
+        yield paths.USER_ADD, {"name": user, "password": PASSWORD}
+        yield paths.ROLE_ADD, {"name": user}
+        yield paths.USER_GRANT_ROLE, {"user": user, "role": user}
+    yield paths.ROLE_GRANT_PERMISSION, {"name": "shop", "perm": own_keys}
+    yield paths.AUTH_ENABLE, {}
 
 
 def _puts(numbers: range) -> rpc_pb2.TxnRequest:
@@ -111,7 +117,12 @@ def _shipped_settings(command: Sequence[str]) -> list[str]:
 
 @contextmanager
 def production(
-    command: Sequence[str] = SERVE, *, history: int = 0, flags: Sequence[str] = (), parent: Path | None = None
+    command: Sequence[str] = SERVE,
+    *,
+    history: int = 0,
+    flags: Sequence[str] = (),
+    parent: Path | None = None,
+    proxy: bool = False,
 ) -> Iterator[Site]:
     """Run the installation until the block ends.
 
@@ -120,8 +131,9 @@ def production(
         history: number of changes below data/.
         flags: further flags of every member.
         parent: the directory for the data, by default that for temporary files.
+        proxy: whether the links between the members can be cut.
     """
-    with LocalCluster.temporary(proxy=False, tls=True, flags=flags, parent=parent) as cluster:
+    with LocalCluster.temporary(proxy=proxy, tls=True, flags=flags, parent=parent) as cluster:
         site = Site(cluster)
         site.create_certificates()
         wrapper = [sys.executable, "-IS", str(_NODE), str(cluster.directory / "certificates")]

@@ -23,6 +23,7 @@ without another election.
   which empties, copies and clones disks, and rolls the tie-breaker's record back.
 - `tier_four` runs the same nodes. It gives a minority lasting faults, and checks that the others serve in time.
 - `tier_five` checks that their keys and leases end on time, and `tier_six` that a hiccup causes no error.
+- `tier_seven` runs an application on the Python client, with users, locks, jobs and watches.
 
 `python -m tests.sim` runs any number of seeds, repeats one seed with a readable trace, and reduces a failing run to the
 faults that are needed for the failure. `known_bugs` contains patches that plant common bugs in the core and the node.

@@ -6,6 +6,7 @@
     python -m tests.sim --replay 438 --trace                # one seed, with a trace of all its events
     python -m tests.sim --replay 438 --shrink               # find the fewest faults with which it still fails
 
+Half of many seeds use the thresholds of `tests.small_limits`.
 Every failure prints the command that replays it. The summary is written to `tests/sim/results/`.
 """
 
@@ -29,12 +30,12 @@ from tests.sim.scenario import Result
 from tests.sim.schedule import Schedule
 from tests.sim.shrink import shrink
 from tests.sim.swarm import draw_tie_breaking
-from tests.sim.tiers import TIERS, Failure, run_seed
+from tests.sim.tiers import TIERS, Failure, run_seed, run_with_drawn_limits
 
 RESULTS = Path(__file__).parent / "results"
 PROGRESS_INTERVAL_S = 5.0
 FAILURES_SHOWN_MAX = 20
-SEEDS_PER_TASK = {1: 20, 2: 2, 3: 2, 4: 2, 5: 2, 6: 2}
+SEEDS_PER_TASK = {1: 20, 2: 2, 3: 2, 4: 2, 5: 2, 6: 2, 7: 1}
 TOTALS = ("events", "terms_led", "committed", "acknowledged", "reads", "changes", "installs", "takeovers")
 
 
@@ -46,7 +47,7 @@ def seeds_from(first: int, count: int, *, only_tie_breaker: bool) -> Sequence[in
 
 
 def run_seeds(tier: int, seeds: Sequence[int], jobs: int) -> Iterator[Result | Failure]:
-    run = partial(run_seed, tier)
+    run = partial(run_with_drawn_limits, tier)
     if jobs == 1:
         yield from map(run, seeds)
         return
@@ -139,7 +140,7 @@ def main() -> int:
         type=int,
         choices=sorted(TIERS),
         default=1,
-        help="1: bare cores; 2: whole nodes; 3: their infrastructure; 4: a sick minority; 5: TTLs; 6: hiccups",
+        help="1: cores; 2: nodes; 3: their infrastructure; 4: a sick minority; 5: TTLs; 6: hiccups; 7: an application",
     )
     parser.add_argument("--seeds", type=int, default=1000, help="how many (default: %(default)s)")
     parser.add_argument("--first", type=int, default=0, help="the first one (default: %(default)s)")
@@ -151,6 +152,7 @@ def main() -> int:
     parser.add_argument("--without", default="", metavar="KINDS", help="with --replay: faults that are left out, a,b,c")
     parser.add_argument("--faults", type=int, metavar="N", help="with --replay: only the first N faults")
     parser.add_argument("--skip", default="", metavar="NUMBERS", help="with --replay: faults left out by number, 1,2,3")
+    parser.add_argument("--small", action="store_true", help="with --replay: use the small thresholds")
     asked = parser.parse_args()
     if asked.replay is None:
         seeds = seeds_from(asked.first, asked.seeds, only_tie_breaker=asked.tie_breaker)
@@ -158,6 +160,7 @@ def main() -> int:
     schedule = Schedule(
         without=frozenset(filter(None, asked.without.split(","))),
         faults_max=asked.faults,
+        is_small=asked.small,
         skipped=frozenset(map(int, filter(None, asked.skip.split(",")))),
     )
     if asked.shrink:

@@ -18,6 +18,7 @@ covers it.
 from __future__ import annotations
 
 from tests.sim import (
+    bugs_application,
     bugs_elections,
     bugs_fitness,
     bugs_hiccups,
@@ -35,6 +36,7 @@ from tests.sim.planting import BUGS, KnownBug, planted
 __all__ = [
     "BUGS",
     "KnownBug",
+    "bugs_application",
     "bugs_elections",
     "bugs_fitness",
     "bugs_hiccups",

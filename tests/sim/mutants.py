@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import TextIO
 
 from tests.sim.known_bugs import BUGS, KnownBug, planted
-from tests.sim.tiers import Failure, run_seed
+from tests.sim.tiers import EVERYTHING, SMALL, Failure, run_seed
 
 SEEDS_MAX = 400
 NO_FIT = ("AttributeError", "TypeError", "NameError")
@@ -33,7 +33,7 @@ def hunt(known: KnownBug, *, seeds_max: int = SEEDS_MAX) -> Caught | None:
     started = time.monotonic()
     with planted(known):
         for count, seed in enumerate([known.seed, *range(seeds_max - 1)], start=1):
-            result = run_seed(known.tier, seed)
+            result = run_seed(known.tier, seed, schedule=SMALL if known.tier == 7 else EVERYTHING)
             if isinstance(result, Failure):
                 assert not any(kind in result.what for kind in NO_FIT), f"{known.name} fits no more: {result.where}"
                 return Caught(seed, result.name, count, time.monotonic() - started)

@@ -22,6 +22,8 @@ class Schedule:
     """Only this many faults take effect."""
     skipped: frozenset[int] = frozenset()
     """Faults that are left out, counted from 1."""
+    is_small: bool = False
+    """Whether the run uses `tests.small_limits`."""
 
     def allows(self, name: str, number: int) -> bool:
         """Whether this fault happens."""
@@ -40,4 +42,6 @@ class Schedule:
             parts.append(f"--faults {self.faults_max}")
         if self.skipped:
             parts.append(f"--skip {','.join(map(str, sorted(self.skipped)))}")
+        if self.is_small:
+            parts.append("--small")
         return " ".join(parts)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import random
 import traceback
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import dataclass
 
 from tests.sim.checkers import Violation
@@ -12,9 +14,11 @@ from tests.sim.schedule import Schedule
 from tests.sim.tier_five.run import Run as TimeRun
 from tests.sim.tier_four.run import Run as MinorityRun
 from tests.sim.tier_one.run import Run as CoreRun
+from tests.sim.tier_seven.run import Run as ApplicationRun
 from tests.sim.tier_six.run import Run as HiccupRun
 from tests.sim.tier_three.run import Run as InfrastructureRun
 from tests.sim.tier_two.run import Run as NodeRun
+from tests.small_limits import SIZES, small_limits
 
 TIERS: dict[int, Callable[..., Scenario | InfrastructureRun]] = {
     1: CoreRun,
@@ -23,8 +27,10 @@ TIERS: dict[int, Callable[..., Scenario | InfrastructureRun]] = {
     4: MinorityRun,
     5: TimeRun,
     6: HiccupRun,
+    7: ApplicationRun,
 }
 EVERYTHING = Schedule()
+SMALL = Schedule(is_small=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,13 +52,20 @@ class Failure:
         return " ".join(filter(None, parts))
 
 
+def run_with_drawn_limits(tier: int, seed: int) -> Result | Failure:
+    """Run a seed; half of them with the small thresholds, of which the cores of tier one have none."""
+    is_small = tier > 1 and random.Random(f"limits {seed}").random() < 0.5
+    return run_seed(tier, seed, schedule=Schedule(is_small=is_small))
+
+
 def run_seed(
     tier: int, seed: int, *, schedule: Schedule = EVERYTHING, trace: list[str] | None = None
 ) -> Result | Failure:
     """Run a seed. A failed run is returned as a value, so that it can come from another process."""
     run = TIERS[tier](seed, trace=trace, schedule=schedule)
     try:
-        return run.run()
+        with small_limits(SIZES) if schedule.is_small else nullcontext():
+            return run.run()
     except Exception as error:
         name = error.name if isinstance(error, Violation) else f"{type(error).__name__}: {str(error)[:60]}"
         what, where = f"{type(error).__name__}: {error}", traceback.format_exc()

@@ -34,7 +34,7 @@ from tests.sim.tier_two.loop import PROCESS
 from tests.sim.tier_two.ports import VirtualApplier, VirtualLog
 
 QUORUM_WAIT_S = 4.0
-LIMITS = StoreLimits(map_bytes=4 << 20)
+MAP_BYTES = 4 << 20
 LOG = WalOptions(segment_bytes=16384)
 
 Records = dict[tuple[str, int, int], TieBreakerRecord]
@@ -119,6 +119,7 @@ def _nothing(*_: Any) -> None:
 def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMachine], None]) -> Iterator[None]:
     """Let nodes run on the virtual loop. `looked_at` is called with the process after each job of its state machine."""
     rng = random.Random(network.world.rng.getrandbits(64))
+    limits = StoreLimits(map_bytes=MAP_BYTES)
     open_record = partial(_Record, network, records)
 
     def open_monitor(self: server.Server, *_: Any) -> None:
@@ -138,7 +139,7 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
             "_open_monitor": open_monitor,
             "_open_flight_record": lambda _, data_dir: FlightRecord(run=data_dir.incarnation, clock=network.time),
         },
-        StateMachine: {"open": staticmethod(partial(StateMachine.open, limits=LIMITS, clock=network.time))},
+        StateMachine: {"open": staticmethod(partial(StateMachine.open, limits=limits, clock=network.time))},
         DataDir: {"open": staticmethod(partial(DataDir.open, random_bytes=rng.randbytes))},
         time: {"monotonic": network.time, "time_ns": lambda: int((1e9 + network.time()) * 1e9)},
         ranges: {"monotonic": network.time},

@@ -1,0 +1,6 @@
+"""Tier seven of the simulator: an application on the real `raftkv.aio`, with the checks of `tests.application`.
+
+Each seed turns on some of its features. A third of the seeds have only maintenance and the hiccups of tier six, which
+must cause no error. In the others, members also crash and are cut off, and the application pauses and loses its
+connections. TLS, defragmentation and the start cache need threads or child processes, and are left to the nemesis.
+"""

@@ -1,0 +1,128 @@
+"""A run of tier seven."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import zlib
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+
+import raftkv.aio
+from tests.application.context import Context, Setting, call
+from tests.application.history import require
+from tests.application.running import compact, draw_features, run_application
+from tests.rigs.production import PASSWORD, user_requests
+from tests.sim.checkers import Violation
+from tests.sim.scenario import Result
+from tests.sim.tier_four.hardware import CLIENTS
+from tests.sim.tier_seven.fakes import NumberingNetwork, faked_client
+from tests.sim.tier_six import run as tier_six
+from tests.sim.tier_three.cluster import HEAL_S, POLL_INTERVAL_S, Layout
+from tests.sim.tier_three.host import Host
+from tests.sim.tier_three.network import HostProcess
+
+STOP_S = 10.0
+"""Docker kills a container that needs longer to stop."""
+FAULT_S = 5.0
+"""The longest fault. It outlasts the TTLs and timeouts of the application."""
+
+
+class Run(tier_six.Run):
+    network_type = NumberingNetwork
+    layouts = (*[Layout(3, 3)] * 6, Layout(2, 2, has_tie_breaker=True), Layout(5, 5))
+
+    def run(self) -> Result:
+        result = super().run()
+        history = self._application.history
+        fingerprint = zlib.crc32(repr([(one.key, one.item.mod_revision) for one in history.events(b"")]).encode())
+        return replace(result, fingerprint=fingerprint, committed=history.revision, reads=len(self._application.checks))
+
+    @contextmanager
+    def _faked(self) -> Iterator[None]:
+        with super()._faked(), faked_client(random.Random(f"client {self.seed}"), self._network.time):
+            yield
+
+    async def _script(self) -> None:
+        # With its own random numbers, a seed keeps its features and faults when the nodes' code changes.
+        rng = self._rng = random.Random(f"tier seven {self.seed}")
+        features, is_calm = draw_features(rng), self.seed % 3 == 0
+        snapshot_count = rng.choice((20, 10_000))
+        for host in self._cluster.hosts:
+            host.config = replace(host.config, snapshot_count=snapshot_count)
+        await self._start_with_default_timeouts()
+        setting = Setting(
+            seed=str(self.seed),
+            endpoints=[f"{host.address}:2379" for host in self._cluster.hosts],
+            credentials=lambda user: {"user": user, "password": PASSWORD} if "login" in features else {},
+            features=features,
+            is_calm=is_calm,
+            ttl_s=10 if is_calm else 3,
+            timeout_s=15.0 if is_calm else rng.choice((1.0, 3.0, 10.0)),
+        )
+        self._say(f"{'maintenance' if is_calm else 'faults'} with {', '.join(features)}")
+        self._process = HostProcess(CLIENTS)
+        self._application = await self._process.run(self._network.create_task, self._run_application(setting))
+
+    async def _run_application(self, setting: Setting) -> Context:
+        if "login" in setting.features:
+            async with raftkv.aio.connect(setting.endpoints) as kv:
+                for path, fields in user_requests():
+                    await call(kv, path, **fields)
+        operator = HostProcess(CLIENTS)  # It continues while the application is paused.
+        return await run_application(setting, lambda run: operator.run(self._network.create_task, self._disturb(run)))
+
+    async def _disturb(self, run: Context) -> None:
+        cluster, rng = self._cluster, self._rng
+        faults = [self.restart, self.restart, self.hiccup]
+        if not run.setting.is_calm:
+            faults += [self.crash, self.crash, self.crash_all, self.link_gap, self.pause_clients, self.lose_responses]
+        for fault in rng.choices(faults, k=3):
+            await asyncio.sleep(rng.uniform(0.5, 2.5))
+            if rng.random() < 0.4:
+                await self._strike("compact", lambda: self._process.run(self._network.create_task, compact(run)))
+            host = rng.choice((cluster.leader() or cluster.hosts[0], rng.choice(cluster.hosts)))
+            await self._strike(fault.__name__, partial(fault, host, rng.uniform(0.0, FAULT_S)))
+            await self._wait_until_whole()
+
+    async def _wait_until_whole(self) -> None:
+        end = self._network.time() + HEAL_S
+        while not self._cluster.is_whole():
+            require(self._network.time() < end, "the cluster heals", f"not within {HEAL_S} s")
+            await asyncio.sleep(POLL_INTERVAL_S)
+
+    async def restart(self, host: Host, _for_s: float) -> None:
+        try:
+            async with asyncio.timeout(STOP_S):
+                await host.stop()
+        except TimeoutError:
+            raise Violation("a planned stop ends in time", host.name) from None
+        host.start()
+
+    async def hiccup(self, _host: Host, _for_s: float) -> None:
+        await self._hiccup(self._rng)
+
+    async def crash(self, host: Host, for_s: float) -> None:
+        host.crash(is_silent=self._rng.random() < 0.5)
+        await asyncio.sleep(for_s)
+        host.start()
+
+    async def crash_all(self, _host: Host, for_s: float) -> None:
+        await asyncio.gather(*(self.crash(host, self._rng.uniform(0, for_s)) for host in self._cluster.hosts))
+
+    async def pause_clients(self, _host: Host, for_s: float) -> None:
+        self._process.is_paused = True
+        try:
+            await asyncio.sleep(for_s)
+        finally:
+            self._network.resume(self._process)
+
+    async def lose_responses(self, _host: Host, for_s: float) -> None:
+        """Break the application's connections while its writes wait for the disks."""
+        for _ in range(3):
+            await asyncio.gather(*(self.disk_stall(host, for_s / 8) for host in self._cluster.hosts))
+            for connection in list(self._process.sockets):
+                connection.close()
+            await asyncio.sleep(0.3)
