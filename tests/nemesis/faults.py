@@ -59,7 +59,12 @@ class Nemesis:
         return FAULTS[fault](self)
 
     def restore(self) -> None:
-        """Repair everything in random order: resume, heal and start nodes. Raises LabError if a node does not come
+        """Repair everything, and replace removed members."""
+        self.repair()
+        self.slots.make_whole()
+
+    def repair(self) -> None:
+        """Undo the faults in random order: resume, heal and start nodes. Raises LabError if a node does not come
         back.
         """
         self._release_disks()
@@ -73,7 +78,6 @@ class Nemesis:
         for step in steps:
             step()
         self.cluster.wait_ready([name for name in self.cluster.names if name not in self.slots.away])
-        self.slots.make_whole()
 
     def release(self) -> None:
         """Stop what this process does to the nodes. The cluster may stay broken."""
