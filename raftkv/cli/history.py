@@ -62,7 +62,11 @@ def history(settings: Settings, arguments: tuple[str, ...], prefix: bool) -> Non
 @click.option("--from", "archive", default="", metavar="ARCHIVE", help="Read a backup. REVISION can then be a time.")
 @key_file_option
 @click.option("--timeline", type=Integer(minimum=1), help="Timeline of the archive, if several contain the state.")
-@flag("--force", help="Accept the archive of another cluster, and a state that is minutes older than the time.")
+@flag(
+    "--force",
+    help="Make a deleted key permanent that had a lease. With --from, accept the archive of another cluster, and a "
+    "state that is minutes older than the time.",
+)
 @flag("--with-leases", help="Also put back keys whose lease is valid. Released locks are then held again.")
 @flag("--overwrite", help="Also put back the keys whose value has changed.")
 @click.option(
@@ -88,14 +92,15 @@ def revert(
     dry_run: bool,
     yes: bool,
 ) -> None:
-    """Restore the value that a key had at a revision. An existing key keeps its lease; a deleted one gets none.
+    """Restore the value that a key had at a revision. An existing key keeps its lease. A deleted one gets none,
+    so it needs --force if it had a lease or a TTL.
 
     With --prefix, the command shows the keys that it would put back, and asks for a confirmation. Keys that were
     created since the revision stay, and deleted keys that had a lease are skipped. The keys are written in many
     transactions, so repeat the command if it is interrupted.
     """
-    if (timeline or force) and not archive:
-        raise bad_arguments("--timeline and --force are allowed only with --from")
+    if (timeline or (force and prefix)) and not archive:
+        raise bad_arguments("--timeline, and --force with --prefix, are allowed only with --from")
     if until:
         from raftkv.cli.keys.undo import undo
 
@@ -131,10 +136,12 @@ def revert(
         put = rpc_pb2.PutRequest(key=key, value=found[0].value)
         kept = rpc_pb2.PutRequest(key=key, value=found[0].value, ignore_lease=True)
         exists = rpc_pb2.Compare(key=key, target=rpc_pb2.Compare.VERSION, result=rpc_pb2.Compare.GREATER, version=0)
-        success, failure = rpc_pb2.RequestOp(request_put=kept), rpc_pb2.RequestOp(request_put=put)
-        done = caller.call(paths.TXN, compare=[exists], success=[success], failure=[failure])
-    if found[0].lease and not done.succeeded:
-        click.echo("warning: the key had a lease, and is permanent now; if it was a lock, delete it again", err=True)
+        may_create = force or not found[0].lease
+        failure = [rpc_pb2.RequestOp(request_put=put)] if may_create else []
+        done = caller.call(paths.TXN, compare=[exists], success=[rpc_pb2.RequestOp(request_put=kept)], failure=failure)
+    if not (done.succeeded or may_create):
+        advice = "unless it is a lock, add --force to restore it as a permanent key"
+        raise Failure(f"{arguments[0]} had a lease or a TTL, and was not restored; {advice}")
     click.echo("OK")
 
 

@@ -178,13 +178,18 @@ def test_history_is_complete_on_an_etcd_that_reports_progress_early(versions):
 
 @pytest.mark.long
 @pytest.mark.parametrize("flags", [(), ("--ttl", "10m")])
-def test_revert_warns_if_a_key_becomes_permanent(call, flags):
+def test_revert_makes_a_key_permanent_only_with_force(call, flags):
     call("put", "login", "in", *flags)
     revision = str(revisions(call, "login")[-1][0])
     assert call("revert", "login", revision).err == b""
     call("del", "login")
 
-    assert (b"is permanent now" in call("revert", "login", revision).err) == bool(flags)
+    unasked = call("revert", "login", revision)
+
+    assert (unasked.code, b"add --force" in unasked.err) == ((1, True) if flags else (0, False))
+    assert call("get", "login").out == (b"" if flags else b"login\nin\n")
+    assert call("revert", "login", revision, "--force").out == b"OK\n"
+    assert call("get", "login", "--raw").out == b"in"
 
 
 @pytest.fixture
