@@ -26,6 +26,7 @@ from raftkv.pb.key_ranges import prefix_end
 
 if TYPE_CHECKING:
     from raftkv.cli.keys.stored import Stored
+    from raftkv.cli.keys.work import Recognizer
     from raftkv.client.values import KeyValue
 
 EXAMPLES = """
@@ -109,9 +110,11 @@ class _Output:
 
 def _export(settings: Settings, prefix: bytes, revision: int, output: _Output) -> tuple[int, Counter[str]]:
     from raftkv.cli.keys.stored import Stored
+    from raftkv.cli.keys.work import Recognizer
     from raftkv.client import calls
 
     counts = Counter[str]()
+    recognizer = Recognizer()
     with client_of(settings) as kv, Progress() as progress:
         stored, done = Stored(kv), 0
         request = calls.range_request(prefix=prefix, revision=revision)
@@ -119,7 +122,7 @@ def _export(settings: Settings, prefix: bytes, revision: int, output: _Output) -
         whole = kv.sender.runner.perform(calls.range_page(request), kv.sender.timeout)
         revision = revision or whole.revision
         for page in stored.pages(prefix, prefix_end(prefix), revision):
-            lines = list(_lines(page, stored, counts))
+            lines = list(_lines(page, stored, counts, os.fsencode(settings.namespace), recognizer))
             output.write("".join(lines).encode())
             counts["exported"] += len(lines)
             done += len(page)
@@ -129,7 +132,11 @@ def _export(settings: Settings, prefix: bytes, revision: int, output: _Output) -
     return revision, counts
 
 
-def _lines(page: Iterable[KeyValue], stored: Stored, left_out: Counter[str]) -> Iterator[str]:
+def _lines(
+    page: Iterable[KeyValue], stored: Stored, left_out: Counter[str], namespace: bytes, recognizer: Recognizer
+) -> Iterator[str]:
+    from raftkv.cli.keys.records import with_namespace
+
     for item in page:
         expiry = ""
         if item.lease:
@@ -140,4 +147,5 @@ def _lines(page: Iterable[KeyValue], stored: Stored, left_out: Counter[str]) -> 
                 left_out["expired"] += 1
                 continue
             expiry = f', "ttl": {max(1, remaining_s)}' + (', "evictable": true' * (item.lease in EVICTABLE_LEASES))
-        yield f"{{{json_field('key', item.key)}, {json_field('value', item.value)}{expiry}}}\n"
+        line = f"{{{json_field('key', item.key)}, {json_field('value', item.value)}{expiry}}}\n"
+        yield with_namespace(line, namespace) if namespace and recognizer.work_of(item.key, item.value) else line

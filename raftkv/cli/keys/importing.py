@@ -41,7 +41,7 @@ _NOT_IN_UNDO: Final = ("write_out", "hex", "debug", "password", "auth_jwt_token"
 
 @command("import", examples=EXAMPLES)
 @takes("FILE", "import command needs one argument: a file, a folder, or - for stdin")
-@click.option("--prefix", default="", help="Put this before each key. After a letter or digit, a / is added.")
+@click.option("--prefix", help="Put this before each key. After a letter or digit, a / is added.")
 @click.option("--strip-prefix", metavar="PREFIX", help="First remove this from each key. It gets a / like --prefix.")
 @click.option(
     "--format",
@@ -55,7 +55,7 @@ _NOT_IN_UNDO: Final = ("write_out", "hex", "debug", "password", "auth_jwt_token"
 def import_(
     settings: Settings,
     arguments: tuple[str, ...],
-    prefix: str,
+    prefix: str | None,
     strip_prefix: str | None,
     file_format: str | None,
     prune: bool,
@@ -79,15 +79,17 @@ def import_(
     from raftkv.cli.keys.writing import Writer
 
     is_json, counts, move = wants_json(settings), Counts(), Move()
-    if prune and not prefix and not settings.namespace:
-        raise bad_arguments("--prune needs a --prefix that is not empty, or a --namespace, below which it deletes keys")
-    folder = _folder_of(prefix)
+    if prune and not (settings.namespace if prefix is None else prefix):
+        raise bad_arguments("--prune needs a --prefix that is not empty; to prune a whole --namespace, omit --prefix")
+    folder = _folder_of(prefix or "")
     pruned = folder if prune else None
     with ExitStack() as stack:
         rows, changes = stack.enter_context(Spool[Row]()), stack.enter_context(Spool["Change"]())
         try:
             with Progress() as progress:
-                added = _read(arguments[0], file_format or "", folder, strip_prefix, rows, progress, prunes=prune)
+                added, origins = _read(
+                    arguments[0], file_format or "", folder, strip_prefix, rows, progress, prunes=prune
+                )
                 if prune and all(value is None for _, _, value, _ in rows):
                     advice = f"for that, use: {settings.program} del --prefix"
                     raise BadInput(0, f"there are no keys, so --prune would delete all; {advice}")
@@ -97,7 +99,8 @@ def import_(
                 changes.extend(writer.checked(changes_of(rows, added, Stored(kv), pruned, counts, move)))
                 progress.show("reading the history of queues and schedules" if move.lacking else "")
                 has_settings = counts.changed + counts.unchanged > move.unchanged_count
-                is_renamed = _folder_of(strip_prefix or "") not in (added, os.fsencode(settings.namespace) + added)
+                new_prefix = os.fsencode(settings.namespace) + added
+                is_renamed = any(origin + _folder_of(strip_prefix or "") != new_prefix for origin in origins)
                 with caller_of(settings) as caller:
                     work = move.chosen(
                         kv, caller, settings, is_forced=with_jobs, has_settings=has_settings, is_renamed=is_renamed
@@ -127,21 +130,22 @@ def _folder_of(prefix: str) -> bytes:
 
 def _read(
     name: str, file_format: str, prefix: bytes, strip: str | None, rows: Spool[Row], progress: Progress, *, prunes: bool
-) -> bytes:
-    """Fill `rows`, and return the prefix that their keys still need."""
+) -> tuple[bytes, set[bytes]]:
+    """Fill `rows`. Return the prefix that their keys still need, and the namespaces that their work came from."""
     from raftkv.cli.keys.sources import opened
 
     with opened(name, file_format, progress) as source:
         rows.extend(_stripped(source.rows, _folder_of(strip)) if strip else source.rows)
+    origins = source.namespaces or {b""}
     if not (rows and prefix and source.has_whole_keys and strip is None):
-        return prefix
+        return prefix, origins
     if all(key.startswith(prefix) for key in rows.bounds):
-        return b""
+        return b"", origins
     if prunes and any(row[0].startswith(prefix) for row in rows):
         key, line, *_ = next(row for row in rows if not row[0].startswith(prefix))
         fix = "to put the prefix before all keys, add --strip-prefix ''"
         raise BadInput(line, f"{shown(key[:200])} does not begin with {shown(prefix)}, but other keys do; {fix}")
-    return prefix
+    return prefix, origins
 
 
 def _stripped(rows: Iterable[Row], prefix: bytes) -> Iterator[Row]:

@@ -8,15 +8,14 @@ The store's keys and history tell these apart:
 | is empty, or the user has passed --with-jobs | all but the jobs that the history shows as finished |
 | has settings of the file | nothing. The history is not read, because it can be long |
 | shows in its history how the file's first job was created | what it has not had since then |
-| has its whole history, and has never had these queues | all, unless the keys get another prefix, or it has had this work under one |
+| has its whole history, and has never had these queues | all, unless the keys get another prefix or namespace |
 | any other | nothing |
 
 The third row continues an interrupted import beside workers: jobs are written in order, before the settings. In the store
 that the export came from, it writes nothing: all jobs of the file have existed there after the first one was created.
 Keys that exist are never overwritten.
 
-The store is always the whole one, also with --namespace. An export does not name its namespace, so only the history
-tells a copy between namespaces from a move to a new cluster.
+The store is always the whole one, also with --namespace.
 """
 
 from __future__ import annotations
@@ -70,14 +69,11 @@ class Move:
         self.doubtful_count = 0
         self._past = _Past()
         self._first: Work | None = None
-        self._schedule_values: set[bytes] = set()
 
-    def add(self, key: bytes, value: bytes, work: Work, *, exists: bool) -> None:
+    def add(self, key: bytes, work: Work, *, exists: bool) -> None:
         """Record a key of the file."""
         if work.queue and (self._first is None or work < self._first):
             self._first = work
-        if not work.queue:
-            self._schedule_values.add(value)
         if exists:
             self._past.present.add(work)
         else:
@@ -108,10 +104,7 @@ class Move:
         if is_empty or is_forced:
             chosen = possible
         elif past.arrived_at or (
-            not is_renamed
-            and not past.has_used_queues
-            and _has_whole_history(kv, min(self.lacking))
-            and not self._is_copy(settings)
+            not is_renamed and not past.has_used_queues and _has_whole_history(kv, min(self.lacking))
         ):
             for schedule in (work for work in possible if not work.queue):
                 self._read_schedule(caller, schedule)
@@ -162,22 +155,6 @@ class Move:
         if step.is_arrival and Work(queue, step.new) == self._first:
             past.arrived_at = step.revision
 
-    def _is_copy(self, settings: Settings) -> bool:
-        """Return whether the store has had the file's jobs under any prefix. Without jobs, the schedules decide.
-
-        Tenants have schedules of the same name, so those are recognized by their values.
-        """
-        job_names = {key.rpartition(b"/")[2] for key, work in self.lacking.items() if work.queue}
-        unseen = set(job_names or self._schedule_values)
-        with caller_of(replace(settings, namespace="")) as whole:
-            if _key_count(whole) is None:
-                return bool(settings.namespace)
-            for change in changes_of_range(whole, b"\0", b"\0"):
-                unseen.discard(change.key.rpartition(b"/")[2] if job_names else change.value)
-                if not unseen:
-                    return True
-        return False
-
     def _read_schedule(self, caller: Caller, schedule: Work) -> None:
         for change in changes_of_range(caller, schedule.name, schedule.name + b"\0"):
             self._past.deleted_at[schedule] = change.mod_revision
@@ -191,15 +168,10 @@ def _is_empty(settings: Settings, caller: Caller, readable_key: bytes) -> bool:
     if caller.call(paths.RANGE, key=readable_key).header.revision == 1:
         return True  # Nothing was ever written. A user with one prefix can see this, too.
     with caller_of(replace(settings, namespace="")) as whole:
-        return _key_count(whole) == 0
-
-
-def _key_count(caller: Caller) -> int | None:
-    """Return None unless the user may read all keys."""
-    try:
-        return int(caller.call(paths.RANGE, key=b"\0", range_end=b"\0", count_only=True).count)
-    except PermissionDenied:
-        return None
+        try:
+            return not whole.call(paths.RANGE, key=b"\0", range_end=b"\0", count_only=True).count
+        except PermissionDenied:
+            return False
 
 
 def _has_whole_history(kv: Client, readable_key: bytes) -> bool:

@@ -2,14 +2,20 @@
 
 {"key": "app/mode", "value": "green"}
 {"key": "app/logo", "value_base64": "iVBORw==", "ttl": 280}
+{"key": "namespace=shop/", "key": "mails/jobs/0123456789abcdef=7", "value": "hello"}
+
+The last form records the namespace of a job or schedule. Release 0.8 refuses a new field, and jq refuses a comment, but
+both take the last of two fields with one name.
 """
 
 from __future__ import annotations
 
 import json
+import re
 from base64 import b64decode
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
+from urllib.parse import quote, unquote_to_bytes
 
 from raftkv.cli.keys.documents import NULL, Bare, Node, Table, json_documents, value_of
 from raftkv.cli.keys.rows import BadInput, Row
@@ -20,12 +26,21 @@ INCOMPLETE: Final = "incomplete_export"
 FIELDS: Final = ("key", "key_base64", "value", "value_base64", "ttl", "evictable")
 _TRUE: Final = Bare("true", "true")
 _FALSE: Final = Bare("false", "false")
+_NAMESPACE: Final = re.compile(r'\{("key(?:_base64)?": )"namespace=([A-Za-z0-9_.~/%-]+)", \1')
 
 
-def rows_of_lines(lines: Iterable[str]) -> Iterator[Row]:
-    """Read JSON Lines."""
+def with_namespace(line: str, namespace: bytes) -> str:
+    """Record the namespace in a line that begins with its key."""
+    start, _, _ = line.partition(":")
+    return f'{start}: "namespace={quote(namespace)}", {line[1:]}'
+
+
+def rows_of_lines(lines: Iterable[str], namespaces: set[bytes]) -> Iterator[Row]:
+    """Read JSON Lines, and add the namespaces that they record to `namespaces`."""
     decode = json.JSONDecoder().raw_decode
     for number, line in enumerate(lines, 1):
+        if recorded := _NAMESPACE.match(line):
+            namespaces.add(unquote_to_bytes(recorded[2]))
         row: Row | None = None
         try:  # Most lines have only a key and a value as text, and perhaps a TTL. These need no tree.
             record, end = decode(line)

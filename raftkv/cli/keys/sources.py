@@ -11,7 +11,7 @@ import sys
 import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, TextIO
 
@@ -43,10 +43,14 @@ _PARSERS: Final = {"yaml": documents.yaml_document, "toml": documents.toml_docum
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """The rows of a file. `has_whole_keys` is True for the dump of a store, and False for names below a prefix."""
+    """The rows of a file. `has_whole_keys` is True for the dump of a store, and False for names below a prefix.
+
+    `namespaces` has those from which its jobs and schedules were exported. It is filled while the rows are read.
+    """
 
     rows: Iterable[Row]
     has_whole_keys: bool = False
+    namespaces: set[bytes] = field(default_factory=set)
 
 
 @contextmanager
@@ -83,7 +87,9 @@ def opened(name: str, file_format: str, progress: Progress) -> Iterator[Source]:
 def _source(file: TextIO, file_format: str, size: int, progress: Progress, *, is_forced: bool) -> Source:
     file.seek(0)
     if file_format == "jsonl":
-        return Source(records.rows_of_lines(_lines(file, size, progress)), has_whole_keys=True)
+        namespaces: set[bytes] = set()
+        rows = records.rows_of_lines(_lines(file, size, progress), namespaces)
+        return Source(rows, has_whole_keys=True, namespaces=namespaces)
     if size > BYTES_MAX[file_format]:
         limit = f"{BYTES_MAX[file_format] >> 20} MiB"
         raise BadInput(0, f"the file is too large; allowed: {limit} of {file_format}, or JSON Lines of any size")

@@ -354,15 +354,15 @@ def test_work_moves_into_a_namespace_of_a_new_cluster_but_is_not_copied_within_i
     exported, schedule = (call("--namespace", app, "export", prefix).out for prefix in ("", "bill"))
     new_store.put("other", "1")
 
-    assert b"left out" not in import_(exported, "--namespace", "prod/")
-    finish(new_store, "prod/mails", 2)
+    assert b"left out" not in import_(exported, "--namespace", app)
+    finish(new_store, f"{app}mails", 2)
     for flags in (["--namespace", "staging/"], ["--prefix", "test/"], []):
         assert import_(exported, *flags).startswith(b"1 created")
     assert import_(schedule, "--namespace", "timer/").startswith(b"0 created")
     assert b"left out" not in import_(exported, "--namespace", "staging/", "--with-jobs")
 
 
-def test_a_user_with_one_namespace_moves_jobs_to_an_unused_store_only(call, kv, app, raftkv, new_store):
+def test_a_user_with_one_namespace_moves_jobs_from_elsewhere_to_an_unused_store_only(call, kv, app, raftkv, new_store):
     kv.queue(app).put("a")
     exported, (endpoint,) = call("export").out, new_store.endpoints
     restrict(endpoint)
@@ -394,3 +394,47 @@ def test_a_prune_of_a_namespace_needs_no_prefix_and_can_be_undone(call, kv, app,
     assert content(kv).keys() ^ before.keys() == {f"{app}old".encode(), f"{app}new".encode()}
     raftkv(*undo_of(done))
     assert content(kv) == before
+
+
+def test_a_prune_of_a_namespace_refuses_an_empty_prefix(call, kv, app):
+    kv.put(f"{app}old", "1")
+
+    refused = call("--namespace", app, "import", "-", "--prefix", "", "--prune", stdin=b"new: 1")
+
+    assert b"--prune needs a --prefix that is not empty" in refused.err
+    assert content(kv) == {f"{app}old".encode(): b"1"}
+
+
+def test_a_user_moves_its_namespace_to_a_new_cluster_with_other_tenants(call, kv, raftkv, new_store):
+    kv.queue(f"{NAMESPACE}mails").put_many(["a", "b"])
+    exported, (endpoint,) = call("--namespace", NAMESPACE, "export").out, new_store.endpoints
+    without_record = "\n".join(json.dumps(json.loads(line)) for line in exported.splitlines()).encode()
+    new_store.put("other", "1")
+    restrict(endpoint)
+    command = "--endpoints", endpoint, "--user", f"{USER}:{PASSWORD.format(name=USER)}", "import", "-", "--namespace"
+
+    assert b"--with-jobs adds up to 2" in raftkv(*command, NAMESPACE, stdin=without_record).out
+    assert raftkv(*command, NAMESPACE, stdin=exported).out.startswith(b"2 created")
+    assert b"--with-jobs adds up to 2" in raftkv(*command, f"{NAMESPACE}staging/", stdin=exported).out
+
+
+def test_equal_schedules_of_tenants_all_move_to_a_new_cluster(call, kv, raftkv, new_store):
+    state = '{"at": "2026-01-01T00:00:00Z", "attempt": 1, "done": true, "token": 1}'
+    kv.put_many({"a/bill": state, "b/bill": state, 'ü"/bill': state, b"c/\xff": state})
+    command = "--endpoints", new_store.endpoints[0], "import", "-"
+
+    for tenant in ("a/", "b/"):
+        raftkv(*command, stdin=call("export", tenant).out)
+    for flag, tenant in (("--namespace", 'ü"/'), ("--prefix", "c/")):
+        raftkv(*command, flag, tenant, stdin=call("--namespace", tenant, "export").out)
+
+    assert content(new_store) == content(kv)
+
+
+def test_an_export_of_a_namespace_has_only_the_fields_that_older_releases_accept(call, kv, app):
+    fill(kv, app)
+
+    exported = call("--namespace", app, "export").out
+
+    expected = [{"key": item.name.removeprefix(app), "value": item.text} for item in kv.range(prefix=app)]
+    assert list(map(json.loads, exported.splitlines())) == expected
