@@ -135,7 +135,7 @@ def _export(settings: Settings, prefix: bytes, revision: int, output: _Output) -
 def _lines(
     page: Iterable[KeyValue], stored: Stored, left_out: Counter[str], namespace: bytes, recognizer: Recognizer
 ) -> Iterator[str]:
-    from raftkv.cli.keys.records import with_namespace
+    from raftkv.cli.keys.records import NAMESPACE
 
     for item in page:
         expiry = ""
@@ -147,5 +147,6 @@ def _lines(
                 left_out["expired"] += 1
                 continue
             expiry = f', "ttl": {max(1, remaining_s)}' + (', "evictable": true' * (item.lease in EVICTABLE_LEASES))
-        line = f"{{{json_field('key', item.key)}, {json_field('value', item.value)}{expiry}}}\n"
-        yield with_namespace(line, namespace) if namespace and recognizer.work_of(item.key, item.value) else line
+        is_work = namespace and recognizer.work_of(item.key, item.value)
+        origin = f", {json_field(NAMESPACE, namespace)}" if is_work else ""
+        yield f"{{{json_field('key', item.key)}, {json_field('value', item.value)}{expiry}{origin}}}\n"

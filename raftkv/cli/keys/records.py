@@ -2,20 +2,17 @@
 
 {"key": "app/mode", "value": "green"}
 {"key": "app/logo", "value_base64": "iVBORw==", "ttl": 280}
-{"key": "namespace=shop/", "key": "mails/jobs/0123456789abcdef=7", "value": "hello"}
+{"key": "mails/jobs/0123456789abcdef=7", "value": "hello", "from_namespace": "shop/"}
 
-The last form records the namespace of a job or schedule. Release 0.8 refuses a new field, and jq refuses a comment, but
-both take the last of two fields with one name.
+Only jobs and schedules name their namespace, so that release 0.8, which refuses this field, can import all settings.
 """
 
 from __future__ import annotations
 
 import json
-import re
 from base64 import b64decode
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
-from urllib.parse import quote, unquote_to_bytes
 
 from raftkv.cli.keys.documents import NULL, Bare, Node, Table, json_documents, value_of
 from raftkv.cli.keys.rows import BadInput, Row
@@ -23,24 +20,17 @@ from raftkv.cli.options import TTL_MAX_S
 
 INCOMPLETE: Final = "incomplete_export"
 """The only field of the last line of an export that has failed."""
+NAMESPACE: Final = "from_namespace"
+_NAMESPACE_FIELDS: Final = frozenset({NAMESPACE, f"{NAMESPACE}_base64"})
 FIELDS: Final = ("key", "key_base64", "value", "value_base64", "ttl", "evictable")
 _TRUE: Final = Bare("true", "true")
 _FALSE: Final = Bare("false", "false")
-_NAMESPACE: Final = re.compile(r'\{("key(?:_base64)?": )"namespace=([A-Za-z0-9_.~/%-]+)", \1')
-
-
-def with_namespace(line: str, namespace: bytes) -> str:
-    """Record the namespace in a line that begins with its key."""
-    start, _, _ = line.partition(":")
-    return f'{start}: "namespace={quote(namespace)}", {line[1:]}'
 
 
 def rows_of_lines(lines: Iterable[str], namespaces: set[bytes]) -> Iterator[Row]:
     """Read JSON Lines, and add the namespaces that they record to `namespaces`."""
     decode = json.JSONDecoder().raw_decode
     for number, line in enumerate(lines, 1):
-        if recorded := _NAMESPACE.match(line):
-            namespaces.add(unquote_to_bytes(recorded[2]))
         row: Row | None = None
         try:  # Most lines have only a key and a value as text, and perhaps a TTL. These need no tree.
             record, end = decode(line)
@@ -52,7 +42,7 @@ def rows_of_lines(lines: Iterable[str], namespaces: set[bytes]) -> Iterator[Row]
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
             row = None
         if row is None:
-            yield from (_row_of(node, number) for node in _nodes_of(line, number))
+            yield from (_row_of(node, number, namespaces) for node in _nodes_of(line, number))
         else:
             yield row
 
@@ -71,14 +61,14 @@ def is_record(node: Node) -> bool:
     if not isinstance(node, Table):
         return False
     names = {name.removesuffix("_base64") for name, _, _ in node.fields}
-    return names == {INCOMPLETE} or {"key", "value"} <= names <= set(FIELDS)
+    return names == {INCOMPLETE} or {"key", "value"} <= names <= {*FIELDS, NAMESPACE}
 
 
-def rows_of_dump(documents: list[Node]) -> Iterable[Row] | None:
+def rows_of_dump(documents: list[Node], namespaces: set[bytes]) -> Iterable[Row] | None:
     """Return the rows of JSON that lists whole keys, or None for one document with nested names."""
     root = documents[0]
     if len(documents) > 1 or is_record(root):
-        return [_row_of(node, 0) for node in documents]
+        return [_row_of(node, 0, namespaces) for node in documents]
     if isinstance(root, Table):
         fields = _fields(root, 1)
         header = fields.get("header")
@@ -88,16 +78,18 @@ def rows_of_dump(documents: list[Node]) -> Iterable[Row] | None:
         return None
     if root and isinstance(root[0], Table) and {"key", "flags"} <= _fields(root[0], 1).keys():
         return map(_row_of_consul, root)
-    return [_row_of(node, 0) for node in root] if not root or is_record(root[0]) else None
+    return [_row_of(node, 0, namespaces) for node in root] if not root or is_record(root[0]) else None
 
 
-def _row_of(node: Node, line: int) -> Row:
+def _row_of(node: Node, line: int, namespaces: set[bytes]) -> Row:
     line = line or _line_of(node)
     fields = _fields(node, line)
     if INCOMPLETE in fields:
         raise BadInput(line, "the export that wrote this file has failed here; export again")
-    if unknown := [name for name in fields if name not in FIELDS]:
+    if unknown := [name for name in fields if name not in FIELDS and name not in _NAMESPACE_FIELDS]:
         raise BadInput(line, f"the field {json.dumps(unknown[0])} is unknown; allowed: {', '.join(FIELDS)}")
+    if not _NAMESPACE_FIELDS.isdisjoint(fields):
+        namespaces.add(_text_or_base64(fields, NAMESPACE, line))
     key, value = (_text_or_base64(fields, name, line) for name in ("key", "value"))
     ttl, evictable = fields.get("ttl", NULL), fields.get("evictable", _FALSE)
     if evictable not in (_TRUE, _FALSE) or (evictable == _TRUE and ttl == NULL):

@@ -86,8 +86,8 @@ def opened(name: str, file_format: str, progress: Progress) -> Iterator[Source]:
 
 def _source(file: TextIO, file_format: str, size: int, progress: Progress, *, is_forced: bool) -> Source:
     file.seek(0)
+    namespaces: set[bytes] = set()
     if file_format == "jsonl":
-        namespaces: set[bytes] = set()
         rows = records.rows_of_lines(_lines(file, size, progress), namespaces)
         return Source(rows, has_whole_keys=True, namespaces=namespaces)
     if size > BYTES_MAX[file_format]:
@@ -105,8 +105,12 @@ def _source(file: TextIO, file_format: str, size: int, progress: Progress, *, is
     if not roots:
         return Source(())
     is_document = is_forced and len(roots) == 1 and records.is_record(roots[0])
-    dump = None if is_document else records.rows_of_dump(roots)
-    return Source(documents.rows_of(roots[0])) if dump is None else Source(dump, has_whole_keys=True)
+    dump = None if is_document else records.rows_of_dump(roots, namespaces)
+    return (
+        Source(documents.rows_of(roots[0]))
+        if dump is None
+        else Source(dump, has_whole_keys=True, namespaces=namespaces)
+    )
 
 
 def _likely_cause(text: str, line: int) -> str:

@@ -408,7 +408,7 @@ def test_a_prune_of_a_namespace_refuses_an_empty_prefix(call, kv, app):
 def test_a_user_moves_its_namespace_to_a_new_cluster_with_other_tenants(call, kv, raftkv, new_store):
     kv.queue(f"{NAMESPACE}mails").put_many(["a", "b"])
     exported, (endpoint,) = call("--namespace", NAMESPACE, "export").out, new_store.endpoints
-    without_record = "\n".join(json.dumps(json.loads(line)) for line in exported.splitlines()).encode()
+    without_record = exported.replace(f', "from_namespace": "{NAMESPACE}"'.encode(), b"")
     new_store.put("other", "1")
     restrict(endpoint)
     command = "--endpoints", endpoint, "--user", f"{USER}:{PASSWORD.format(name=USER)}", "import", "-", "--namespace"
@@ -431,10 +431,11 @@ def test_equal_schedules_of_tenants_all_move_to_a_new_cluster(call, kv, raftkv, 
     assert content(new_store) == content(kv)
 
 
-def test_an_export_of_a_namespace_has_only_the_fields_that_older_releases_accept(call, kv, app):
-    fill(kv, app)
+def test_an_export_names_the_namespace_of_jobs_but_not_of_settings(call, kv, app):
+    kv.queue(f"{app}mails").put("a")
+    kv.put(f"{app}mode", "blue")
 
-    exported = call("--namespace", app, "export").out
+    job, setting = map(json.loads, call("--namespace", app, "export").out.splitlines())
 
-    expected = [{"key": item.name.removeprefix(app), "value": item.text} for item in kv.range(prefix=app)]
-    assert list(map(json.loads, exported.splitlines())) == expected
+    assert job["from_namespace"] == app
+    assert setting == {"key": "mode", "value": "blue"}
