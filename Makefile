@@ -8,7 +8,7 @@ DEMO_STAMP := $(VENV)/.installed-demo
 WORKERS ?= 3
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled demo test test-long test-release test-all keep-times hunt coverage sim mutants check format bench figures series nemesis year proto lock reference docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
+.PHONY: help setup compiled demo test test-long test-release test-all keep-times hunt coverage sim mutants check format bench figures series nemesis nemesis-production reach year proto lock reference docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*?## ' $(MAKEFILE_LIST) | awk -F':.*?## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -59,7 +59,7 @@ coverage: compiled ## Show the lines that `make test` never runs, in any process
 SEEDS ?= 1000
 FIRST ?= 0
 TIER ?= 1
-sim: $(STAMP) ## Simulate SEEDS=1000 clusters from seed FIRST=0 on; TIER=1: Raft cores, TIER=2: whole nodes, TIER=3: lost and copied disks, TIER=4: a sick minority, TIER=5: TTLs, TIER=6: hiccups
+sim: $(STAMP) ## Simulate SEEDS=1000 clusters from seed FIRST=0 on; TIER=1: Raft cores, TIER=2: whole nodes, TIER=3: lost and copied disks, TIER=4: a sick minority, TIER=5: TTLs, TIER=6: hiccups, TIER=7: an application
 	@$(BIN)/python -m tests.sim --tier $(TIER) --seeds $(SEEDS) --first $(FIRST) --jobs $(WORKERS) $(ARGS)
 
 mutants: $(STAMP) ## Plant every known bug and show which seed of the simulator catches it
@@ -89,6 +89,12 @@ series: compiled ## Measure a release once, for the manual and for the compariso
 
 nemesis: $(STAMP) ## Break three real nodes at random and check the histories of clients: ROUNDS=20 SEED=1
 	$(BIN)/python -m tests.nemesis --rounds $(or $(ROUNDS),20) --seed $(or $(SEED),1) $(ARGS)
+
+nemesis-production: $(STAMP) ## Run an application on real nodes with TLS and users, through faults and maintenance: ROUNDS=10 SEED=1
+	$(BIN)/python -m tests.nemesis.production --rounds $(or $(ROUNDS),10) --seed $(or $(SEED),1) $(ARGS)
+
+reach: $(STAMP) ## Show the share of the statements that the simulator and the nemesis run together
+	@$(BIN)/python -m tests.reach $(ARGS)
 
 compat: $(STAMP) ## Run the test suites of etcd's clients, Django and limits on etcd and on three nodes (needs npm, micromamba)
 	@$(BIN)/python -m tests.compat $(ARGS)
