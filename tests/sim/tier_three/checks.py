@@ -62,7 +62,8 @@ class Checks:
         self._compare_with_leader(program, machine.revision)
 
     def _compare_with_leader(self, program: Program, revision: int) -> None:
-        if program.node is None:
+        # A leader follows nobody, although a stale name can connect it to its copy, which leads the same term.
+        if program.node is None or program.node.raft.role is RoleName.LEADER:
             return
         raft, own = program.node.raft, program.states[revision]
         leaders = [

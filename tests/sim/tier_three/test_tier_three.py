@@ -49,3 +49,7 @@ def test_members_with_the_real_data_continue_after_all_volumes_were_late(seed: i
 
 def test_a_member_that_knows_no_voters_yet_can_be_told_of_its_removal() -> None:
     assert not isinstance(run_seed(3, 1351), Failure)
+
+
+def test_a_leader_that_dials_its_own_copy_of_the_same_term_keeps_its_history() -> None:
+    assert not isinstance(run_seed(3, 20842), Failure)
