@@ -177,6 +177,7 @@ PARTS: Final = {
         "",
         "--callers=64 " + each("--mix", "half random-range random-txn"),
         has_columns=True,
+        shared=("mixes",),
     ),
     "steady": Part(_steady, "ordinary.steady --repeats=1", "--seconds=3", "--seconds=2", shared=("steady",)),
     "zones": Part(_steady, f"{ZONES}=20", "--seconds=3", "--seconds=2", shared=("zones",)),

@@ -47,7 +47,7 @@ BLOCKS: Final = {
     "worker-ratios": Block(("workers",), tables.worker_ratios, shows_commands=False),
     "sustained": Block(("sustained",), tables.sustained, tables.draw_sustained),
     "throughput": Block(("throughput",), tables.throughput),
-    "calls": Block(("calls",), tables.calls),
+    "mixes": Block(("mixes",), tables.mixes),
     "keys": Block(("keys",), tables.keys),
     "jobs": Block(("jobs",), tables.jobs),
     "many-workers": Block(("many-workers",), tables.many_workers),

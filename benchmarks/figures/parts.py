@@ -54,12 +54,12 @@ _HICCUPS: Final = each("--row", _SHOWN_HICCUPS)
 OTHER_HICCUPS: Final = " ".join(f"--row={name}" for name in hiccups.ROWS if name not in _SHOWN_HICCUPS.split())
 _FLEET_FAULTS: Final = each("--scenario", "history password rolling all-killed idle")
 _SMALL_FLEET: Final = "--clients=10 --history=1000"
-_CALLS: Final = each("--call", "range-100 compare-and-put txn-100-puts txn-read-only lease-renewal")
 
 PARTS: Final = {
     "fleet": Part(180, f"fleet {each('--column', 'raftkv release etcd')} --scenario=failover", "", _SMALL_FLEET),
     "outages": Part(55, f"failover --against=etcd --brief --load=idle {_FAULTS} --rounds=1", "", ""),
     "hiccups": Part(150, f"hiccups {each('--column', 'raftkv release etcd')}", _HICCUPS, "--row=move-leader"),
+    "mixes": Part(95, f"mixes {each('--column', 'raftkv release etcd')} --rounds=1", "--seconds=1", "--seconds=0.05"),
     "steady": Part(25, "ordinary.steady --against=etcd --repeats=1", "--seconds=3", "--seconds=0.5"),
     "zones": Part(30, f"{ZONES}=20 --against=etcd", "--seconds=3", "--seconds=0.5"),
     "near-zones": Part(20, f"{ZONES}=2 --against=etcd", "--seconds=3", "--seconds=0.5"),
@@ -80,12 +80,11 @@ PARTS: Final = {
         650, f"fleet {each('--column', 'raftkv release etcd')}", _FLEET_FAULTS, f"--scenario=idle {_SMALL_FLEET}"
     ),
     "throughput": Part(
-        70,
-        "throughput --against=etcd --operation=put --operation=get --generator=h2load --generator=client --repeats=1",
-        "--connections=100x10 --callers=1000 --seconds=2 --warm-up=0.5",
-        "--connections=1x1 --callers=2 --seconds=1 --warm-up=0.5",
+        45,
+        "throughput --against=etcd --operation=put --operation=get --generator=client --repeats=1",
+        "--callers=1000 --seconds=2 --warm-up=0.5",
+        "--callers=2 --seconds=1 --warm-up=0.5",
     ),
-    "calls": Part(30, f"calls --against=etcd {_CALLS} --repeats=1", "--seconds=2", "--seconds=0.5"),
     "jobs": Part(20, "job_queue --finished=0 --backlog=0 --repeats=1", "--seconds=2", "--seconds=0.2"),
     "many-workers": Part(
         40, f"job_queue {each('--many', 'backlog idle lock semaphore')}", "--seconds=2", "--seconds=0.5"
@@ -97,12 +96,10 @@ PARTS: Final = {
 DEFAULT_PARTS: Final = [name for name in PARTS if name not in ("lasting", "fleet", "fleet-faults")]
 """These fit into an hour."""
 PAIRED_PARTS: Final = ("outages", "steady", "zones", "sustained", "workers", "many-workers")
-"""In a series, the last release also runs these. The fleet and the hiccups have a column for it instead."""
+"""In a series, the last release also runs these. The fleet, hiccups and mixes have a column for it instead."""
 
 _PROGRAMS: Final = {
     "workers": "redis-server",
-    "throughput": "h2load",
-    "calls": "h2load",
     "mixes": "go",
     "outages": "strace",
     "fleet": "etcdctl",

@@ -14,6 +14,8 @@ from benchmarks.failover.minority_cluster import LASTING_FAULTS
 from benchmarks.harness import plots
 from benchmarks.harness.release import name_of
 from benchmarks.hiccups.rows import ROWS
+from benchmarks.mixes.report import FIGURES, mean_ratio
+from benchmarks.mixes.rig import MIXES
 from benchmarks.soak import report
 
 Json = Mapping[str, Any]
@@ -253,18 +255,26 @@ def draw_sustained(results: Json, path: Path) -> str:
 
 
 def throughput(results: Json) -> Rows:
-    rows = results["throughput"]["rows"]
+    rows = _where(results["throughput"]["rows"], generator="client")
     yield "calls per second", *SYSTEMS, "ratio"
-    for operation, generator, size in _distinct(rows, "operation", "generator", "size"):
-        same = _where(rows, operation=operation, generator=generator, size=size)
-        title = f"{operation}, " + (f"h2load {size}" if generator == "h2load" else f"{int(size):,} Python callers")
+    for operation, size in _distinct(rows, "operation", "size"):
+        same = _where(rows, operation=operation, size=size)
+        title = f"{operation}, {int(size):,} Python callers"
         yield title, *_with_ratio(*(max(row["per_s"]["median"] for row in _where(same, system=one)) for one in SYSTEMS))
 
 
-def calls(results: Json) -> Rows:
-    yield "calls per second", *SYSTEMS, "ratio"
-    for name, row in results["calls"]["rows"].items():
-        yield name, *_with_ratio(*(row[one] for one in SYSTEMS))
+def mixes(results: Json) -> Rows:
+    cells = results["mixes"]["cells"]
+    release = name_of(results["mixes"]["release"])
+    yield "operations per second", *SYSTEMS, "ratio", "ratio of p99", "ratio of CPU time", f"rate of {release}, to etcd"
+    for (callers,) in sorted(_distinct(cells, "callers"), reverse=True):
+        who = "1 caller" if callers == 1 else f"{callers} callers"
+        ours, old, theirs = (_where(cells, callers=callers, system=one) for one in ("raftkv", "release", "etcd"))
+        for our, earlier, their in zip(ours, old, theirs, strict=True):
+            rates = ("errors" if cell["errors"] else cell["per_s"] for cell in (our, their))
+            yield f"{who}: {MIXES[our['mix']]}", *rates, *map(our["ratios"].get, FIGURES), earlier["ratios"]["per_s"]
+        means = (mean_ratio(ours, name) for name in FIGURES)
+        yield f"**{who}: geometric mean, without the random mixes**", None, None, *means, mean_ratio(old, "per_s")
 
 
 def keys(results: Json) -> Rows:

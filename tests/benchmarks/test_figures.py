@@ -8,12 +8,14 @@ import pytest
 from benchmarks import compare
 from benchmarks.figures import __main__ as figures
 from benchmarks.figures import pages, parts, tables
+from benchmarks.mixes.report import cells_of
+from tests.benchmarks.test_mixes import turns
 
 SETTING = {
     "machine": {"cpu": "Abacus(R) Processor", "cores": 2, "python": "3.11.1"},
     "versions": {"raftkv": "0.5.0.post2026+gabc1234", "etcd": "3.5.30"},
 }
-ABOUT = SETTING | {"command": "python -m benchmarks.calls --against=etcd", "status": 0}
+ABOUT = SETTING | {"command": "python -m benchmarks.throughput --against=etcd", "status": 0}
 
 
 def written(directory, results, source=figures.ROOT):
@@ -51,7 +53,21 @@ def test_the_benchmark_of_a_part_accepts_its_arguments(command):
 
 
 def calls(*rates):
-    return {"calls": [ABOUT | {"rows": {"count": {"raftkv": rate, "etcd": 4000.0}}} for rate in rates]}
+    def row(system, rate):
+        return {"operation": "put", "generator": "client", "size": "9", "system": system, "per_s": {"median": rate}}
+
+    return {"throughput": [ABOUT | {"rows": [row("raftkv", rate), row("etcd", 4000.0)]} for rate in rates]}
+
+
+def test_the_table_of_mixes_has_ratios_to_etcd_and_no_rate_of_a_turn_with_errors(tmp_path):
+    cells = cells_of("get", 64, {"raftkv": turns(800), "release": turns(50), "etcd": turns(100)})
+    cells += cells_of("put", 64, {"raftkv": turns(200), "release": turns(50), "etcd": turns(100, error="late")})
+
+    _, page = written(tmp_path, {"mixes": [ABOUT | {"release": "abc", "cells": cells}]})
+
+    assert "| 64 callers: get | 800 | 100 | 8.00 | 1.00 | - | 0.50 |" in page
+    assert "| 64 callers: put | 200 | errors |" in page
+    assert "without the random mixes** | - | - | 4.00 | 1.00 | - | 0.50 |" in page
 
 
 def test_runs_replace_only_their_table_with_their_spread_commit_and_host(tmp_path):
