@@ -105,6 +105,7 @@ def test_the_client_imports_no_dependency_of_the_server_or_the_command() -> None
         "net.grpc_status",
         "net.lookup",
         "net.namespace",
+        "net.pem",
         "net.http2",
         "pb",
     }
