@@ -333,7 +333,7 @@ NO_NUMBERS: list[tuple[str, Callable[[Any], Any]]] = [
     ("by", lambda kv: kv.increment("k", "3")),
     ("member", lambda kv: kv.remove_member("n1")),
     ("member", lambda kv: kv.move_leader("n1", endpoint="127.0.0.1:1")),
-    ("ttl", lambda kv: kv.lease("3")),
+    ("ttl", lambda kv: kv.lease("three")),
     ("timeout", lambda kv: kv.range("k", timeout="3")),
     ("timeout", lambda kv: kv.follow("k", timeout="3")),
     ("timeout", lambda kv: kv.lock("k", timeout="3")),
