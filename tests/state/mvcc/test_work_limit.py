@@ -287,6 +287,6 @@ def test_the_short_way_for_a_comparison_and_a_put_changes_no_result(
         return found
 
     short = results("short")
-    monkeypatch.setattr(Allowance, "count_comparison", lambda *_, **__: False)
+    monkeypatch.setattr(Allowance, "is_near_limit", lambda _: True)
 
     assert short == results("general")
