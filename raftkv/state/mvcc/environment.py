@@ -321,7 +321,7 @@ class Environment:
         """Disk space that the data file takes. This is less than its length, because the file is sparse."""
         return (self.path / DATA_FILE).stat().st_blocks * 512
 
-    @property
+    @cached_property
     def page_bytes(self) -> int:
         return self._env.stat()["psize"]
 

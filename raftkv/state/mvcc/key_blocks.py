@@ -16,6 +16,7 @@ members, so the result of a log entry must not depend on them.
 
 from __future__ import annotations
 
+import sys
 from bisect import bisect_left, bisect_right, insort
 from typing import Final
 
@@ -70,6 +71,9 @@ class KeyBlocks:
     def __len__(self) -> int:
         return len(self._starts)
 
+    def begins_at(self, key: bytes) -> bool:
+        return key in self._blocks
+
     def clear(self) -> None:
         self._starts.clear()
         self._blocks.clear()
@@ -79,17 +83,21 @@ class KeyBlocks:
     # --- reads --------------------------------------------------------------------------------------------------------
 
     def count(
-        self, start: bytes, end: bytes | None, revision: int, *, only_empty: bool = False
+        self, start: bytes, end: bytes | None, revision: int, *, only_empty: bool = False, blocks_max: int = sys.maxsize
     ) -> tuple[int, bytes | None]:
         """Count the keys in adjacent blocks from `start` on. Counting stops at a key in no block, at a block in which a
-        key was created or deleted after `revision`, and with `only_empty` at the first block with a key.
+        key was created or deleted after `revision`, after `blocks_max` blocks, and with `only_empty` at the first block
+        with a key.
 
         Returns:
             The number of keys, and the key at which the count ended; None if the blocks extend to `end`.
         """
         total = 0
         find = self._blocks.get
-        while (block := find(start)) is not None and block.changed <= revision:
+        for _ in range(blocks_max):
+            block = find(start)
+            if block is None or block.changed > revision:
+                break
             if (block.count and only_empty) or (end is not None and (block.end is None or block.end > end)):
                 break
             total += block.count

@@ -76,6 +76,13 @@ class KeyOrder:
             gone = _GOES_ON
         return change
 
+    def might_have(self, start: bytes, end: bytes | None) -> bool:
+        """Return False if the first pieces show that no long key lies in a range. This takes one lookup."""
+        if not self._order.set_range(_ROOT + start[:PIECE_BYTES]):
+            return False
+        place = self._order.key()
+        return place.startswith(_ROOT) and (end is None or place[DIGEST_BYTES:] < end)
+
     def in_range(self, start: bytes, end: bytes | None) -> Iterator[bytes]:
         """Yield the long keys from `start` up to `end`, in order. Meanwhile, none may be added or removed."""
         order = self._order

@@ -37,7 +37,6 @@ from raftkv.state.mvcc.selection import (
     Found,
     Looked,
     Slice,
-    has_long_keys,
     select_slice,
     select_slices,
     select_whole,
@@ -45,6 +44,7 @@ from raftkv.state.mvcc.selection import (
 from raftkv.state.mvcc.short_ranges import (
     COLD_RECORDS,
     SHORT_KEYS,
+    response_from_blocks,
     select_short,
     short_response,
     values_singly,
@@ -86,11 +86,13 @@ def read_short_range(store: Store, request: RangeRequest) -> bytes | None:
     if _is_plain_get(request):
         store.operation_counts.ranges += 1
         return _get(store, request)
-    if request.range_end and has_long_keys(store):
-        return None  # Merely finding a long key can take 20 ms.
     keys = COLD_RECORDS if store.environment.index.file_pages_per_entry else SHORT_KEYS
-    whole = select_short(store, request, store.resolve(request.revision), keys)
-    parts = None if whole is None else short_response(store, request, whole, store.read_revision, values_singly)
+    revision = store.resolve(request.revision)
+    whole = select_short(store, request, revision, keys)
+    if whole is None:
+        parts = response_from_blocks(store, request, revision, keys)
+    else:
+        parts = short_response(store, request, whole, store.read_revision, values_singly)
     if parts is None:
         return None
     store.operation_counts.ranges += 1

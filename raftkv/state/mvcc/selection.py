@@ -111,16 +111,23 @@ def select_whole(store: Store, start: bytes, end: bytes | None, revision: int, k
     """Like `select_slice`, but return None unless the slice is the whole range."""
     store.begin()
     names, count = _short_keys(store, start, end, keys)
-    if len(names) == keys:
+    if len(names) == keys or _might_have_long_keys(store, start, end):
         return None
-    if has_long_keys(store) and store.long_keys is not None and any(store.long_keys.order.in_range(start, end)):
-        return None  # Long keys can be as large as values.
     return _visible(store, names, _latest_versions(store, names), revision, count)
 
 
-def has_long_keys(store: Store) -> bool:
+def select_first(store: Store, start: bytes, end: bytes | None, revision: int, keys: int) -> Slice | None:
+    """Like `select_slice`, but return None if the range might have long keys."""
     store.begin()
-    return store.long_keys is not None and store.long_keys.index.cursor.first()
+    if _might_have_long_keys(store, start, end):
+        return None
+    names, count = _short_keys(store, start, end, keys)
+    return _visible(store, names, _latest_versions(store, names), revision, count)
+
+
+def _might_have_long_keys(store: Store, start: bytes, end: bytes | None) -> bool:
+    """A long key can be as large as a value, and merely finding it can take 20 ms."""
+    return store.long_keys is not None and store.long_keys.order.might_have(start, end)
 
 
 def _visible(store: Store, keys: list[bytes], versions: list[bytes], revision: int, looked_at: int) -> Slice:

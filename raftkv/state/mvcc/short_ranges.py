@@ -1,6 +1,7 @@
 """Reads a range with any options in one step, unless it turns out to be long.
 
-Such a read needs no pin, and changes no cache. Like a get, it may therefore run on the event loop, during a commit, and
+A range is short if it has few keys, or if the blocks of earlier reads (`key_blocks`) leave few keys to read.
+Such a read needs no pin, and adds to no cache. Like a get, it may therefore run on the event loop, during a commit, and
 between two steps of a write. Whether a range is short can differ between members, but its response cannot.
 """
 
@@ -23,7 +24,7 @@ from raftkv.state.mvcc.range_options import (
     summary,
     without_values,
 )
-from raftkv.state.mvcc.selection import Found, Slice, select_whole
+from raftkv.state.mvcc.selection import Found, Slice, select_first, select_whole
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.validate import FROM_KEY
 
@@ -33,6 +34,8 @@ SHORT_QUEUE_KEYS: Final = 64
 """The same for a search by creation. A longer queue of a lock must get into the cache of `creation_order`."""
 SHORT_BYTES: Final = 64 << 10
 """A short range reads no further value after this size."""
+SHORT_BLOCKS: Final = 512
+"""A short range adds up at most this many blocks."""
 COLD_RECORDS: Final = 16
 """Number of records that are read from the data file before `DiskWaits` is asked again."""
 
@@ -82,6 +85,49 @@ def short_response(
     del found[limit:]
     encoded = _keys(found) if request.keys_only else read_values(store, found)
     return None if encoded is None else (kvs_fields(encoded), summary(present, count, more=more))
+
+
+def response_from_blocks(store: Store, request: RangeRequest, revision: int, keys: int) -> tuple[bytes, bytes] | None:
+    """Like `short_response`, for a range that was read before. It reads fewer than `keys` keys from its start."""
+    start, blocks = request.key, store.blocks
+    if not (blocks.begins_at(start) and request.range_end) or is_sorted(request) or filter_of(request):
+        return None
+    if request.limit >= keys:
+        return None  # Probably a page, whose blocks would be added up twice.
+    end = None if request.range_end == FROM_KEY else request.range_end
+    count, uncounted = blocks.count(start, end, revision, blocks_max=SHORT_BLOCKS)
+    if uncounted is not None:
+        return None
+    if request.count_only or not count:
+        return b"", summary(store.read_revision, count)
+    wanted = request.limit if 0 < request.limit < count else count
+    fields = _first_fields(store, request, end, revision, wanted, keys)
+    return None if fields is None else (fields, summary(store.read_revision, count, more=wanted < count))
+
+
+def _first_fields(
+    store: Store, request: RangeRequest, end: bytes | None, revision: int, wanted: int, keys: int
+) -> bytes | None:
+    """Return the first `wanted` keys of a range that has so many, serialized."""
+    _, start = store.blocks.count(request.key, end, revision, only_empty=True)
+    assert start is not None, f"no block from {request.key!r} on has a key"
+    cached, cached_count, _ = store.blocks.answer(
+        start, end, revision, keys_only=request.keys_only, keys_max=wanted, bytes_max=SHORT_BYTES
+    )
+    if len(cached) > SHORT_BYTES:
+        return None
+    if cached_count == wanted:
+        return cached
+    if wanted >= keys:
+        return None
+    first = select_first(store, start, end, revision, wanted)
+    if first is not None and len(first.keys) < wanted:  # Some of these keys are deleted.
+        first = select_first(store, start, end, revision, keys - 1)
+    if first is None or len(first.keys) < wanted:
+        return None
+    found = first.found[:wanted]
+    encoded = _keys(found) if request.keys_only else values_singly(store, found)
+    return None if encoded is None else kvs_fields(encoded)
 
 
 def _sort(store: Store, request: RangeRequest, found: list[Found], read_values: ReadValues) -> bool:

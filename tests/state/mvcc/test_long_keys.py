@@ -13,6 +13,7 @@ from raftkv.pb import store_pb2
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.state.mvcc.long_keys import PIECE_BYTES
+from raftkv.state.mvcc.reading import read_range_slices, read_short_range
 from raftkv.state.mvcc.selection import select_slices
 from raftkv.state.mvcc.store import Store
 from raftkv.version import LONG_KEYS
@@ -199,4 +200,23 @@ def test_long_keys_of_a_snapshot_survive_an_undone_transaction(tmp_path: Path) -
     store.abort()  # As when LMDB's map is full.
 
     assert store.latest(LONG) is not None
+    store.close()
+
+
+@pytest.mark.parametrize("limit", [0, 1])
+def test_a_long_key_makes_only_its_own_ranges_long(tmp_path, limit):
+    store = Store(tmp_path, map_bytes=1 << 26)
+    store.enable_long_keys()
+    for key in (b"a", LONG, b"z"):
+        store.put(key, b"", 0)
+        store.end_write()
+
+    def is_short(start, end):
+        request = rpc.RangeRequest(key=start, range_end=end, limit=limit)
+        list(read_range_slices(store, request))
+        return read_short_range(store, request) is not None
+
+    beside = [(b"a", b"long/"), (b"a", LONG[:PIECE_BYTES]), (b"m", b"\0")]
+    around = [(b"a", b"\0"), (LONG, LONG + b"\0"), (LONG[:PIECE_BYTES], b"zz"), (LONG[:520], b"zzz")]
+    assert [is_short(*one) for one in beside + around] == [True] * 3 + [False] * 4
     store.close()

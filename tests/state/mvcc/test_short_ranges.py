@@ -141,3 +141,41 @@ def test_the_event_loop_gives_a_range_up_after_waiting_for_the_disk(store, monke
     monkeypatch.setattr(store.disk_waits, "must_stop", lambda: True)
 
     assert read_short_range(store, ALL) is None
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_long_range_that_was_read_before_equals_the_model_in_one_step(store, seed):
+    model, short_count = Model(store, seed), 0
+    for _ in range(600):
+        request = model.request([1])
+        request.key, request.range_end = key(model.random.choice([0, 20])), model.random.choice([key(280), b"l"])
+
+        short = read_short_range(store, request)
+
+        response = short or b"".join(read_range_slices(store, request, slice_keys=40))
+        assert rpc.RangeResponse.FromString(response) == model.response(request), request
+        short_count += short is not None
+        if model.random.random() < 0.1:
+            model.write()
+    assert 50 < short_count < 550
+
+
+def test_the_head_of_a_queue_mostly_takes_one_step(store):
+    fill(store, [b"job"] * 1000)
+    head, long_count = rpc.RangeRequest(key=b"k", range_end=b"l", limit=1), 0
+    for number in range(1000):
+        short = read_short_range(store, head)
+        response = rpc.RangeResponse.FromString(short or b"".join(read_range_slices(store, head, slice_keys=10)))
+        assert ([one.key for one in response.kvs], response.count) == ([key(number)], 1000 - number)
+        long_count += short is None
+        apply_delete(store, rpc.DeleteRangeRequest(key=key(number)), wanted=False)
+
+    assert long_count < 100
+
+
+def test_cached_large_values_are_no_short_range(store):
+    fill(store, [bytes(SHORT_BYTES // 4)] * 9)
+    for _ in range(3):
+        b"".join(read_range_slices(store, ALL))
+
+    assert read_short_range(store, ALL) is None
