@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from raftkv.node import Node
 from raftkv.pb import paths
 from raftkv.pb.rpc_pb2 import RangeRequest, TxnRequest
+from raftkv.pb.txns import Txn
 from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.calls.ranges import READ_WEIGHT, RangeReading
 from raftkv.state.auth import THE_NODE
@@ -52,7 +53,7 @@ class OwnReads:
 class _UncountedReading(RangeReading):
     def __init__(self, machine: StateMachine, request: RangeRequest | TxnRequest) -> None:
         with _uncounted(machine):
-            super().__init__(machine, request, THE_NODE)
+            super().__init__(machine, Txn(request) if isinstance(request, TxnRequest) else request, THE_NODE)
 
     def read_on(self, _machine: StateMachine) -> None:
         with _uncounted(_machine):

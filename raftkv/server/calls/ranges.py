@@ -14,6 +14,7 @@ from raftkv.errors import BATCH_ANSWERS_TOO_LARGE, ResourceExhausted
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2
 from raftkv.pb.fast_parse import begins_with_header
+from raftkv.pb.txns import Txn
 from raftkv.server.calls.long_reads import Slot
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
@@ -47,7 +48,7 @@ class RangeReading:
     def __init__(
         self,
         machine: StateMachine,
-        request: rpc_pb2.RangeRequest | rpc_pb2.TxnRequest,
+        request: rpc_pb2.RangeRequest | Txn,
         caller: Caller,
         room: Allowance | None = None,
         *,
@@ -61,7 +62,7 @@ class RangeReading:
         self._rest: Iterator[bytes] | None = None
         if room is not None and room.is_spent:
             raise ResourceExhausted(BATCH_ANSWERS_TOO_LARGE)
-        if isinstance(request, rpc_pb2.TxnRequest):
+        if isinstance(request, Txn):
             self._rest = machine.txn_slices(request, caller, SLICE_KEYS)
         elif request.range_end:
             self._rest = machine.range_slices(request, caller, SLICE_KEYS, joined_bytes_max)

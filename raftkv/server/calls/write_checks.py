@@ -83,6 +83,11 @@ class WriteChecks:
                 support such a long key.
         """
         txn = validate.check_command(command, self.txn_ops_max)
+        self.check_sizes(command, txn)
+        return txn
+
+    def check_sizes(self, command: store_pb2.Command, txn: Txn | None) -> None:
+        """The rest of `validate`, for a command that is well-formed."""
         size = command.ByteSize()
         if size > self.request_bytes_max:
             raise InvalidArgument(REQUEST_TOO_LARGE)
@@ -90,7 +95,6 @@ class WriteChecks:
             is_long = len(command.put.key) > KEY_BYTES_MAX if txn is None else txn.puts_key_above(KEY_BYTES_MAX)
             if is_long:
                 raise Unavailable(LONG_KEYS_UNDECIDED.format(limit=KEY_BYTES_MAX), outcome=Outcome.NOT_APPLIED)
-        return txn
 
     def try_admit(self, command: store_pb2.Command) -> bool:
         """Admit a valid command and return True, or return False if it must wait.

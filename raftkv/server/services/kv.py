@@ -84,7 +84,7 @@ class KvService:
                 prepare=self._txn_command,
                 execute=submit_group,
                 read=StateMachine.read_txns,
-                read_long=lambda txn, context: read_long(txn.request, context),
+                read_long=read_long,
                 short_reads_max=SHORT_GETS_MAX // GROUPED_READS_MAX,
                 writes=True,
                 request_bytes_max=GROUPED_TXN_BYTES_MAX,
@@ -96,9 +96,7 @@ class KvService:
         weight = READ_WEIGHT if request.range_end else 1
         return await self._read(request, context, is_local=request.serializable, weight=weight)
 
-    async def _read(
-        self, request: rpc_pb2.RangeRequest | rpc_pb2.TxnRequest, context: Context, *, is_local: bool, weight: int
-    ) -> Any:
+    async def _read(self, request: rpc_pb2.RangeRequest | Txn, context: Context, *, is_local: bool, weight: int) -> Any:
         """Read a range, or all ranges of a txn, in several steps if they are long."""
         read, now = self._node.read_local if is_local else self._node.read, asyncio.get_running_loop().time
         began = now()
@@ -127,16 +125,20 @@ class KvService:
             return await self._write(command, context)
 
     async def txn(self, request: rpc_pb2.TxnRequest, context: Context) -> Any:
-        if Txn(request, GROUPED_WEIGHT_MAX).weight > GROUPED_WEIGHT_MAX:
+        txn = Txn(request, GROUPED_WEIGHT_MAX)
+        if txn.weight > GROUPED_WEIGHT_MAX:
             await self._pace.turn()
         try:
             command = store_pb2.Command(txn=request)
         except DecodeError:
             raise InvalidArgument(validate.NESTED_TOO_DEEPLY) from None
-        txn = self._limits.validate(command)
-        assert txn is not None, "a txn was not decoded"
+        if txn.count > GROUPED_WEIGHT_MAX:  # Decoding has stopped early.
+            txn = validate.check_txn(request, self._limits.txn_ops_max)
+        else:
+            validate.check_decoded(txn, self._limits.txn_ops_max)
+        self._limits.check_sizes(command, txn)
         if txn.is_readonly:
-            return await self._read(request, context, is_local=txn.is_serializable, weight=READ_WEIGHT)
+            return await self._read(txn, context, is_local=txn.is_serializable, weight=READ_WEIGHT)
         return await self._write(command, context, operations=txn.weight)
 
     async def compact(self, request: rpc_pb2.CompactionRequest, context: Context) -> Any:
@@ -179,6 +181,8 @@ class KvService:
 
     def _txn_command(self, request: rpc_pb2.TxnRequest) -> bytes | ReadRequest | None:
         """A txn that only reads needs no command. One that might take long joins no group."""
+        if OPERATION_WEIGHT * len(request.success) > GROUPED_WEIGHT_MAX:
+            return None
         txn = Txn(request, GROUPED_WEIGHT_MAX)
         unused_weight = OPERATION_WEIGHT * min(txn.lengths[1:])  # Only one branch runs.
         if txn.count > GROUPED_WEIGHT_MAX or txn.weight - unused_weight > GROUPED_WEIGHT_MAX:
@@ -188,8 +192,12 @@ class KvService:
             is_short = txn.value_reads <= GROUPED_READS_MAX and request.ByteSize() <= self._limits.request_bytes_max
             return ReadRequest(txn, txn.is_serializable, len(txn.read_ranges)) if is_short else None
         needs_admission = request.usesReserve or txn.puts_key_above(KEY_BYTES_MAX)
-        command = None if needs_admission else self._fast_command("txn", request.SerializeToString())
-        return command or self._admitted(self._valid_command(txn=request))
+        admitted = None if needs_admission else self._fast_command("txn", request.SerializeToString())
+        if admitted is not None:
+            return admitted
+        command = store_pb2.Command(txn=request)
+        self._limits.check_sizes(command, txn)
+        return self._admitted(command)
 
     def _fast_command(self, operation: str, request: bytes) -> bytes | None:
         """Admit a serialized request that is known to be valid, unless the store might refuse it."""

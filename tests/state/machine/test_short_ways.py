@@ -83,7 +83,7 @@ def test_short_ways_change_no_response_and_no_hash(tmp_path, monkeypatch, seed):
             with monkeypatch.context() as patch:
                 without_short_ways(patch)
                 (expected,) = general.apply([entry], wanted=US)
-                found = [general.range_bytes(rpc.RangeRequest(key=key)), b"".join(general.txn_slices(read))]
+                found = [general.range_bytes(rpc.RangeRequest(key=key)), b"".join(general.txn_slices(Txn(read)))]
 
             assert comparable(applied.answers) == comparable(expected.answers)
             assert rpc.RangeResponse.FromString(short.gets([key])[0]) == rpc.RangeResponse.FromString(found[0])

@@ -118,7 +118,8 @@ class Log:
     def read(self, user):
         request = rpc.TxnRequest(**self.txn(["range"]))
         caller = Caller(user, self.machine.records.users.revision)
-        return rpc.TxnResponse.FromString(b"".join(self.machine.txn_slices(request, caller)))
+        txn = validate.Txn(request) if hasattr(validate, "Txn") else request  # Release 0.8 has no decoded form.
+        return rpc.TxnResponse.FromString(b"".join(self.machine.txn_slices(txn, caller)))
 
     def step(self):
         user = self.rng.choice(USERS)
