@@ -104,7 +104,7 @@ async def _grant_and_revoke(run: Context) -> None:
         (paths.USER_DELETE, {"name": name}),
     ]
     async with run.connect(namespace=None, user=name, password=PASSWORD) as guest:
-        # A member without a quorum checks a login with its own users, which might lack the guest.
+        # A member that cannot tell whether others serve checks a login with its own users, which might lack the guest.
         with nullcontext() if run.setting.is_calm else suppress(InvalidArgument, Unauthenticated):
             await guest.require(SECRET)
             await _refused("a reader's put", guest.put(SECRET, ""))

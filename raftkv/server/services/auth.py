@@ -21,7 +21,9 @@ from raftkv.errors import (
     Code,
     FailedPrecondition,
     InvalidArgument,
+    Outcome,
     RequestError,
+    Unavailable,
 )
 from raftkv.node import Node
 from raftkv.pb import auth_pb2, rpc_pb2, store_pb2
@@ -123,6 +125,9 @@ class AuthService:
         timeout_s = context.timeout_s
         kept = NOBODYS if user is None else user.password
         if not await self._passwords.is_right(request.name, request.password, kept):
+            advice = self._node.serving.advice
+            if advice and not is_confirmed:  # The others might have a newer password.
+                raise Unavailable(f"{advice}, and it has no such user ID and password", outcome=Outcome.NOT_APPLIED)
             raise InvalidArgument(AUTH_FAILED)
         context = context.with_timeout(timeout_s)  # Do not discard a password check that has waited for its turn.
         if self._gate.jwt is not None:

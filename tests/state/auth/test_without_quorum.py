@@ -164,6 +164,27 @@ def test_a_member_that_was_cut_off_for_a_moment_accepts_a_new_token() -> None:
         there.close()
 
 
+@pytest.mark.long
+def test_a_cut_off_member_sends_a_new_password_to_the_others():
+    with LocalCluster.temporary(nodes=3) as cluster:
+        cluster.up()
+        here, there = (Side(cluster.endpoint(name)) for name in ("n1", "n3"))
+        here.switch_on()
+        wait_for(lambda: not isinstance(there.sign_in("root"), Failed))
+        cluster.partition("n1,n2|n3")
+        wait_for(lambda: read(there, "root", b"soup", serializable=False) == Failed("UNAVAILABLE", NO_LEADER))
+        assert not isinstance(here.auth("UserChangePassword", "root", name="root", password="new"), Failed)
+        endpoints = [cluster.endpoint(name) for name in ("n3", "n1")]
+
+        assert there.sign_in("root", "new").code == "UNAVAILABLE"
+        with raftkv.connect(endpoints, user="root", password="new") as kv:
+            assert kv.get("soup") is None
+        with pytest.raises(raftkv.InvalidArgument), raftkv.connect(endpoints, user="root", password="wrong") as kv:
+            kv.get("soup")
+        here.close()
+        there.close()
+
+
 class Quorum:
     """A fake that confirms reads or not."""
 
