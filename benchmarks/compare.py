@@ -85,7 +85,8 @@ def _steady(result: Json) -> Samples:
     for label, row in result["rows"].items():
         rate, _, system = label.partition(": ")
         if system == "raftkv":
-            yield from ((f"{rate} a second: {title}", row[name]) for name, title in STEADY.items())
+            names = list(STEADY) if int(rate) <= manual.LATENCY_RATE else ["cpu_percent"]
+            yield from ((f"{rate} a second: {STEADY[name]}", row[name]) for name in names)
 
 
 def _workers(result: Json) -> Samples:

@@ -13,8 +13,19 @@ from pathlib import Path
 import click
 
 from benchmarks.figures import pages
-from benchmarks.figures.parts import DEFAULT_PARTS, PAIRED_PARTS, PARTS, REPEATS, STOP_S, NoResult, check_host, run
+from benchmarks.figures.parts import (
+    DEFAULT_PARTS,
+    PAIRED_PARTS,
+    PARTS,
+    REPEATS,
+    STOP_S,
+    NoResult,
+    check_host,
+    order_of_runs,
+    run,
+)
 from benchmarks.figures.series import Series, current_series
+from benchmarks.figures.tables import Json
 from benchmarks.harness.runner import RESULTS, option, setting_of
 from benchmarks.harness.systems import note
 from raftkv.cli.options import FiniteRange
@@ -25,30 +36,32 @@ ROOT = Path(__file__).parents[2]
 def measure(
     names: Sequence[str], results: Path, limit_s: float, repeats: int, *, is_quick: bool, series: Series | None = None
 ) -> dict[str, str]:
-    """Run the parts one after the other, and save their runs. Returns the reason for each part that has failed."""
+    """Run the parts, and save their runs. Returns the reason for each part that has failed."""
     began, failures = time.monotonic(), {}
     check_host(names)
     setting = setting_of(["raftkv", "etcd"])
-    for number, name in enumerate(names):
-        part, path, runs = PARTS[name], results / f"{name}.json", []
-        for repeat in range(repeats):
-            command, used_s = part.command(is_quick=is_quick), time.monotonic() - began
-            left_s = repeats * sum(PARTS[later].seconds for later in names[number:]) - repeat * part.seconds
-            ahead = "" if is_quick else f", about {left_s} s to go"
-            note(f"=== {name} {repeat + 1}/{repeats}, after {used_s:.0f} s{ahead}: python -m {command}")
-            run_s = min(2 * part.seconds + 60, limit_s - used_s - STOP_S)
-            try:
-                if series is None:
-                    runs.append(setting | run(command, run_s))
-                else:
-                    runs.append(setting | series.run(command, repeat + 1, run_s, is_pair=name in PAIRED_PARTS))
-            except NoResult as error:
-                failures[name] = str(error)
-                note(f"=== {name} has failed: {error}")
-                continue
-            path.write_text(json.dumps(runs, indent=1) + "\n")
-            if runs[-1]["status"]:
-                failures[name] = f"exit status {runs[-1]['status']}, see {path}"
+    order = order_of_runs(names, repeats)
+    runs: dict[str, list[Json]] = {name: [] for name in names}
+    for position, (name, number) in enumerate(order):
+        part, path = PARTS[name], results / f"{name}.json"
+        command, used_s = part.command(is_quick=is_quick), time.monotonic() - began
+        left_s = sum(PARTS[later].seconds for later, _ in order[position:])
+        ahead = "" if is_quick else f", about {left_s} s to go"
+        note(f"=== {name} {number}/{repeats}, after {used_s:.0f} s{ahead}: python -m {command}")
+        run_s = min(2 * part.seconds + 60, limit_s - used_s - STOP_S)
+        try:
+            if series is None:
+                result = run(command, run_s)
+            else:
+                result = series.run(command, number, run_s, is_pair=name in PAIRED_PARTS)
+        except NoResult as error:
+            failures[name] = str(error)
+            note(f"=== {name} has failed: {error}")
+            continue
+        runs[name].append(setting | result)
+        path.write_text(json.dumps(runs[name], indent=1) + "\n")
+        if result["status"]:
+            failures[name] = f"exit status {result['status']}, see {path}"
     note(f"=== measured for {time.monotonic() - began:.0f} s; the results are in {results}")
     return failures
 
@@ -80,14 +93,14 @@ def main(
     results = RESULTS / ("figures-quick" if is_quick else "figures")
     results.mkdir(parents=True, exist_ok=True)
     repeats = repeats or (1 if is_quick else REPEATS)
-    names = names or (list(PARTS) if is_series else DEFAULT_PARTS)
+    names = names or (list(PARTS) if is_series or only_renders else DEFAULT_PARTS)
     minutes = minutes or (math.inf if is_series else 60)
     failures = {}
     if not only_renders:
         with current_series() if is_series else nullcontext() as series:
             failures = measure(names, results, 60 * minutes, repeats, is_quick=is_quick, series=series)
     if saved := pages.saved_results(results):
-        for page in pages.write(saved, ROOT, results if is_quick else ROOT):
+        for page in pages.write(saved, ROOT, results if is_quick else ROOT, names):
             note(f"wrote {page}")
     if failures:
         reasons = "".join(f"\n  {name}: {reason}" for name, reason in failures.items())

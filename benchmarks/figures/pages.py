@@ -5,14 +5,16 @@ from __future__ import annotations
 import json
 import re
 import textwrap
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from benchmarks.figures import tables
-from benchmarks.figures.parts import PARTS
+from benchmarks.figures.parts import DISTANCES, PARTS
 from benchmarks.figures.tables import Json
+from benchmarks.harness.release import name_of
 
 PAGES: Final = ("README.md", "docs/benchmarks.md")
 MARKED: Final = re.compile(r"^<!-- figures: (\S+) -->\n.*?^<!-- end -->$", re.MULTILINE | re.DOTALL)
@@ -28,7 +30,7 @@ class Block:
     """
 
     parts: tuple[str, ...]
-    rows: Callable[[Json], tables.Rows]
+    rows: Callable[[Json], tables.Rows] | None = None
     draw: Callable[[Json, Path], str] | None = None
     shows_commands: bool = True
 
@@ -37,12 +39,12 @@ BLOCKS: Final = {
     "fleet-summary": Block(("fleet",), tables.fleet_summary, shows_commands=False),
     "fleet": Block(("fleet",), tables.fleet),
     "fleet-faults": Block(("fleet-faults",), tables.fleet),
-    "summary": Block(("outages", "hiccups", "zones", "steady", "sustained"), tables.summary, shows_commands=False),
+    "mix-ratios": Block(("mixes",), draw=tables.draw_mixes, shows_commands=False),
     "outages": Block(("outages",), tables.outages, tables.draw_outages),
     "hiccups": Block(("hiccups",), tables.hiccups),
     "lasting": Block(("lasting",), tables.lasting),
-    "zones": Block(("near-zones", "zones"), tables.zones),
-    "steady": Block(("steady",), tables.steady),
+    "latency": Block(DISTANCES, tables.latency),
+    "cpu-time": Block(DISTANCES, tables.cpu_time, shows_commands=False),
     "workers": Block(("workers",), tables.workers),
     "worker-ratios": Block(("workers",), tables.worker_ratios, shows_commands=False),
     "sustained": Block(("sustained",), tables.sustained, tables.draw_sustained),
@@ -61,31 +63,37 @@ def saved_results(directory: Path) -> Json:
     return {name: runs for name, runs in saved.items() if isinstance(runs, list)}
 
 
-def write(results: Json, source: Path, target: Path) -> list[Path]:
-    """Write the pages below `source` to `target`, with new tables. A table without any result stays as it is."""
+def write(results: Json, source: Path, target: Path, parts: Collection[str] = PARTS) -> list[Path]:
+    """Write the pages below `source` to `target`, with new tables of `parts`. One without any result stays as it is."""
     (target / "docs").mkdir(exist_ok=True)
 
-    def replace(marked: re.Match[str]) -> str:
+    def replace(page: Path, marked: re.Match[str]) -> str:
         name = marked[1]
-        if not (own := {part: results[part] for part in BLOCKS[name].parts if part in results}):
+        own = {part: results[part] for part in BLOCKS[name].parts if part in results}
+        if own.keys().isdisjoint(parts):
             return marked[0]
-        return "\n\n".join([f"<!-- figures: {name} -->", *_paragraphs(name, own, target / "docs"), "<!-- end -->"])
+        paragraphs = _paragraphs(name, own, page, target / "docs" / f"{name}.svg")
+        return "\n\n".join([f"<!-- figures: {name} -->", *paragraphs, "<!-- end -->"])
 
     for page in PAGES:
-        (target / page).write_text(MARKED.sub(replace, (source / page).read_text()))
+        (target / page).write_text(MARKED.sub(partial(replace, target / page), (source / page).read_text()))
     return [target / page for page in PAGES]
 
 
-def _paragraphs(name: str, results: Json, charts: Path) -> Iterator[str]:
+def _paragraphs(name: str, results: Json, page: Path, chart: Path) -> Iterator[str]:
     block = BLOCKS[name]
-    heading, *rows = tables.merged(block.rows({part: run}) for part, runs in results.items() for run in runs)
-    first, *others = (f"| {' | '.join(row)} |" for row in (heading, *rows))
-    yield "\n".join([first, "|---|" + "---:|" * (len(heading) - 1), *others])
+    if block.rows is not None:
+        heading, *rows = tables.merged(block.rows({part: run}) for part, runs in results.items() for run in runs)
+        first, *others = (f"| {' | '.join(row)} |" for row in (heading, *rows))
+        yield "\n".join([first, "|---|" + "---:|" * (len(heading) - 1), *others])
     if block.draw is not None:
-        yield f"![{block.draw(results, charts / f'{name}.svg')}]({name}.svg)"
+        yield f"![{block.draw(results, chart)}]({chart.relative_to(page.parent)})"
     notes = list(dict.fromkeys(map(_setting, results.values())))
     notes += [f"The part `{part}` was not measured." for part in block.parts if part not in results]
     notes += [f"The part `{part}` failed a check." for part, runs in results.items() if any(r["status"] for r in runs)]
+    if block.shows_commands:
+        releases = (runs[0]["release"] for runs in results.values() if "--column=release" in runs[0]["command"])
+        notes += [f"At this commit, `--column=release` is {name_of(release)}." for release in releases]
     yield f"<sub>{' '.join(notes)}</sub>"
     if block.shows_commands:
         commands = (textwrap.wrap(runs[0]["command"], 110, break_on_hyphens=False) for runs in results.values())

@@ -46,7 +46,9 @@ def each(flag: str, values: str) -> str:
     return " ".join(f"{flag}={value}" for value in values.split())
 
 
-ZONES: Final = "ordinary.steady --rates=200 --repeats=1 --round-trip-ms"
+LATENCY_RATE: Final = 200
+"""Requests a second at which latencies count. 1,000 saturate two slow cores, so they would show waits for a core."""
+ZONES: Final = f"ordinary.steady --rates={LATENCY_RATE} --repeats=1 --round-trip-ms"
 _FAULTS: Final = each("--fault", "kill sigstop sigterm disk-stall cut-peers")
 _LASTING: Final = "narrow-link hanging-disk"
 _SHOWN_HICCUPS: Final = "pause-leader pause-two disk-follower disk-leader disk-all gap-all move-leader restart"
@@ -60,7 +62,9 @@ PARTS: Final = {
     "outages": Part(55, f"failover --against=etcd --brief --load=idle {_FAULTS} --rounds=1", "", ""),
     "hiccups": Part(150, f"hiccups {each('--column', 'raftkv release etcd')}", _HICCUPS, "--row=move-leader"),
     "mixes": Part(95, f"mixes {each('--column', 'raftkv release etcd')} --rounds=1", "--seconds=1", "--seconds=0.05"),
-    "steady": Part(25, "ordinary.steady --against=etcd --repeats=1", "--seconds=3", "--seconds=0.5"),
+    "steady": Part(
+        25, f"ordinary.steady --rates={LATENCY_RATE},1000 --against=etcd --repeats=1", "--seconds=3", "--seconds=0.5"
+    ),
     "zones": Part(30, f"{ZONES}=20 --against=etcd", "--seconds=3", "--seconds=0.5"),
     "near-zones": Part(20, f"{ZONES}=2 --against=etcd", "--seconds=3", "--seconds=0.5"),
     "sustained": Part(
@@ -97,6 +101,8 @@ DEFAULT_PARTS: Final = [name for name in PARTS if name not in ("lasting", "fleet
 """These fit into an hour."""
 PAIRED_PARTS: Final = ("outages", "steady", "zones", "sustained", "workers", "many-workers")
 """In a series, the last release also runs these. The fleet, hiccups and mixes have a column for it instead."""
+DISTANCES: Final = ("steady", "near-zones", "zones")
+"""These share their tables. They take turns, so that a drift of the host does not look like an effect of distance."""
 
 _PROGRAMS: Final = {
     "workers": "redis-server",
@@ -105,6 +111,13 @@ _PROGRAMS: Final = {
     "fleet": "etcdctl",
     "fleet-faults": "etcdctl",
 }
+
+
+def order_of_runs(names: Sequence[str], repeats: int) -> list[tuple[str, int]]:
+    """Return each run's part and number, which counts from 1."""
+    distances = tuple(name for name in DISTANCES if name in names)
+    groups = dict.fromkeys(distances if name in distances else (name,) for name in names)
+    return [(name, number) for group in groups for number in range(1, repeats + 1) for name in group]
 
 
 def check_host(names: Sequence[str]) -> None:

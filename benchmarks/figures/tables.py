@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from benchmarks.failover.faults import FAULTS
 from benchmarks.failover.minority_cluster import LASTING_FAULTS
+from benchmarks.figures.parts import LATENCY_RATE
 from benchmarks.harness import plots
 from benchmarks.harness.release import name_of
 from benchmarks.hiccups.rows import ROWS
@@ -24,13 +25,13 @@ Rows = Iterator[Sequence[Cell]]
 
 SYSTEMS: Final = ("raftkv", "etcd")
 _FAILED: Final = "round failed"
-STEADY: Final = {
+LATENCIES: Final = {
     "get_p50_ms": "get, p50 in ms",
     "get_p99_ms": "get, p99 in ms",
     "write_p50_ms": "compare-and-put, p50 in ms",
     "write_p99_ms": "compare-and-put, p99 in ms",
-    "cpu_percent": "members, % of a core",
 }
+STEADY: Final = LATENCIES | {"cpu_percent": "members, % of a core"}
 FLEET: Final = {
     "served_s": "served after, s",
     "real_served_s": "the slowest real client, s",
@@ -92,35 +93,6 @@ def _with_ratio(ours: float, theirs: float) -> tuple[Cell, ...]:
     return ours, theirs, ours / theirs if theirs else None
 
 
-def summary(results: Json) -> Rows:
-    def link(text: str, anchor: str) -> str:
-        return f"[{text}](docs/benchmarks.md#{anchor})"
-
-    yield "three members and their clients on one host", *SYSTEMS
-    if "outages" in results:
-        for fault, verb in (("kill", "is killed"), ("sigstop", "hangs")):
-            rows = [_where(results["outages"]["summary"], fault=fault, system=one)[0] for one in SYSTEMS]
-            title = f"{link('failover', 'outages')}: ms without a write after the leader {verb}"
-            yield title, *(map(_outage, rows))
-    if "hiccups" in results:
-        for kind, what in (("failed", "failed calls"), ("ended", "ended watches, leases and locks")):
-            columns = (_where(results["hiccups"]["cells"], system=one) for one in SYSTEMS)
-            title = f"{link('hiccups and maintenance', 'hiccups')}: {what} of etcd's clients"
-            yield title, *(_errors_of_etcd_clients(cells, kind) for cells in columns)
-        columns = (_where(results["hiccups"]["cells"], system=one) for one in SYSTEMS)
-        yield f"failed calls {link('in flight at a restarting member', 'hiccups')}", *map(_in_flight, columns)
-    if "zones" in results:
-        where = link(f"members {results['zones']['round_trip_ms']:g} ms apart", "across-zones")
-        yield from _at_highest_rate(results["zones"], where, "get_p50_ms", "write_p50_ms")
-    if "steady" in results:
-        where = link(f"{_rates(results['steady'])[-1]:,} requests a second", "a-moderate-rate")
-        yield from _at_highest_rate(results["steady"], where, "get_p50_ms", "write_p50_ms", "cpu_percent")
-    if "sustained" in results:
-        seconds = 60 * results["sustained"]["plan"]["minutes"]
-        title = f"puts per second, {link('sustained', 'sustained-load-and-floods')} for {seconds:g} s with compactions"
-        yield title, *map(results["sustained"]["medians"]["put"].get("per_s", {}).get, SYSTEMS)
-
-
 def _errors_of_etcd_clients(cells: Sequence[Json], kind: str) -> Cell:
     """Raftkv's client is left out, because it can repeat a write only with raftkv."""
     if any("failure" in cell for cell in cells):
@@ -130,11 +102,6 @@ def _errors_of_etcd_clients(cells: Sequence[Json], kind: str) -> Cell:
 
 def _in_flight(cells: Sequence[Json]) -> Cell:
     return sum(one.get("in_flight", 0) for one in cells)
-
-
-def _at_highest_rate(result: Json, where: str, *names: str) -> Rows:
-    for name in names:
-        yield f"{where}: {STEADY[name]}", *(result["rows"][f"{_rates(result)[-1]}: {one}"][name] for one in SYSTEMS)
 
 
 def _fleet_figure(result: Json, cell: Json, name: str) -> Cell:
@@ -191,6 +158,9 @@ def hiccups(results: Json) -> Rows:
     for (name,) in _distinct(cells, "row"):
         yield ROWS[name].title, *(next(map(counts, _where(column, row=name)), None) for column in columns)
     yield "**calls in flight at a stopping member**", *map(_in_flight, columns)
+    for kind, title in (("failed", "failed calls"), ("ended", "ended waiters")):
+        totals = (_errors_of_etcd_clients(column, kind) if column else None for column in columns)
+        yield f"**all cases: {title} of etcd's clients**", *totals
 
 
 def lasting(results: Json) -> Rows:
@@ -209,20 +179,20 @@ def _rates(result: Json) -> list[int]:
     return sorted({int(title.partition(":")[0]) for title in result["rows"]})
 
 
-def steady(results: Json) -> Rows:
-    rows, rates = results["steady"]["rows"], _rates(results["steady"])
-    yield "", *(title for rate in rates for title in (f"{rate:,} a second: raftkv", "etcd", "ratio"))
-    for name, title in STEADY.items():
-        yield (
-            title,
-            *(value for rate in rates for value in _with_ratio(*(rows[f"{rate}: {one}"][name] for one in SYSTEMS))),
-        )
-
-
-def zones(results: Json) -> Rows:
+def latency(results: Json) -> Rows:
     (result,) = results.values()
-    yield f"{_rates(result)[-1]:,} requests a second", *SYSTEMS
-    yield from _at_highest_rate(result, f"{result['round_trip_ms']:g} ms apart", *STEADY)
+    yield f"{LATENCY_RATE} requests a second", *SYSTEMS
+    for name, title in LATENCIES.items():
+        times_ms = (result["rows"][f"{LATENCY_RATE}: {one}"][name] for one in SYSTEMS)
+        yield f"{result['round_trip_ms']:g} ms apart: {title}", *times_ms
+
+
+def cpu_time(results: Json) -> Rows:
+    (result,) = results.values()
+    yield "three members together, % of a core", *SYSTEMS
+    for rate in _rates(result):
+        shares = (result["rows"][f"{rate}: {one}"]["cpu_percent"] for one in SYSTEMS)
+        yield f"{result['round_trip_ms']:g} ms apart: {rate:,} requests a second", *shares
 
 
 def workers(results: Json) -> Rows:
@@ -263,18 +233,34 @@ def throughput(results: Json) -> Rows:
         yield title, *_with_ratio(*(max(row["per_s"]["median"] for row in _where(same, system=one)) for one in SYSTEMS))
 
 
+def _callers(count: int) -> str:
+    return "1 caller" if count == 1 else f"{count} callers"
+
+
 def mixes(results: Json) -> Rows:
     cells = results["mixes"]["cells"]
     release = name_of(results["mixes"]["release"])
     yield "operations per second", *SYSTEMS, "ratio", "ratio of p99", "ratio of CPU time", f"rate of {release}, to etcd"
     for (callers,) in sorted(_distinct(cells, "callers"), reverse=True):
-        who = "1 caller" if callers == 1 else f"{callers} callers"
+        who = _callers(callers)
         ours, old, theirs = (_where(cells, callers=callers, system=one) for one in ("raftkv", "release", "etcd"))
         for our, earlier, their in zip(ours, old, theirs, strict=True):
             rates = ("errors" if cell["errors"] else cell["per_s"] for cell in (our, their))
             yield f"{who}: {MIXES[our['mix']]}", *rates, *map(our["ratios"].get, FIGURES), earlier["ratios"]["per_s"]
         means = (mean_ratio(ours, name) for name in FIGURES)
         yield f"**{who}: geometric mean, without the random mixes**", None, None, *means, mean_ratio(old, "per_s")
+
+
+def draw_mixes(results: Json, path: Path) -> str:
+    cells = [cell for result in results["mixes"] for cell in result["cells"] if cell["system"] in SYSTEMS]
+    ratios: dict[str, dict[str, list[float]]] = {}
+    for callers, mix in sorted(_distinct(cells, "callers", "mix"), reverse=True):
+        both = _where(cells, callers=callers, mix=mix)
+        runs = [cell["ratios"]["per_s"] for cell in _where(both, system="raftkv")]
+        has_failed = any(cell["errors"] for cell in both) or not all(runs)
+        ratios.setdefault(_callers(callers), {})[MIXES[mix]] = [] if has_failed else runs
+    plots.rate_ratios(ratios, path)
+    return "The rate of each mix of requests, divided by etcd's"
 
 
 def keys(results: Json) -> Rows:

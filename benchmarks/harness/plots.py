@@ -11,6 +11,7 @@ from typing import Any
 import matplotlib
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
+from matplotlib.patches import Patch
 
 COLOURS = {"raftkv": "#0f766e", "etcd": "#b45309"}
 SERIES = ("#0f766e", "#b45309", "#4338ca", "#9d174d", "#4d7c0f", "#475569")
@@ -83,7 +84,46 @@ def outages(rounds: Sequence[Mapping[str, Any]], titles: Mapping[str, str], path
     return save(figure, path)
 
 
+def rate_ratios(ratios: Mapping[str, Mapping[str, Sequence[float]]], path: Path) -> Path:
+    """Draw the runs of each panel and row, side by side. The first panel sorts the rows. One without runs has failed."""
+    first = next(iter(ratios.values()))
+    titles = sorted(first, key=lambda title: statistics.median(first[title] or [0]))
+    values = [value for rows in ratios.values() for runs in rows.values() for value in runs]
+    reach = 1.4 * max([2, *values, *(1 / value for value in values)])  # Leaves room for the labels.
+    figure = Figure(figsize=(8.0, 1.0 + 0.25 * len(titles)), layout="constrained")
+    (axes,) = figure.subplots(1, len(ratios), sharey=True, squeeze=False)
+    for axis, (heading, rows) in zip(axes, ratios.items(), strict=True):
+        for y, title in enumerate(titles):
+            _ratio_bar(axis, y, rows[title])
+        axis.axvline(1, color="black", linewidth=0.8)
+        axis.set(xscale="log", xlim=(1 / reach, reach), ylim=(-0.6, len(titles) - 0.4), title=heading)
+        axis.set_xticks([0.5, 1, 2], ["half", "equal", "twice"])
+        axis.set_yticks(range(len(titles)), titles)
+        axis.minorticks_off()
+        axis.tick_params(left=False)
+        axis.spines[["top", "right", "left"]].set_visible(False)
+    keys = [Patch(color=COLOURS[system], label=f"{system} is faster") for system in ("etcd", "raftkv")]
+    figure.legend(handles=keys, loc="outside lower right", ncols=2, frameon=False)
+    figure.suptitle("Operations per second: raftkv divided by etcd")
+    return save(figure, path)
+
+
+def _ratio_bar(axis: Axes, y: int, runs: Sequence[float]) -> None:
+    """Draw a bar from 1 to the median in the faster system's colour, and a line across the range."""
+    if not runs:
+        axis.text(1.04, y, "errors", va="center")
+        return
+    median = statistics.median(runs)
+    if median < 1:
+        colour, x, side = COLOURS["etcd"], min(runs) / 1.04, "right"
+    else:
+        colour, x, side = COLOURS["raftkv"], max(runs) * 1.04, "left"
+    axis.barh(y, median - 1, left=1, height=0.7, color=colour)
+    axis.hlines(y, min(runs), max(runs), color="black", linewidth=0.8)
+    axis.text(x, y, f"{median:.2f}", color=colour, ha=side, va="center", weight="bold")
+
+
 def save(figure: Figure, path: Path) -> Path:
-    """Write a figure as SVG, and return its path."""
-    figure.savefig(path, format="svg", metadata={"Date": None})
+    """Write a figure as SVG, and return its path. Its own background keeps it legible on a dark page."""
+    figure.savefig(path, format="svg", facecolor="white", metadata={"Date": None})
     return path

@@ -2,12 +2,15 @@
 
 import importlib
 import json
+import re
 
 import pytest
+from click.testing import CliRunner
 
 from benchmarks import compare
 from benchmarks.figures import __main__ as figures
 from benchmarks.figures import pages, parts, tables
+from benchmarks.harness.plots import COLOURS
 from benchmarks.mixes.report import cells_of
 from tests.benchmarks.test_mixes import turns
 
@@ -70,6 +73,88 @@ def test_the_table_of_mixes_has_ratios_to_etcd_and_no_rate_of_a_turn_with_errors
     assert "without the random mixes** | - | - | 4.00 | 1.00 | - | 0.50 |" in page
 
 
+def mixes(**rates):
+    cells = []
+    for mix, ours in rates.items():
+        cells += cells_of(mix, 64, {"raftkv": ours, "release": turns(10), "etcd": turns(100)})
+    return ABOUT | {"command": "mixes --column=release", "release": "abc", "cells": cells}
+
+
+def labels(directory):
+    """The attributes of each text in the chart of the mixes."""
+    chart = (directory / "docs/mix-ratios.svg").read_text()
+    return {text: attributes for attributes, text in re.findall(r"<text ([^>]*)>([^<]*)", chart)}
+
+
+def test_the_readmes_chart_shows_the_median_of_each_mix_in_the_colour_of_the_faster_system(tmp_path):
+    runs = [mixes(get=turns(get), put=turns(put)) for get, put in ((90, 50), (150, 130), (400, 60))]
+
+    readme, page = written(tmp_path, {"mixes": runs})
+
+    assert COLOURS["raftkv"] in labels(tmp_path)["1.50"]
+    assert COLOURS["etcd"] in labels(tmp_path)["0.60"]
+    assert "](docs/mix-ratios.svg)\n\n<sub>Median (min-max) of 3 runs: raftkv 0.5.0 at abc1234" in readme
+    assert "`--column=release` is raftkv at abc." in page
+
+
+@pytest.mark.parametrize("failed", [turns(150, error="late"), turns(0)], ids=["error", "no answer"])
+def test_the_chart_shows_no_ratio_for_a_mix_with_a_failed_run(tmp_path, failed):
+    written(tmp_path, {"mixes": [mixes(get=get) for get in (turns(150), turns(150), failed)]})
+
+    assert labels(tmp_path).keys() & {"errors", "1.50"} == {"errors"}
+
+
+def steady(round_trip_ms=0):
+    """Each figure is a tenth of its rate."""
+    rows = {f"{rate}: {one}": dict.fromkeys(tables.STEADY, rate / 10) for rate in (200, 1000) for one in tables.SYSTEMS}
+    return ABOUT | {"round_trip_ms": round_trip_ms, "rows": rows}
+
+
+def test_a_rate_that_can_saturate_the_host_counts_only_with_its_cpu_time(tmp_path):
+    _, page = written(tmp_path, {"steady": [steady()]})
+    compared = dict(compare.PARTS["steady"].read(steady()))
+
+    assert "| 0 ms apart: get, p50 in ms | 20 | 20 |" in page
+    assert re.findall(r"\| (.*) \| 100 \| 100 \|", page) == ["0 ms apart: 1,000 requests a second"]
+    assert compared["200 a second: get, p50 in ms"] == 20
+    assert [title for title in compared if title.startswith("1000")] == ["1000 a second: members, % of a core"]
+
+
+def test_a_table_names_its_missing_parts(tmp_path):
+    _, page = written(tmp_path, {"zones": [steady(20)]})
+
+    assert "`steady` was not measured" in page
+    assert "`zones` was not measured" not in page
+
+
+def test_only_the_parts_that_share_a_table_take_turns():
+    order = parts.order_of_runs(["jobs", "steady", "zones"], 2)
+
+    assert order == [("jobs", 1), ("jobs", 2), ("steady", 1), ("zones", 1), ("steady", 2), ("zones", 2)]
+
+
+def blocks(root):
+    return {marked[1]: marked[0] for page in pages.PAGES for marked in pages.MARKED.finditer((root / page).read_text())}
+
+
+@pytest.mark.parametrize(
+    ("words", "changed"),
+    [("mixes steady zones near-zones", {"mixes", "mix-ratios", "latency", "cpu-time"}), ("--render", {"throughput"})],
+)
+def test_saved_results_of_other_parts_are_written_only_on_request(tmp_path, monkeypatch, words, changed):
+    (results := tmp_path / "figures-quick").mkdir()
+    (results / "throughput.json").write_text(json.dumps(calls(1.0)["throughput"]))
+    result = json.loads(json.dumps(steady() | mixes(get=turns(150)), default=str))
+    monkeypatch.setattr(figures, "RESULTS", tmp_path)
+    monkeypatch.setattr(figures, "run", lambda *_: result)
+    monkeypatch.setattr(figures, "setting_of", lambda _: SETTING)
+    monkeypatch.setattr(figures, "check_host", lambda _: None)
+    monkeypatch.setattr(figures.signal, "signal", lambda *_: None)
+
+    assert CliRunner().invoke(figures.main, f"--quick {words}", catch_exceptions=False).exit_code == 0
+    assert {name for name, _ in blocks(results).items() - blocks(figures.ROOT).items()} == changed
+
+
 def test_runs_replace_only_their_table_with_their_spread_commit_and_host(tmp_path):
     first = written(tmp_path, calls(1000.0, 1000.0, 1000.0))
 
@@ -110,18 +195,17 @@ def test_the_headline_shows_a_fleet_that_was_not_served_within_the_limit(tmp_pat
 
 
 @pytest.mark.long
-def test_the_summary_counts_only_etcds_clients_and_names_missing_parts(tmp_path):
+def test_the_totals_of_the_hiccups_count_only_etcds_clients(tmp_path):
     errors = {"failed": {"go put, all: no": 2, "asyncio put, all: no": 1}, "ended": {}}
     cells = [
         {"row": "restart", "system": "raftkv", "failure": "exit status 1"},
         {"row": "restart", "system": "etcd", "failed": 3, "ended": 0, "errors": errors},
     ]
 
-    readme, page = written(tmp_path, {"hiccups": [ABOUT | {"release": "abc", "cells": cells}]})
+    _, page = written(tmp_path, {"hiccups": [ABOUT | {"release": "abc", "cells": cells}]})
 
     assert "| rolling restart | round failed | - | 3 / 0 |" in page
-    assert "failed calls of etcd's clients | round failed | 2 |" in readme
-    assert "`steady` was not measured" in readme
+    assert "failed calls of etcd's clients** | round failed | - | 2 |" in page
 
 
 @pytest.mark.long

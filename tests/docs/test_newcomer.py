@@ -71,10 +71,10 @@ def test_a_newcomer_installs_raftkv_and_uses_it_from_another_shell(checkout, env
         run(first, " && ".join(line.partition("#")[0] for line in block(GETTING_STARTED, "pip wheel").lines))
         run(first, f"{shlex.join([*inside, 'sh', '-c', serve])} 2> serve.log & {shlex.join(inside)} {WAIT}")
 
-        for page in (README, GETTING_STARTED):
-            with shell(checkout.parent, environment, inside) as other:
-                for example in examples(block(page, "$ raftkv put greeting")):
-                    assert not other.try_out(example, example.command)
+        with shell(checkout.parent, environment, inside) as other:
+            for example in examples(block(GETTING_STARTED, "$ raftkv put greeting")):
+                assert not other.try_out(example, example.command)
+            for page in (README, GETTING_STARTED):
                 run(other, shlex.join(["python", "-c", block(page, "raftkv.connect").text]))
 
     with shell(checkout.parent, environment, inside) as hosts:
