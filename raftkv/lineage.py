@@ -11,7 +11,8 @@ term. The *lineage* of a log lists its terms with their marks, and is kept when 
     n4   │ term 1, mark 95be ──│                                   a cluster that was created a second time
 
 Members exchange a `Claim`, which describes their log. `conflict` decides whether two members may exchange entries, and
-`contains_writes` decides whether a member may replace its data by that of another member.
+`contains_writes` decides whether a member may replace its data by that of another member. Claims travel apart
+from heartbeats, so they slow down neither requests nor failovers.
 
 Releases before 0.4 write no marks and keep no lineage, so a part of a lineage can be unknown. An unknown part is
 neither a conflict nor a proof.

@@ -9,6 +9,9 @@ prefix, and a server sees ordinary requests. An RPC or a command that is not lis
 
 A namespace behaves like a whole store, so it has no empty key: the stored key `shop/` is outside it. Revisions, lease
 IDs, members and snapshots are not translated.
+
+Translating in the channel covers every route, and costs a client without a namespace nothing. One with a namespace
+parses each message twice.
 """
 
 from __future__ import annotations

@@ -10,6 +10,8 @@
         0 ┼───┬───────┴─────  for this node's own backlog: 0 from `OWN_BACKLOG_MAX_S` on
            target
 
+Raft waits for a quorum to store an entry, but for no member to apply it. Without pacing, the backlog has no limit.
+
 Each member tells the others its backlog, and the lowest limit counts. The limit is for the whole cluster, so a node uses
 its recent share of it. Without a backlog above the target there is no limit, and nothing is sent.
 
@@ -18,7 +20,8 @@ reports a backlog in its name. A broken member cannot slow the cluster for
 long: it reports no backlog while it applies nothing, or if its backlog has not shrunk although the others have slowed
 down. It is then *left behind*, and accepts only as many entries as fit into `LEFT_BEHIND_BYTES_MAX`.
 
-A minority that is much slower than this node, or that keeps restarting, gets no help at all (`stragglers`).
+A minority that is much slower than this node, or that keeps restarting, gets no help at all (`stragglers`). Waiting for
+it can cost half of the full rate.
 
 Pacing only delays proposals. It changes neither the log nor any result, so it cannot affect safety.
 """

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import subprocess
 import sys
 import threading
 from collections.abc import Callable
@@ -59,6 +60,19 @@ def try_out(page: Page, prepare: Callable[[Ground], None] = lambda _: None) -> N
 @pytest.mark.parametrize("page", [page for page in pages() if page != PRODUCTION], ids=lambda page: page.name)
 def test_the_examples_of_a_page_run_and_print_what_it_shows(page: Page) -> None:
     try_out(page)
+
+
+def test_the_tests_that_the_page_of_jobs_shows_pass_under_pytest(tmp_path):
+    tests = [block.text for block in Page(ROOT / "docs/jobs.md").blocks if "def test_" in block.text]
+    (tmp_path / "test_worker.py").write_text("\n".join(tests))
+    (tmp_path / "conftest.py").write_text('pytest_plugins = ["raftkv.testing.fixtures"]')
+
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S, check=False
+    )
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert f"{len(tests)} passed" in done.stdout
 
 
 def written(directory: Path, *blocks: tuple[str, str]) -> Page:

@@ -4,6 +4,9 @@
 
 Only writes in batches count. Reads gain little at the leader, and stay spread over the members. The search runs beside
 the calls, and its failures reach no caller.
+
+Among three voters, a follower could instead commit by itself, because it forms a quorum with the leader. That halves
+its writes' latency on long links, but makes gets ten times slower if the followers have slow disks.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 After a failover, all clients of a member arrive together. One turn would serve all whose sockets are readable, and the
 same event loop must send Raft's heartbeats.
+
+A limit on open handshakes would not do, because silent connections could then keep clients out.
 """
 
 from __future__ import annotations
