@@ -88,6 +88,7 @@ ALLOWED_ALWAYS: dict[str, set[str]] = {
     "net.http2": set(),
 }
 ROOMS_OF_THE_LAB: dict[str, set[str]] = {
+    "bench": set(),
     "cluster": set(),
     "linearizability": set(),
     "drill": {"cluster", "linearizability"},

@@ -19,6 +19,7 @@ from raftkv.net.endpoints import SECURE, parse_endpoints
 if TYPE_CHECKING:
     from raftkv.client import AsyncClient, Client
     from raftkv.client.transport.login import Login
+    from raftkv.lab.bench.target import Target
     from raftkv.net.caller import Caller
     from raftkv.net.client_tls import ClientTls
     from raftkv.net.namespace import Namespace
@@ -80,6 +81,19 @@ def async_client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> 
         tls=tls,
         login=login_of_settings(settings),
         namespace=namespace_of_settings(settings),
+    )
+
+
+def target_of(settings: Settings) -> Target:
+    """Return the cluster for a command that measures it."""
+    from raftkv.lab.bench.target import Target
+
+    return Target(
+        addresses_of(settings),
+        settings.command_timeout,
+        tls_of_settings(settings),
+        login_of_settings(settings),
+        namespace_of_settings(settings),
     )
 
 

@@ -54,6 +54,7 @@ COMMANDS = {
     "data": Lazy("data", "data", "Show the data of a stopped member, set it aside, or put it back."),
     "defrag": Lazy("etcdctl.maintenance", "defrag", "Defragment databases: return free pages to the file system."),
     "alarm": Lazy("etcdctl.maintenance", "alarm", "List and clear alarms."),
+    "bench": Lazy("bench", "bench", "Measure the rate and latency of a running cluster, also of etcd."),
     "check": Lazy("etcdctl.check", "check", "Test the performance of the cluster."),
     "downgrade": Lazy(
         "etcdctl.downgrade",
@@ -87,13 +88,14 @@ SECTIONS = {
     "Commands to use the store": "put get del ls export import txn watch history revert lease lock locks elect queue",
     "Commands to operate a cluster": "doctor member cluster-size tie-breaker move-leader backup snapshot data compaction "
     "defrag alarm auth user role cert migrate make-mirror downgrade",
-    "Commands to look inside": "top why endpoint check drill",
+    "Commands to look inside": "top why endpoint bench check drill",
 }
 
 # Optional packages, and the extra of raftkv that installs each of them. Some commands import an optional package only
 # while they run.
 EXTRA_BY_MODULE = {
     "google": "cli",
+    "ddsketch": "cli",
     "dotenv": "cli",
     "rich": "cli",
     "tomlkit": "cli",

@@ -11,6 +11,7 @@ from raftkv.cli.options import given
 FOLLOWING: Final = (
     *("put", "get", "del", "ls", "txn", "watch", "history", "revert", "export", "import"),
     *("lock", "locks", "elect", "queue", "lease grant", "lease keep-alive", "lease timetolive", "lease revoke"),
+    *("bench", "check perf"),
 )
 """The commands and groups that work in a namespace. All others refuse the flag, so a new one cannot ignore it."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import signal
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -42,6 +42,28 @@ def interruptible(numbers: Sequence[int] = SIGNALS) -> Iterator[None]:
 
     with handled_by(interrupt, numbers):
         yield
+
+
+@contextmanager
+def stopping_gracefully(stop: Callable[[], object]) -> Iterator[None]:
+    """Call `stop` at the first signal that would end this process, let the block finish, and raise KeyboardInterrupt.
+    Another signal after `AGAIN_S` ends the process at once.
+    """
+    first_at = math.inf
+
+    def handle(number: int, _frame: Any) -> None:
+        nonlocal first_at
+        if first_at == math.inf:
+            first_at = time.monotonic()
+            stop()
+        elif time.monotonic() - first_at >= AGAIN_S:
+            signal.signal(number, signal.SIG_DFL)
+            signal.raise_signal(number)
+
+    with handled_by(handle, ending_signals()):
+        yield
+    if first_at < math.inf:
+        raise KeyboardInterrupt
 
 
 @contextmanager

@@ -1,5 +1,6 @@
-"""Local clusters, drills and the linearizability checker.
+"""Local clusters, drills, the load generator and the linearizability checker.
 
+- `bench/` measures the rate and latency of a running cluster.
 - `cluster/` runs real nodes on this host, and injects faults.
 - `drill/` breaks a live cluster and judges the result. It also has the demo, rolling restarts and upgrades.
 - `linearizability/` checks whether a history of operations is linearizable.

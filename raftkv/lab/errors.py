@@ -6,4 +6,4 @@ from raftkv.errors import RaftkvError
 
 
 class LabError(RaftkvError):
-    """A local cluster cannot do what was requested. Lines from a log can follow the first line of the message."""
+    """The lab cannot do what was requested. Lines from a log can follow the first line of the message."""

@@ -122,7 +122,7 @@ def test_an_unreachable_server_is_reported_with_the_reason(raftkv: Command, dead
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "words", ["watch a", "lock a", "elect a b", "elect -l a", "make-mirror DEAD", "migrate DEAD", "check perf"]
+    "words", ["watch a", "lock a", "elect a b", "elect -l a", "make-mirror DEAD", "migrate DEAD", "check perf", "bench"]
 )
 def test_all_commands_report_an_unreachable_server_alike(raftkv: Command, dead_endpoint: str, words: str) -> None:
     flags = ("--endpoints", dead_endpoint, "--dial-timeout", "2s", "--command-timeout", "2s")

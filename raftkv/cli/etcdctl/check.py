@@ -11,21 +11,23 @@ from __future__ import annotations
 
 import asyncio
 import random
-import statistics
+import shlex
 import sys
 import time
-from collections import Counter
-from collections.abc import AsyncIterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import click
 
 from raftkv.cli.clients import async_client_of
-from raftkv.cli.exits import Exit, Failure
+from raftkv.cli.exits import Exit, Failure, bad_arguments
 from raftkv.cli.lazy import Lazy, LazyGroup, takes
 from raftkv.cli.options import Duration, Settings, flag
-from raftkv.errors import RequestError
+from raftkv.cli.progress import Progress, bar
+from raftkv.cli.signals import stopping_gracefully
+from raftkv.errors import PermissionDenied
+from raftkv.lab.bench.generator import Call, Generator
+from raftkv.lab.bench.tally import Tally
 
 if TYPE_CHECKING:
     from raftkv.client import AsyncClient
@@ -39,6 +41,7 @@ SLOWEST_MAX_S = 0.5
 DEVIATION_MAX_S = 0.1
 RATE_MIN = 0.9
 DELETE_S = 30.0
+DEFAULT_PREFIXES = ("/etcdctl-check-perf/", "/etcdctl-check-datascale/")
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,8 +83,12 @@ def perf(
 ) -> None:
     """Write at a limited rate for a minute, and check throughput and latency. Prints PASS, or FAIL with exit code 1."""
     chosen = LOADS[size_of(load)]
-    times = asyncio.run(_run(settings, chosen, prefix.encode(), duration, auto_compact, auto_defrag))
-    lines, is_fast_enough = judgement(times, chosen)
+    if settings.namespace and (auto_compact or auto_defrag):
+        raise bad_arguments(
+            "--auto-compact and --auto-defrag affect the whole store; allowed: only without --namespace"
+        )
+    puts, seconds = asyncio.run(_run(settings, chosen, prefix.encode(), duration, auto_compact, auto_defrag))
+    lines, is_fast_enough = judgement(puts, seconds, chosen)
     for line in lines:
         click.echo(line)
     if not is_fast_enough:
@@ -104,50 +111,59 @@ def size_of(load: str) -> str:
     return ALIASES[load]
 
 
-@dataclass(slots=True)
-class Times:
-    """The latencies of successful puts, the number of errors, and the duration of the test, in seconds."""
-
-    took_s: list[float] = field(default_factory=list)
-    errors: Counter[str] = field(default_factory=Counter)
-    total_s: float = 0.0
-
-
 async def _run(
     settings: Settings, load: Load, prefix: bytes, duration_s: float, auto_compact: bool, auto_defrag: bool
-) -> Times:
+) -> tuple[Tally, float]:
+    """Return the puts of a test, and the seconds that they took."""
+    value = bytes(VALUE_BYTES)
+
+    def put() -> Call:
+        return "put", kv.put(prefix + random.randbytes(9).hex().encode().ljust(KEY_BYTES, b"\0"), value)
+
+    # etcdctl's limits are for latencies that count from the sending.
+    generator = Generator([put] * load.writers, rate=load.puts_per_s, counts_from_due=False)
+    loop = asyncio.get_running_loop()
     async with async_client_of(settings) as kv:
-        await check_unused(kv, prefix)
-        times = Times()
-        started = time.monotonic()
-        ticks = _ticks(load.puts_per_s, duration_s)
-        taking = asyncio.Lock()
-        await asyncio.gather(*(_write(kv, prefix, ticks, taking, times) for _ in range(load.writers)))
-        times.total_s = time.monotonic() - started
-        await clean_up(kv, settings, prefix, auto_compact, auto_defrag)
-    return times
+        await check_unused(kv, settings, prefix)
+        with stopping_gracefully(lambda: loop.call_soon_threadsafe(generator.stop)):
+            seconds = await _run_with_progress(generator, duration_s)
+            deleted = await kv.delete(prefix=prefix, timeout=DELETE_S)
+        await free_space(kv, settings, deleted.revision, auto_compact, auto_defrag)
+    return generator.take_lap().total(), seconds
 
 
-async def check_unused(kv: AsyncClient, prefix: bytes) -> None:
+async def _run_with_progress(generator: Generator, duration_s: float) -> float:
+    started_at = time.monotonic()
+    with Progress() as progress:
+        if sys.stderr.isatty():
+            progress.describe = lambda: bar("writing", int(time.monotonic() - started_at), round(duration_s), unit="s")
+        return await generator.run(duration_s)
+
+
+async def check_unused(kv: AsyncClient, settings: Settings, prefix: bytes) -> None:
     """Check that no key has this prefix, because the test deletes all keys with the prefix at its end.
 
     Raises:
-        Failure: there are keys with this prefix.
+        Failure: there are keys with this prefix, or the user may not read it.
     """
-    if await kv.count(prefix=prefix):
-        text = prefix.decode()
-        raise Failure(
-            f"prefix \"{text}\" has keys. Delete with 'etcdctl del --prefix {text}' first", Exit.INVALID_INPUT
-        )
+    try:
+        if not await kv.count(prefix=prefix):
+            return
+    except PermissionDenied as error:
+        raise Failure(f"{error}; choose an unused --prefix below the user's own") from None
+    text = prefix.decode()
+    advice = f"Choose an unused one, such as --prefix {shlex.quote(f'{text}check/')}"
+    if text in DEFAULT_PREFIXES:  # Any other prefix might be an application's.
+        advice = f"Delete with '{settings.program if settings.namespace else 'etcdctl'} del --prefix {text}' first"
+    raise Failure(f'prefix "{text}" has keys. {advice}', Exit.INVALID_INPUT)
 
 
-async def clean_up(kv: AsyncClient, settings: Settings, prefix: bytes, auto_compact: bool, auto_defrag: bool) -> None:
-    """Delete the test keys. If the flags of the command request it, compact the history and defragment the servers."""
-    deleted = await kv.delete(prefix=prefix, timeout=DELETE_S)
+async def free_space(kv: AsyncClient, settings: Settings, revision: int, auto_compact: bool, auto_defrag: bool) -> None:
+    """If the flags of the command request it, compact the history up to `revision`, and defragment the servers."""
     if auto_compact:
-        click.echo(f"Compacting with revision {deleted.revision}")
-        await kv.compact(deleted.revision, physical=True, timeout=DELETE_S)
-        click.echo(f"Compacted with revision {deleted.revision}")
+        click.echo(f"Compacting with revision {revision}")
+        await kv.compact(revision, physical=True, timeout=DELETE_S)
+        click.echo(f"Compacted with revision {revision}")
     if auto_defrag:
         for endpoint in settings.endpoints:
             click.echo(f'Defragmenting "{endpoint}"')
@@ -155,50 +171,16 @@ async def clean_up(kv: AsyncClient, settings: Settings, prefix: bytes, auto_comp
             click.echo(f'Defragmented "{endpoint}"')
 
 
-async def _ticks(per_s: int, duration_s: float) -> AsyncIterator[None]:
-    """Yield at most `per_s` times per second. Ticks that were missed are skipped, not made up in a burst."""
-    start = at = time.monotonic()
-    shown = 0
-    while (now := time.monotonic()) < start + duration_s:
-        if now < at:
-            await asyncio.sleep(at - now)
-        at = max(at, now - 1 / per_s) + 1 / per_s
-        if sys.stderr.isatty() and int(now - start) > shown:
-            shown = int(now - start)
-            click.echo(f"\r {shown} / {duration_s:.0f} s", nl=False, err=True)
-        yield
-
-
-async def _write(
-    kv: AsyncClient, prefix: bytes, ticks: AsyncIterator[None], taking: asyncio.Lock, times: Times
-) -> None:
-    value = bytes(VALUE_BYTES)
-    while True:
-        async with taking:
-            try:
-                await anext(ticks)
-            except StopAsyncIteration:
-                return
-        key = prefix + random.randbytes(9).hex().encode().ljust(KEY_BYTES, b"\0")
-        started = time.monotonic()
-        try:
-            await kv.put(key, value)
-        except RequestError as error:
-            times.errors[error.message] += 1
-        else:
-            times.took_s.append(time.monotonic() - started)
-
-
-def judgement(times: Times, load: Load) -> tuple[list[str], bool]:
+def judgement(puts: Tally, seconds: float, load: Load) -> tuple[list[str], bool]:
     """Return the test result as lines to print, and whether the cluster is fast enough."""
     lines: list[str] = []
-    is_fast_enough = not times.errors
-    if times.errors:
+    is_fast_enough = not puts.errors
+    if puts.errors:
         lines.append("FAIL: too many errors")
-        lines += [f"FAIL: ERROR({text}) -> {count}" for text, count in times.errors.items()]
-    rate = len(times.took_s) / times.total_s if times.total_s else 0.0
-    slowest_s = max(times.took_s, default=0.0)
-    deviation_s = statistics.pstdev(times.took_s) if times.took_s else 0.0
+        lines += [f"FAIL: ERROR({text}) -> {count}" for (_, text), count in puts.errors.items()]
+    rate = puts.succeeded / seconds
+    slowest_s = puts.longest_s
+    deviation_s = puts.deviation_s
     for is_good, good, bad in (
         (
             rate / load.puts_per_s > RATE_MIN,

@@ -7,26 +7,21 @@ from __future__ import annotations
 
 import asyncio
 import random
-import re
 from collections import Counter
-from contextlib import closing
 from dataclasses import dataclass
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
 
 import click
 
-from raftkv.cli.clients import addresses_of, async_client_of, tls_of_settings
-from raftkv.cli.etcdctl.check import check_unused, clean_up, size_of
+from raftkv.cli.clients import async_client_of, target_of
+from raftkv.cli.etcdctl.check import DELETE_S, check_unused, free_space, size_of
 from raftkv.cli.exits import Failure
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Settings, flag
 from raftkv.errors import RequestError
-from raftkv.net.client_tls import ClientTls
 from raftkv.net.endpoints import SECURE
 
 EXAMPLES = "raftkv check datascale --load m --auto-compact --auto-defrag\n"
 KEY_BYTES = VALUE_BYTES = 512
-_MEMORY = re.compile(rb"^process_resident_memory_bytes ([0-9.e+]+)$", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +54,7 @@ def datascale(settings: Settings, load: str, prefix: str, auto_compact: bool, au
 
 async def _run(settings: Settings, load: Load, prefix: bytes, auto_compact: bool, auto_defrag: bool) -> float:
     async with async_client_of(settings) as kv:
-        await check_unused(kv, prefix)
+        await check_unused(kv, settings, prefix)
         before = await asyncio.to_thread(memory_bytes, settings)
         click.echo(
             f"Start data scale check for work load [{load.keys} key-value pairs, {KEY_BYTES + VALUE_BYTES} bytes per "
@@ -83,7 +78,8 @@ async def _run(settings: Settings, load: Load, prefix: bytes, auto_compact: bool
         try:
             used = await asyncio.to_thread(memory_bytes, settings) - before
         finally:
-            await clean_up(kv, settings, prefix, auto_compact, auto_defrag)
+            deleted = await kv.delete(prefix=prefix, timeout=DELETE_S)
+            await free_space(kv, settings, deleted.revision, auto_compact, auto_defrag)
     if errors:
         raise Failure(f"too many errors: {'; '.join(f'{text} ({count} times)' for text, count in errors.items())}")
     return used
@@ -93,23 +89,11 @@ def memory_bytes(settings: Settings) -> float:
     """Return the resident memory, in bytes, of the first server in --endpoints.
 
     Raises:
-        Failure: the server does not report its memory.
+        LabError, Failure: the server does not report its memory.
     """
-    address = addresses_of(settings)[0]
-    place = address.removeprefix(SECURE)
-    try:
-        with closing(_connection(settings, place, is_secure=place != address)) as connection:
-            connection.request("GET", "/metrics")
-            found = _MEMORY.search(connection.getresponse().read())
-    except (OSError, HTTPException) as error:
-        raise Failure(f"cannot read /metrics of {place}: {error}") from None
-    if found is None:
-        raise Failure(f"/metrics of {place} has no process_resident_memory_bytes")
-    return float(found[1])
-
-
-def _connection(settings: Settings, place: str, *, is_secure: bool) -> HTTPConnection:
-    if not is_secure:
-        return HTTPConnection(place, timeout=settings.command_timeout)
-    context = (tls_of_settings(settings) or ClientTls()).context("http/1.1")
-    return HTTPSConnection(place, timeout=settings.command_timeout, context=context)
+    target = target_of(settings)
+    endpoint = target.endpoints[0]
+    resident_bytes = target.read_metrics(endpoint).number("process_resident_memory_bytes")
+    if not resident_bytes:
+        raise Failure(f"/metrics of {endpoint.removeprefix(SECURE)} has no process_resident_memory_bytes")
+    return resident_bytes

@@ -9,15 +9,16 @@ import signal
 import subprocess
 import sys
 import time
-from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
 
 import raftkv as library
-from raftkv.cli.etcdctl.check import LOADS, Times, judgement
+from raftkv.cli.etcdctl.check import LOADS, judgement
+from raftkv.lab.bench.tally import Tally
 from tests.cli.conftest import Command, Etcd, etcdctl
+from tests.support import wait_for
 
 WAIT_S = 30.0
 
@@ -25,12 +26,42 @@ WAIT_S = 30.0
 
 
 def test_check_perf_reports_the_same_errors_as_etcdctl(etcd: Etcd, raftkv: Command) -> None:
-    etcdctl("--endpoints", etcd.endpoint, "put", "/there/k", "v")
-    for words in (["check", "perf", "--load", "bad"], ["check", "perf", "--prefix", "/there/"]):
+    etcdctl("--endpoints", etcd.endpoint, "put", "/etcdctl-check-perf/k", "v")
+    for words in (["check", "perf", "--load", "bad"], ["check", "perf"]):
         theirs = etcdctl("--endpoints", etcd.endpoint, *words)
         ours = raftkv("--endpoints", etcd.endpoint, *words)
         assert (ours.code, ours.out) == (theirs.code, theirs.out), words
         assert ours.err.replace(b"'", b"") == theirs.err.replace(b"'", b""), words  # etcdctl 3.4 has no quotes.
+
+
+def test_check_perf_does_not_advise_deleting_the_keys_of_an_application(etcd, raftkv):
+    etcdctl("--endpoints", etcd.endpoint, "put", "/there/k", "v")
+
+    done = raftkv("--endpoints", etcd.endpoint, "check", "perf", "--prefix", "/there/")
+
+    assert done.code == 3
+    assert done.err == b'Error: prefix "/there/" has keys. Choose an unused one, such as --prefix /there/check/\n'
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_an_interrupted_check_perf_deletes_its_keys_and_does_not_compact(etcd, number):
+    words = ["--endpoints", etcd.endpoint, "check", "perf", "--prefix", "/stop/", "--auto-compact"]
+    with (
+        library.connect(etcd.endpoint, timeout=WAIT_S) as kv,
+        subprocess.Popen([sys.executable, "-m", "raftkv", *words], stdout=subprocess.PIPE) as check,
+    ):
+        wait_for(lambda: kv.count(prefix="/stop/"))
+
+        check.send_signal(number)
+
+        assert (check.communicate(timeout=WAIT_S)[0], check.returncode) == (b"", 130)
+        assert kv.count(prefix="/stop/") == 0
+
+
+def test_check_perf_does_not_compact_the_whole_store_for_a_namespace(raftkv, dead_endpoint):
+    done = raftkv("--endpoints", dead_endpoint, "--namespace", "shop/", "check", "perf", "--auto-compact")
+
+    assert (done.code, b"only without --namespace" in done.err) == (128, True)
 
 
 def test_check_perf_prints_a_verdict_and_deletes_its_keys(etcd: Etcd, raftkv: Command) -> None:
@@ -62,18 +93,24 @@ def test_check_perf_prints_a_verdict_and_deletes_its_keys(etcd: Etcd, raftkv: Co
 
 
 @pytest.mark.parametrize(
-    ("times", "expected"),
+    ("latencies", "error_count", "expected"),
     [
-        (Times([0.001] * 140, Counter(), 1.0), ["PASS: Throughput is 141 writes/s", "PASS"]),
-        (Times([0.001] * 100, Counter(), 1.0), ["FAIL: Throughput too low: 101 writes/s", "FAIL"]),
-        (Times([0.001] * 149 + [0.6], Counter(), 1.0), ["Slowest request took too long: 0.600000s", "FAIL"]),
-        (Times([0.001, 0.4] * 75, Counter(), 1.0), ["Stddev too high: 0.199500s", "FAIL"]),
-        (Times([0.001] * 150, Counter({"no": 2}), 1.0), ["FAIL: too many errors", "FAIL: ERROR(no) -> 2", "FAIL"]),
-        (Times(), ["FAIL: Throughput too low: 1 writes/s", "FAIL"]),
+        ([0.001] * 140, 0, ["PASS: Throughput is 141 writes/s", "PASS"]),
+        ([0.001] * 100, 0, ["FAIL: Throughput too low: 101 writes/s", "FAIL"]),
+        ([0.001] * 149 + [0.6], 0, ["Slowest request took too long: 0.600000s", "FAIL"]),
+        ([0.001, 0.4] * 75, 0, ["Stddev too high: 0.199500s", "FAIL"]),
+        ([0.001] * 152, 2, ["FAIL: too many errors", "FAIL: ERROR(no) -> 2", "FAIL"]),
+        ([], 0, ["FAIL: Throughput too low: 1 writes/s", "FAIL"]),
     ],
 )
-def test_check_perf_passes_only_if_throughput_and_latency_suffice(times: Times, expected: list[str]) -> None:
-    lines, is_fast_enough = judgement(times, LOADS["s"])
+def test_check_perf_passes_only_if_throughput_and_latency_suffice(latencies, error_count, expected) -> None:
+    puts = Tally()
+    for latency_s in latencies:
+        puts.add(latency_s)
+    for _ in range(error_count):
+        puts.add_error("failed", "no")
+
+    lines, is_fast_enough = judgement(puts, 1.0, LOADS["s"])
 
     assert [line for line in lines if line in expected] == expected
     assert is_fast_enough == (lines[-1] == "PASS")

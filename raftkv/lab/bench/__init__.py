@@ -1,0 +1,13 @@
+"""Measures a running cluster of raftkv or etcd, for `raftkv bench`.
+
+    measurement ─► worker processes ─► generator ─► workload ─► cluster
+       │   ▲                               │                      ▲
+       │   └──────── a tally per lap ◄─────┘                      │
+       ├─► observer: versions, leader, size ──────────────────────┘
+       └─► result ─► table, JSON, HTML page
+
+`generator.py` knows nothing of keys or clusters, so `raftkv check perf` and the benchmarks of the repository use it,
+too. `keyspace.py` and `allowance.py` protect an application in the same store. `caveats.py` says when figures mislead.
+
+Not implemented: loads of watches and leases, and generators on several hosts.
+"""

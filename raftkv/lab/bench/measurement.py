@@ -1,0 +1,211 @@
+"""One run: it inspects the store, writes the keys, lets the workers call, and adds up their figures."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import AsyncExitStack, aclosing, suppress
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+
+from raftkv.client import bulk
+from raftkv.lab.bench import caveats
+from raftkv.lab.bench.allowance import Allowance, Costs, allowance_of, size_text
+from raftkv.lab.bench.generator import Lap
+from raftkv.lab.bench.keyspace import ROOT, Keyspace, might_have_other_keys, new_prefix, prefixes_of_runs, write_keys
+from raftkv.lab.bench.observer import Observer
+from raftkv.lab.bench.result import ALL, Effort, Figures, Moment, Result, percentiles_of
+from raftkv.lab.bench.tally import Tally, Timeline
+from raftkv.lab.bench.target import Target
+from raftkv.lab.bench.worker import LAP_S, Ending, Share, Worker, running_worker
+from raftkv.lab.bench.workloads import WORKLOADS, Plan
+from raftkv.lab.errors import LabError
+from raftkv.net.endpoints import SECURE
+from raftkv.version import __version__
+
+OnProgress = Callable[[str, int, int, str], None]
+"""Gets the present step, the amount that is done, the total, and their unit."""
+
+
+@dataclass(frozen=True, slots=True)
+class Inspection:
+    """The state of a store before a run."""
+
+    might_have_other_keys: bool
+    other_runs: list[bytes]
+    member_names: dict[int, str]
+    allowance: Allowance
+
+
+async def inspect(target: Target, wanted_bytes: int | None) -> Inspection:
+    """Look at a store without writing. `wanted_bytes` is the user's own budget.
+
+    Raises:
+        RequestError: the store cannot be reached, or the user may not read below `ROOT`.
+        LabError: there is no way to choose a safe budget.
+    """
+    async with target.client() as kv, replace(target, namespace=None).client() as whole_store:
+        other_runs = await prefixes_of_runs(kv)
+        is_used = await might_have_other_keys(whole_store, target.stored_key(ROOT))
+        names = {member.id: member.name for member in await kv.members(linearizable=False)}
+    async with aclosing(Observer(target, names)) as observer:
+        await observer.refresh()
+        might_halve = is_used and await observer.might_limit_history()
+    if not observer.knows_limit and wanted_bytes is None:
+        raise LabError(
+            "no endpoint reports its quota, in its status or at /metrics; "
+            "say how much the database may grow, as in --space 200MB"
+        )
+    allowance = allowance_of(
+        observer.size_bytes, observer.limit_bytes, might_halve=might_halve, wanted_bytes=wanted_bytes
+    )
+    return Inspection(is_used, other_runs, names, allowance)
+
+
+class Measurement:
+    """A run below the new `prefix`. The caller removes the keys afterwards, however it has ended.
+
+    Raises:
+        LabError: the keys alone exceed the budget.
+    """
+
+    def __init__(self, target: Target, plan: Plan, inspection: Inspection, on_progress: OnProgress) -> None:
+        self.prefix = new_prefix()
+        self._target = target
+        self._plan = plan
+        self._allowance = inspection.allowance
+        self._on_progress = on_progress
+        self._keyspace = Keyspace(self.prefix, plan.value_bytes, plan.seed)
+        self._costs = Costs.of(len(target.stored_key(self._keyspace.key(0))), plan.value_bytes)
+        self._observer = Observer(target, inspection.member_names)
+        self._whole = Lap()
+        self._timeline = Timeline(LAP_S)
+        self._endings: dict[Worker, Ending] = {}
+        self._stop_reason = ""
+        self._keys_bytes = plan.keys * self._costs.key_bytes
+        if self._keys_bytes > self._allowance.budget_bytes:
+            raise LabError(
+                f"--keys {plan.keys} with --value-size {plan.value_bytes} need up to {size_text(self._keys_bytes)}, "
+                f"but this run may write {size_text(self._allowance.budget_bytes)}: {self._allowance.reason}"
+            )
+
+    def stop(self, reason: str) -> None:
+        """End the run after this lap. A signal handler can call this."""
+        self._stop_reason = self._stop_reason or reason
+
+    async def run(self) -> Result | None:
+        """Return the result, or None if the run was stopped before it measured anything.
+
+        Raises:
+            RequestError: the keys cannot be written.
+            LabError: a worker has failed.
+        """
+        async with aclosing(self._observer), AsyncExitStack() as stack:
+            await self._observer.refresh()
+            workers = [await stack.enter_async_context(running_worker()) for _ in range(self._plan.processes)]
+            await self._fill()
+            if self._stop_reason:
+                return None
+            for number, worker in enumerate(workers):
+                await worker.prepare(self._share(number))
+            started_at = datetime.now(UTC)
+            idle_before_s = caveats.host_idle_s()
+            following = asyncio.create_task(self._observer.follow())
+            try:
+                await self._collect(workers)
+            finally:
+                following.cancel()
+                with suppress(asyncio.CancelledError):
+                    await following
+            return self._result(started_at, self._strain(idle_before_s))
+
+    async def _fill(self) -> None:
+        """Write the keys with one transaction at a time, which leaves room for the calls of an application."""
+        keys = map(self._keyspace.key, range(self._plan.keys))
+        written = 0
+        async with self._target.client() as kv:
+            for chunk in bulk.chunks(((key, self._keyspace.value(key)) for key in keys), 0):
+                if self._stop_reason:
+                    return
+                await write_keys(kv, chunk)
+                written += len(chunk.keys)
+                self._on_progress("writing", written, self._plan.keys, "keys")
+
+    def _share(self, process: int) -> Share:
+        budget_bytes = (self._allowance.budget_bytes - self._keys_bytes) // self._plan.processes
+        return Share(self._target, self._plan, self.prefix, process, self._costs, budget_bytes)
+
+    async def _collect(self, workers: list[Worker]) -> None:
+        for worker in workers:
+            worker.start()
+        while running := [worker for worker in workers if worker not in self._endings]:
+            await self._collect_lap(running)
+            self._check_space()
+            self._show_progress()
+            if self._stop_reason:
+                for worker in running:
+                    worker.stop()
+
+    async def _collect_lap(self, workers: list[Worker]) -> None:
+        readings = [await worker.next_reading() for worker in workers]
+        self._timeline.extend(max(one.end_s for one in readings), Tally(one.lap.total() for one in readings))
+        for worker, reading in zip(workers, readings, strict=True):
+            self._whole.merge(reading.lap)
+            if reading.ending is not None:
+                self._endings[worker] = reading.ending
+
+    def _check_space(self) -> None:
+        allowance, size_bytes, limit_bytes = self._allowance, self._observer.size_bytes, self._observer.limit_bytes
+        if any(ending.is_out_of_space for ending in self._endings.values()):
+            self.stop(f"its history might exceed {size_text(allowance.budget_bytes)}: {allowance.reason}")
+        if size_bytes >= allowance.ceiling_share * limit_bytes:
+            self.stop(
+                f"the database has grown to {size_text(size_bytes)}, "
+                f"which is over {100 * allowance.ceiling_share:.0f} % of its limit of {size_text(limit_bytes)}"
+            )
+
+    def _show_progress(self) -> None:
+        now = Moment.of(self._timeline.periods[-1]).calls
+        unit = f"s, {now.per_s:,.0f} calls/s, p99 {now.p99_ms:,.1f} ms"
+        self._on_progress("measuring", int(self._timeline.end_s), round(self._plan.duration_s), unit)
+
+    def _strain(self, idle_before_s: float | None) -> caveats.Strain:
+        endings, seconds, idle_s = self._endings.values(), self._timeline.end_s, caveats.host_idle_s()
+        return caveats.Strain(
+            busy_share=max(ending.busy_s for ending in endings) / seconds,
+            cores=sum(ending.cpu_s for ending in endings) / seconds,
+            host_cores=len(caveats.usable_cores()),
+            host_idle_cores=(idle_s - idle_before_s) / seconds if idle_s and idle_before_s else None,
+            lag_s=self._whole.longest_lag_s,
+            behind_s=max(ending.behind_s for ending in endings),
+        )
+
+    def _result(self, started_at: datetime, strain: caveats.Strain) -> Result:
+        plan, seconds, total = self._plan, self._timeline.end_s, self._whole.total()
+        tallies = {kind: self._whole.tallies[kind] for kind in WORKLOADS[plan.workload].percents} | {ALL: total}
+        servers = self._observer.servers()
+        batched = all(ending.was_batched for ending in self._endings.values())
+        limit = caveats.generator_limit(plan, strain)
+        warnings = [
+            limit,
+            caveats.missed_rate(plan, strain),
+            "--batch had no effect, because the servers take no batches" if plan.batch and not batched else "",
+            *(f"{server.endpoint} did not answer" for server in servers if not server.name),
+        ]
+        return Result(
+            version=__version__,
+            started_at=f"{started_at:%Y-%m-%dT%H:%M:%SZ}",
+            settings=plan,
+            tls=self._target.endpoints[0].startswith(SECURE),
+            batched=batched,
+            servers=servers,
+            seconds=round(seconds, 3),
+            stopped_early=self._stop_reason,
+            calls={kind: Figures.of(tally, seconds) for kind, tally in tallies.items()},
+            errors={f"{trouble}: {text}": count for (trouble, text), count in total.errors.most_common()},
+            warnings=[warning for warning in warnings if warning],
+            generator=Effort(round(strain.busy_share, 2), round(strain.cores, 2), was_limit=bool(limit)),
+            leader_changes=list(self._observer.leader_changes),
+            percentiles=percentiles_of(total),
+            timeline=[Moment.of(period) for period in self._timeline.periods],
+        )

@@ -1,0 +1,208 @@
+"""A process that generates a share of the load, and its parent's handle of it.
+
+The parent writes a `Share` to its stdin, waits until it is ready, and starts it with one more byte. The worker then
+writes a `Reading` to its stdout for each lap. It stops early when its stdin is closed. That also happens if the parent
+is killed, so no worker is left behind.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import itertools
+import os
+import pickle
+import selectors
+import signal
+import sys
+import time
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from raftkv.client.limits import Limits
+from raftkv.errors import RequestError
+from raftkv.lab.bench.allowance import Costs
+from raftkv.lab.bench.generator import Generator, Lap
+from raftkv.lab.bench.target import Target
+from raftkv.lab.bench.traffic import Traffic
+from raftkv.lab.bench.workloads import Plan
+from raftkv.lab.errors import LabError
+
+LAP_S: Final = 0.25
+_LENGTH_BYTES: Final = 4
+_PROGRAM: Final = f"from {__name__} import main; main()"
+
+
+@dataclass(frozen=True, slots=True)
+class Share:
+    """The part of a run for process number `process`."""
+
+    target: Target
+    plan: Plan
+    prefix: bytes
+    process: int
+    costs: Costs
+    budget_bytes: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Ending:
+    """The totals of one process. `busy_s` is the time in which it did not wait for answers or timers."""
+
+    busy_s: float
+    cpu_s: float
+    behind_s: float
+    was_batched: bool
+    is_out_of_space: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Reading:
+    """A lap, and its end in seconds since the start. The last one has an `ending`."""
+
+    end_s: float
+    lap: Lap
+    ending: Ending | None = None
+
+
+# In the parent.
+
+
+class Worker:
+    def __init__(self, process: asyncio.subprocess.Process) -> None:
+        assert process.stdin is not None
+        assert process.stdout is not None
+        self._process = process
+        self._stdin = process.stdin
+        self._stdout = process.stdout
+
+    async def prepare(self, share: Share) -> None:
+        """Return when the process has connected and logged in."""
+        self._stdin.write(pickle.dumps(share))
+        await self._receive()
+
+    def start(self) -> None:
+        self._stdin.write(b"!")
+
+    def stop(self) -> None:
+        self._stdin.close()
+
+    async def next_reading(self) -> Reading:
+        reading: Reading = await self._receive()
+        return reading
+
+    async def _receive(self) -> Any:
+        try:
+            length = int.from_bytes(await self._stdout.readexactly(_LENGTH_BYTES))
+            message = pickle.loads(await self._stdout.readexactly(length))  # noqa: S301 - from our own child
+        except asyncio.IncompleteReadError:
+            raise LabError(f"a process of the generator has ended with status {await self._process.wait()}") from None
+        if isinstance(message, LabError):
+            raise message
+        return message
+
+
+@asynccontextmanager
+async def running_worker() -> AsyncIterator[Worker]:
+    """Start a process. After the block, it has ended, and so have its calls."""
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-P", "-c", _PROGRAM),
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.PIPE,
+        env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)},
+        process_group=0,  # Ctrl-C is for the parent.
+    )
+    worker = Worker(process)
+    try:
+        yield worker
+    finally:
+        worker.stop()
+        await process.communicate()
+
+
+# In the child.
+
+
+class _TimedSelector(selectors.SelectSelector):
+    """Adds up the idle time of an event loop. epoll would round timeouts up to milliseconds, and delay due calls."""
+
+    idle_s = 0.0
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        since = time.perf_counter()
+        events = super().select(timeout)
+        if timeout != 0:
+            self.idle_s += time.perf_counter() - since
+        return events
+
+
+def main() -> None:
+    signal.signal(
+        signal.SIGTERM, signal.SIG_IGN
+    )  # A service manager sends it to all, but the parent needs the figures.
+    selector = _TimedSelector()
+    parent_is_gone = suppress(EOFError, BrokenPipeError)
+    with parent_is_gone, asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(selector)) as runner:
+        try:
+            runner.run(_work(pickle.load(sys.stdin.buffer), selector))  # noqa: S301 - from our own parent
+        except RequestError as error:
+            _send(LabError(f"a process of the generator could not begin: {error}"))
+
+
+async def _work(share: Share, selector: _TimedSelector) -> None:
+    plan, target = share.plan, share.target
+    traffic = Traffic(plan, share.prefix, share.process, share.costs, share.budget_bytes)
+    limits = Limits(unary_flights_max=plan.callers)
+    numbers = range(
+        plan.callers * share.process // plan.processes, plan.callers * (share.process + 1) // plan.processes
+    )
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(target.client(at, limits)) for at in range(len(target.endpoints))]
+        for kv in clients:
+            await kv.get(share.prefix)
+        has_batches = all(kv.sender.engine().cluster_version for kv in clients)  # Only batches report the version.
+        callers = [partial(traffic.next_call, clients[number % len(clients)]) for number in numbers]
+        generator = Generator(callers, rate=plan.rate / plan.processes, phase=share.process / plan.processes)
+        gc.freeze()  # A collection of all imported objects would count as latency.
+        _send("ready")
+        if not sys.stdin.buffer.read(1):
+            return
+        selector.idle_s = 0.0
+        cpu_before_s = time.process_time()
+        seconds = await _send_laps(generator, plan.duration_s)
+        ending = Ending(
+            busy_s=seconds - selector.idle_s,
+            cpu_s=time.process_time() - cpu_before_s,
+            behind_s=generator.behind_s,
+            was_batched=plan.batch and has_batches,
+            is_out_of_space=traffic.is_out_of_space,
+        )
+        _send(Reading(seconds, generator.take_lap(), ending))
+
+
+async def _send_laps(generator: Generator, duration_s: float) -> float:
+    """Run the load, send all laps but the last, and return the seconds that it took."""
+    loop = asyncio.get_running_loop()
+
+    def stop() -> None:
+        loop.remove_reader(sys.stdin)
+        generator.stop()
+
+    loop.add_reader(sys.stdin, stop)
+    started_at = loop.time()
+    running = asyncio.create_task(generator.run(duration_s))
+    for end_s in itertools.count(LAP_S, LAP_S):
+        await asyncio.wait([running], timeout=started_at + end_s - loop.time())
+        if running.done():
+            break
+        _send(Reading(end_s, generator.take_lap()))
+    return running.result()
+
+
+def _send(message: object) -> None:
+    data = pickle.dumps(message)
+    with open(sys.stdout.fileno(), "wb", closefd=False) as pipe:  # sys.stdout would report a broken pipe at the exit.
+        pipe.write(len(data).to_bytes(_LENGTH_BYTES) + data)

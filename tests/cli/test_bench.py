@@ -1,0 +1,355 @@
+"""`raftkv bench` on real nodes of raftkv and etcd."""
+
+import json
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from contextlib import contextmanager
+
+import pytest
+
+from raftkv import connect
+from raftkv.lab.bench.target import Metrics, Target
+from raftkv.lab.bench.workloads import WORKLOADS
+from raftkv.lab.cluster import SERVE, LocalCluster
+from raftkv.system.process import family_of
+from tests.client.in_namespace import USER, restrict
+from tests.needs import require
+from tests.rigs.production import production
+from tests.state.auth.signing_in import PASSWORD
+from tests.support import WAIT_S, wait_for
+
+pytestmark = pytest.mark.long
+
+SMALL = ("bench", "--keys=100", "--callers=6", "--processes=1", "--duration=300ms")
+SYSTEMS = ("raftkv", "etcd")
+QUOTA = f"--quota-backend-bytes={32 << 20}"
+FLOOD = ("--workload=put", "--keys=10", "--value-size=33KB", "--duration=1m", "--batch", "--yes")
+
+
+@contextmanager
+def store(system="raftkv", *flags, nodes=1):
+    if system == "etcd":
+        require("etcd")
+    command = ["etcd"] if system == "etcd" else SERVE
+    with LocalCluster.temporary(nodes=nodes, proxy=False, command=command, flags=flags) as cluster:
+        cluster.up()
+        with connect(list(cluster.endpoints.values()), timeout=WAIT_S) as kv:
+            yield cluster, kv
+
+
+@pytest.fixture(scope="module")
+def node():
+    with store() as cluster_and_client:
+        yield cluster_and_client
+
+
+@pytest.fixture
+def kv(node):
+    _, kv = node
+    kv.delete(prefix="")
+    return kv
+
+
+def at(kv):
+    return f"--endpoints={','.join(kv.endpoints)}"
+
+
+@pytest.fixture
+def measure(raftkv):
+    def run(*flags):
+        done = raftkv(*SMALL, "-w=json", *flags)
+        assert done.code == 0, done.err
+        return json.loads(done.out)
+
+    return run
+
+
+def wait_for_writes(kv, count=5):
+    revision = kv.status().revision
+    wait_for(lambda: kv.status().revision >= revision + count)
+
+
+@contextmanager
+def running(kv, *flags):
+    """Yield the process of a long run when it makes calls."""
+    command = [sys.executable, "-m", "raftkv", *SMALL, at(kv), "--duration=2m", "--rate=100", "-w=json", *flags]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            wait_for_writes(kv)
+            yield process
+        finally:
+            process.kill()
+
+
+def interrupted(process, number=signal.SIGINT):
+    process.send_signal(number)
+    out, err = process.communicate(timeout=WAIT_S)
+    assert (process.returncode, "Traceback" in err) == (130, False), err
+    return json.loads(out)
+
+
+def removal_in(text):
+    return shlex.split(re.findall(r"with: raftkv (.*)", text)[0])
+
+
+# Figures
+
+
+@pytest.mark.parametrize("workload", WORKLOADS)
+def test_a_workload_gets_right_answers_and_leaves_no_key(kv, measure, workload):
+    result = measure(at(kv), "--workload", workload)
+
+    assert list(result["calls"]) == [*WORKLOADS[workload].percents, "all"]
+    assert (result["errors"], result["stopped_early"], result["leader_changes"]) == ({}, "", [])
+    assert kv.count(prefix="") == 0
+
+
+@pytest.mark.parametrize("batch", [False, True])
+def test_the_puts_of_all_processes_equal_the_new_revisions(kv, measure, batch):
+    before = kv.status().revision
+
+    result = measure(at(kv), "--workload=put", "--processes=2", f"--batch={batch}")
+
+    puts = kv.status().revision - before - 2  # The keys are written and removed in one revision each.
+    assert result["calls"]["put"]["count"] == sum(one["calls"]["count"] for one in result["timeline"]) == puts
+    assert result["batched"] is batch
+
+
+def test_a_pause_of_the_server_shows_in_the_percentiles_of_one_caller(node, kv):
+    cluster, _ = node
+    with running(kv, "--workload=put", "--callers=1", "--command-timeout=1m") as process:
+        cluster.pause("n1")
+        time.sleep(1)
+        cluster.resume("n1")
+        wait_for_writes(kv, 110)
+
+        puts = interrupted(process)["calls"]["put"]
+
+    assert puts["count"] > 100  # The one call in flight is therefore above the p99.
+    assert puts["p99_ms"] > 500
+
+
+def test_a_pause_of_the_generator_is_not_blamed_on_the_store(kv):
+    with running(kv, "--callers=1000") as process:
+        (worker,) = (one for one in family_of(process.pid) if one.pid != process.pid)
+        worker.send(signal.SIGSTOP)
+        time.sleep(0.3)
+        worker.send(signal.SIGCONT)
+        wait_for_writes(kv, 30)
+
+        assert interrupted(process)["generator"]["was_limit"]
+
+
+@pytest.mark.parametrize("system", SYSTEMS)
+def test_a_run_continues_through_a_failover_and_marks_it(system, tmp_path):
+    report = tmp_path / "report.html"
+    with store(system, nodes=3) as (cluster, kv), running(kv, f"--report={report}", "--callers=60") as process:
+        old = cluster.wait_for_leader()
+        killed_at = time.monotonic()
+        cluster.kill(old)
+        new = cluster.wait_for_leader(other_than=old)
+        wait_for_writes(kv, 100 + 50 * (time.monotonic() - killed_at))  # Overdue puts, and those of 2 s more.
+
+        result = interrupted(process)
+
+        assert new in [change["leader"] for change in result["leader_changes"]]
+        assert f"new leader {new}" in report.read_text()
+        assert (result["calls"]["all"]["wrong"], kv.count(prefix="")) == (0, 0)
+
+
+def test_wrong_answers_fail_the_run(kv):
+    with running(kv, "--workload=d", "--keys=1", "--rate=500") as process:
+        kv.delete(prefix="raftkv-bench/")
+        wait_for_writes(kv, 10)
+
+        process.terminate()
+        out, err = process.communicate(timeout=WAIT_S)
+
+    assert list(json.loads(out)["errors"]) == ["wrong: a key is missing"]
+    assert (process.returncode, err.endswith("answers were wrong\n")) == (1, True)
+
+
+# Comparisons
+
+
+def test_a_result_of_etcd_stands_beside_this_one_and_its_text_stays_text(kv, etcd, raftkv, measure, tmp_path):
+    saved, report = tmp_path / "<b>.json", tmp_path / "report.html"
+    theirs = measure("--endpoints", etcd.endpoint, "--workload=e", "--batch", "--yes")
+    odd = {"errors": {"<b>\x1b": 1}, "warnings": ["<b>\x1b"], "leader_changes": [{"at_s": 0, "leader": "<b>"}]}
+    saved.write_text(json.dumps(theirs | odd), encoding="utf-16")
+
+    done = raftkv(*SMALL, at(kv), "--workload=e", "--callers=2", f"--compare={saved}", f"--report={report}")
+
+    assert (theirs["batched"], theirs["errors"]) == (False, {})
+    assert re.search(rb"(?ms)^raftkv \d.*^etcd 3.*^scan +this run .*^scan +<b>.json ", done.out)
+    assert b"warning: the settings differ: callers is 2, was 6\n" in done.err
+    assert b"\x1b" not in done.out + done.err
+    assert report.read_text().count('<g class="saved">') == 3
+    assert not re.search("<b>|<script|src=|href=|url[(]", report.read_text())
+
+
+def test_equal_settings_cause_no_warning(kv, raftkv, measure, tmp_path):
+    (tmp_path / "old.json").write_text(json.dumps(measure(at(kv))))
+
+    done = raftkv(*SMALL, at(kv), f"--compare={tmp_path}/old.json")
+
+    assert (done.code, b"differ" in done.err) == (0, False)
+
+
+@pytest.mark.parametrize(
+    ("flag", "text"),
+    [
+        ("--workload=g", "get, put, a, b"),
+        ("--processes=7", "at most --callers"),
+        ("--value-size=big", "4KB"),
+        ("--value-size=1GB", "up to 64MB"),
+        ("--report=missing/a.html", "writable directory"),
+        ("--compare=other.json", "version is missing"),
+    ],
+)
+def test_a_wrong_flag_is_refused_before_any_call(raftkv, dead_endpoint, tmp_path, monkeypatch, flag, text):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "other.json").write_text("{}")
+
+    (line,) = raftkv(*SMALL, "--endpoints", dead_endpoint, flag).err.decode().splitlines()
+
+    assert text in line
+
+
+# Beside an application
+
+
+@pytest.mark.parametrize("key", ["app", "raftkv-bench0", "shop/a"])
+@pytest.mark.parametrize("flags", [[], ["--namespace=shop/"]])
+def test_full_speed_beside_other_keys_needs_a_confirmation(kv, raftkv, key, flags):
+    revision = kv.put(key, "x").revision
+
+    done = raftkv(*SMALL, at(kv), *flags)
+
+    assert (done.code, b"--yes" in done.err, kv.status().revision) == (1, True, revision)
+
+
+@pytest.mark.parametrize("flag", ["--yes", "--rate=50"])
+def test_a_confirmed_or_limited_run_leaves_other_keys_and_their_history(kv, measure, flag):
+    revision = kv.put("app", "old").revision
+    kv.put_many(dict.fromkeys(["app", "raftkv-bench/notes", "raftkv-bench0"], "new"))
+    before = list(kv.range(prefix=""))
+
+    measure(at(kv), flag, "--keys=4100")
+
+    assert (list(kv.range(prefix="")), kv.get("app", revision=revision).text) == (before, "old")
+
+
+@pytest.mark.parametrize(("number", "flag"), [(signal.SIGINT, "--rate=0"), (signal.SIGTERM, "--processes=2")])
+def test_an_interrupted_run_prints_its_result_and_removes_its_keys(kv, number, flag):
+    with running(kv, flag) as process:
+        result = interrupted(process, number)
+
+    assert (result["stopped_early"], kv.count(prefix="")) == ("it was interrupted", 0)
+
+
+def test_a_run_that_is_interrupted_while_it_writes_its_keys_removes_them(kv):
+    with running(kv, "--keys=300000") as process:
+        process.terminate()
+
+        assert (process.communicate(timeout=WAIT_S)[0], process.returncode, kv.count(prefix="")) == ("", 130, 0)
+
+
+def test_a_killed_run_leaves_no_process_and_only_keys_that_the_printed_command_removes(kv, raftkv):
+    namespace = "--namespace=it's mine/"
+    with running(kv, "--processes=2", namespace) as process:
+        family = family_of(process.pid)
+        process.kill()
+        (told,) = process.communicate(timeout=WAIT_S)[1].splitlines()
+        wait_for(lambda: not any(one.alive for one in family))
+
+    later = raftkv(*SMALL, at(kv), namespace)
+    kv.put("it's mine/raftkv-bench/000000000000/a", "of another run")
+
+    assert (later.code, removal_in(later.err.decode())) == (0, removal_in(told))
+    assert (raftkv(*removal_in(told)).out, kv.count(prefix="")) == (b"100\n", 1)
+
+
+def test_a_run_whose_store_is_gone_prints_its_result_and_how_to_remove_its_keys():
+    with store() as (cluster, kv), running(kv, "--command-timeout=2s") as process:
+        cluster.kill("n1")
+
+        process.terminate()
+        out, err = process.communicate(timeout=WAIT_S)
+
+    assert (process.returncode, "Error: keys might be left" in err) == (1, True)
+    assert json.loads(out)["calls"]["all"]["per_s"] > 0
+
+
+def test_a_user_with_one_prefix_measures_the_production_installation(raftkv, measure):
+    with production(history=200) as site:
+        _, *flags = site.etcdctl("shop")
+
+        refused = raftkv(*SMALL, *flags)
+        unconfirmed = raftkv(*SMALL, *flags, "--namespace=shop/")
+        result = measure(*flags, "--namespace=shop/", "--workload=e", "--yes")
+        check = raftkv(*flags, "--namespace=shop/", "check", "perf", "--duration=200ms")
+
+        assert raftkv(*flags, "get", "--prefix", "shop/").out == b""
+    assert (b"--namespace" in refused.err, b"--yes" in unconfirmed.err) == (True, True)
+    assert (result["tls"], result["errors"]) == (True, {})
+    assert [server["name"] for server in result["servers"]] == ["n1", "n2", "n3"]
+    assert (b"Throughput" in check.out, b"ERROR" in check.out) == (True, False)
+
+
+def test_a_user_with_one_prefix_measures_etcd_and_no_password_is_printed(raftkv):
+    password = PASSWORD.format(name=USER)
+    with store("etcd") as (_, kv):
+        restrict(kv.endpoints[0])
+
+        done = raftkv(*SMALL, at(kv), f"--user={USER}:{password}", "--namespace=shop/", "--yes")
+
+    assert (done.code, done.out[:7]) == (0, b"etcd 3.")
+    assert password.encode() not in done.out + done.err
+
+
+@pytest.mark.parametrize(
+    ("server", "flags", "reason"),
+    [
+        (["etcd"], ["--space=1GB"], "70 %"),
+        (["raftkv"], [], "half of the room"),
+        (["raftkv", "--limit-history"], [], "10 %"),
+        (["raftkv", "--limit-history", "--auto-compaction-retention=24h"], ["--space=1GB"], "70 %"),
+    ],
+)
+def test_a_run_stops_before_its_history_causes_an_alarm_or_a_compaction(measure, raftkv, server, flags, reason):
+    with store(*server, QUOTA) as (_, kv):
+        revision = kv.put("app", "old").revision
+        kv.put("app", "new")
+
+        result = measure(at(kv), *FLOOD, *flags)
+        wait_for(lambda: kv.status().db_size_in_use > 33_000 * result["calls"]["put"]["count"])
+        too_large = raftkv(*SMALL, at(kv), *FLOOD, *flags, "--keys=250")
+
+        assert (reason in result["stopped_early"], result["errors"]) == (True, {})
+        assert (too_large.code, b"this run may write" in too_large.err) == (1, True)
+        assert (kv.maintenance.alarms(), kv.get("app", revision=revision).text, kv.count(prefix="")) == ((), "old", 1)
+
+
+def test_a_run_stops_when_an_application_fills_the_store():
+    with store("raftkv", QUOTA) as (_, kv), running(kv) as process:
+        for _ in range(23):
+            kv.put("app", bytes(1 << 20))
+
+        out, _ = process.communicate(timeout=WAIT_S)
+
+    assert json.loads(out)["stopped_early"].startswith("the database has grown to")
+
+
+def test_without_metrics_the_quota_comes_from_the_status_or_the_user(kv, etcd, raftkv, monkeypatch):
+    monkeypatch.setattr(Target, "read_metrics", lambda *_: Metrics())
+    at_etcd = ("--endpoints", etcd.endpoint, "--yes")
+    has_quota = b"dbSizeQuota" in raftkv(*at_etcd[:2], "endpoint", "status", "-w=json").out  # Since etcd 3.6.
+
+    assert raftkv(*SMALL, at(kv)).code == 0
+    assert (b"--space 200MB" in raftkv(*SMALL, *at_etcd).err) is not has_quota
+    assert raftkv(*SMALL, *at_etcd, "--space=10MB").code == 0

@@ -1,0 +1,34 @@
+from dataclasses import replace
+
+import pytest
+
+from raftkv.lab.bench.caveats import Strain, generator_limit, missed_rate
+from tests.lab.bench.test_traffic import PLAN
+
+EASY = Strain(busy_share=0.5, cores=0.5, host_cores=2, host_idle_cores=1.2, lag_s=0.002, behind_s=0)
+
+
+@pytest.mark.parametrize(
+    ("settings", "strain", "advice"),
+    [
+        ({}, {}, ""),
+        ({}, {"host_idle_cores": None}, ""),
+        ({}, {"busy_share": 0.95}, "add --processes"),
+        ({}, {"host_idle_cores": 0.1}, "give it a host of its own"),
+        ({}, {"host_idle_cores": 0.1, "cores": 0.1}, ""),
+        ({"rate": 100}, {"host_idle_cores": 0.1}, ""),
+        ({"rate": 100}, {"host_idle_cores": 0.1, "behind_s": 2}, "give it a host of its own"),
+        ({"rate": 100}, {"lag_s": 1}, "give it a host of its own"),
+        ({"callers": 1}, {}, "add --callers"),
+        ({"callers": 1}, {"cores": 0.05}, ""),
+    ],
+)
+def test_the_generator_is_named_only_if_it_was_the_limit(settings, strain, advice):
+    assert generator_limit(replace(PLAN, **settings), replace(EASY, **strain)).rpartition("; ")[2] == advice
+
+
+def test_only_a_run_that_ends_behind_its_rate_warns_of_missing_calls():
+    plan = replace(PLAN, rate=100)
+
+    assert "2.0 s behind --rate 100" in missed_rate(plan, replace(EASY, behind_s=2))
+    assert missed_rate(plan, EASY) == ""
