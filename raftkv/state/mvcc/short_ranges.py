@@ -37,7 +37,7 @@ SHORT_BYTES: Final = 64 << 10
 SHORT_BLOCKS: Final = 512
 """A short range adds up at most this many blocks."""
 COLD_RECORDS: Final = 16
-"""Number of records that are read from the data file before `DiskWaits` is asked again."""
+"""Replaces `SHORT_KEYS` while the index is in the data file, where reading it can wait for the disk."""
 
 ReadValues = Callable[[Store, list[Found]], list[bytes] | None]
 """Returns the stored values of keys, or None if they are too much for one step."""
@@ -164,12 +164,12 @@ def values_singly(store: Store, found: list[Found]) -> list[bytes] | None:
     """The `ReadValues` for the event loop. Only `Store.value` fetches a large value in few requests to the disk."""
     if not found:
         return []
-    read = store.value
+    read, must_stop = store.value, store.disk_waits.must_stop
     values = [read(found[0][1])]
     size = len(values[0])
     if size * (len(found) - 1) <= SHORT_BYTES:  # Neighbours tend to be alike, and giving up early wastes less.
-        for number, (_, packed) in enumerate(found[1:]):
-            if size > SHORT_BYTES or (number % COLD_RECORDS == 0 and store.disk_waits.must_stop()):
+        for _, packed in found[1:]:
+            if size > SHORT_BYTES or must_stop():
                 break
             stored = read(packed)
             size += len(stored)

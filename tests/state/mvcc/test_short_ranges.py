@@ -179,3 +179,13 @@ def test_cached_large_values_are_no_short_range(store):
         b"".join(read_range_slices(store, ALL))
 
     assert read_short_range(store, ALL) is None
+
+
+@pytest.mark.parametrize("warm_count", [1, 2, 7])
+def test_the_event_loop_reads_no_value_after_a_cold_one(store, monkeypatch, warm_count):
+    fill(store, [b""] * (COLD_RECORDS - 1))
+    read, value = [], Store.value
+    monkeypatch.setattr(Store, "value", lambda self, packed: read.append(packed) or value(self, packed))
+    monkeypatch.setattr(store.disk_waits, "must_stop", lambda: len(read) > warm_count)
+
+    assert (read_short_range(store, ALL), len(read)) == (None, warm_count + 1)
