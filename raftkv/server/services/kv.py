@@ -181,11 +181,12 @@ class KvService:
 
     def _txn_command(self, request: rpc_pb2.TxnRequest) -> bytes | ReadRequest | None:
         """A txn that only reads needs no command. One that might take long joins no group."""
-        if OPERATION_WEIGHT * len(request.success) > GROUPED_WEIGHT_MAX:
+        # While these variables exist, `Txn` reuses their objects.
+        compares, success, failure = request.compare, request.success, request.failure
+        if len(compares) + OPERATION_WEIGHT * (len(success) + len(failure)) > GROUPED_WEIGHT_MAX:
             return None
         txn = Txn(request, GROUPED_WEIGHT_MAX)
-        unused_weight = OPERATION_WEIGHT * min(txn.lengths[1:])  # Only one branch runs.
-        if txn.count > GROUPED_WEIGHT_MAX or txn.weight - unused_weight > GROUPED_WEIGHT_MAX:
+        if txn.weight > GROUPED_WEIGHT_MAX:  # With its nested txns.
             return None
         validate.check_decoded(txn, self._limits.txn_ops_max)
         if txn.is_readonly:
