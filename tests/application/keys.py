@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import partial
 from operator import attrgetter
 
 from raftkv import Compacted, RequestError
 from raftkv.aio import AsyncClient
-from tests.application.context import Context, Step
+from raftkv.pb import paths
+from tests.application.context import OUTAGES, Context, Step, call
 from tests.application.history import WATCH_RULE, require
 
 READ_RULE = "a read equals the history"
@@ -166,7 +168,24 @@ def listings(run: Context, kv: AsyncClient) -> list[Step]:
             found = run.whole((await kv.get_many(map(run.key, names), revision=at)).values())
             run.expect(READ_RULE, found, lambda: [one for name in names if (one := history.get(run.stored(name), at))])
 
-    return [list_now, list_earlier]
+    async def list_unary() -> None:
+        """Read a head or a count as etcd's clients do. The second call can use the blocks that the first has left."""
+        for limit in (1, rng.choice((0, 0, 2, 5))):
+            with suppress(*OUTAGES):
+                await read_head(limit)
+
+    async def read_head(limit: int) -> None:
+        start, floor = run.key("items/").encode(), run.acknowledged
+        with _unless_compacted(run, floor):
+            head = await call(
+                kv, paths.RANGE, key=start, range_end=start[:-1] + b"0", limit=limit, count_only=not limit
+            )
+            require(head.header.revision >= floor, FRESH_RULE, head, floor)
+            items = partial(history.range, run.stored("items/"), head.header.revision)
+            run.expect(READ_RULE, head.count, lambda: len(items()))
+            run.expect(READ_RULE, [one.value for one in head.kvs], lambda: [one.value for one in items()[:limit]])
+
+    return [list_now, list_earlier, list_unary]
 
 
 def watches(run: Context, kv: AsyncClient) -> list[Step]:

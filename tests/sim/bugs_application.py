@@ -8,7 +8,9 @@ from raftkv.pb.job_keys import JOBS
 from raftkv.server import handover
 from raftkv.server.services.batches import StoreService
 from raftkv.state.auth import authorization
+from raftkv.state.auth.key_set import KeySet
 from raftkv.state.machine import application, compound, job_claims
+from raftkv.state.mvcc import short_ranges
 from raftkv.state.mvcc.change_search import ChangeSearch
 from tests.sim.planting import Planter, bug, nothing
 
@@ -61,3 +63,14 @@ def a_search_finds_one_change_of_each_key(plant: Planter) -> None:
 def a_handover_takes_its_seconds_for_minutes(plant: Planter) -> None:
     spread = handover._spread
     plant(handover, "_spread", lambda actions, for_s, *rest: spread(actions, 60 * for_s, *rest))
+
+
+@bug(0, tier=7, seed=1)
+def the_ranges_of_a_txn_need_no_right(plant: Planter) -> None:
+    covers_all = KeySet.covers_all
+    plant(KeySet, "covers_all", lambda self, keys, _ranges=(): covers_all(self, keys, ()))
+
+
+@bug(0, tier=7)
+def the_head_of_a_counted_range_is_empty(plant: Planter) -> None:
+    plant(short_ranges, "_first_fields", lambda *_: b"")
