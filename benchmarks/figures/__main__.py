@@ -104,6 +104,8 @@ def main(
             note(f"wrote {page}")
     if failures:
         reasons = "".join(f"\n  {name}: {reason}" for name, reason in failures.items())
+        if is_series:
+            reasons += "\nA series keeps a failed check until the code changes, or you delete its saved round."
         again = " ".join(["--quick"] * is_quick + ["--series"] * is_series + list(failures))
         raise click.ClickException(f"parts have failed:{reasons}\nTo repeat them: make figures ARGS='{again}'")
     if not saved:

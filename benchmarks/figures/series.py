@@ -21,6 +21,8 @@ _MEASURED: Final = (
     "raftkv/**/*.py",
     "benchmarks/**/*.py",
     "benchmarks/**/*.go",
+    "cluster/systemd/*.env",
+    "tests/support.py",
     "tests/rigs/*.py",
     "tests/versions/releases.py",
     "*.lock",
@@ -41,8 +43,8 @@ def without_other_systems(command: str) -> str:
 class Series:
     """Measures each round once. A round is a run of this build, or a pair with a run of the last release.
 
-    Only whole rounds are saved, because the two runs of a pair must follow each other. A failed check is saved like any
-    result, so resuming cannot make it disappear.
+    A round with a crash is measured again, because the two runs of a pair must follow each other. A failed check of
+    this build is always saved, so resuming cannot make it disappear.
     """
 
     def __init__(self, directory: Path, release: Mapping[str, str]) -> None:
@@ -60,8 +62,8 @@ class Series:
         elif path not in self._rounds:
             sides = sides_in_turn(number) if is_pair else SIDES[:1]
             self._rounds[path] = {one: self._measure(command, one, limit_s) for one in sides}
-            self._save_if_whole(path)
-        result = self._rounds[path][side]
+            self._save_if_final(path)
+        result = self._rounds[path].get(side, NoResult("it has crashed in a saved round"))
         if isinstance(result, NoResult):
             raise result
         return result
@@ -74,10 +76,12 @@ class Series:
         except NoResult as error:
             return error
 
-    def _save_if_whole(self, path: Path) -> None:
-        if not any(isinstance(result, NoResult) for result in self._rounds[path].values()):
+    def _save_if_final(self, path: Path) -> None:
+        results = {side: one for side, one in self._rounds[path].items() if not isinstance(one, NoResult)}
+        has_failed_check = "raftkv" in results and results["raftkv"]["status"]
+        if has_failed_check or len(results) == len(self._rounds[path]):
             draft = path.with_suffix(".draft")
-            draft.write_text(json.dumps(self._rounds[path], indent=1) + "\n")
+            draft.write_text(json.dumps(results, indent=1) + "\n")
             draft.replace(path)
 
 

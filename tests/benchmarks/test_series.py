@@ -81,9 +81,20 @@ def test_resuming_does_not_hide_a_failed_check(host):
     assert host.compare(1)[1] == ["steady, run 1 of raftkv: a check of the benchmark has failed"]
 
 
-@pytest.mark.parametrize(("file", "is_same"), [("raftkv/node.py", False), ("a.lock", False), ("README.md", True)])
+def test_a_crash_of_the_release_does_not_hide_a_failed_check(host):
+    host.status, host.errors[2] = 1, parts.NoResult("crashed")
+    host.figures(1)
+    host.status = 0
+
+    assert "steady, run 1 of raftkv: a check of the benchmark has failed" in host.compare(1)[1]
+
+
+@pytest.mark.parametrize(
+    ("file", "is_same"),
+    [("raftkv/node.py", False), ("a.lock", False), ("cluster/systemd/raftkv.env", False), ("README.md", True)],
+)
 def test_only_a_change_of_the_measured_code_begins_a_new_series(tmp_path, file, is_same):
-    (tmp_path / "raftkv").mkdir()
+    (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
     (tmp_path / file).write_text("old")
     before = series.series_name(tmp_path, SETTING)
 
