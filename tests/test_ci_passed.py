@@ -28,6 +28,7 @@ git init -q; echo .raftkv >.gitignore; git add .; commit first
         ("ROTATION=other passed record true", "no"),
         ("export CI_PASSED=$(git rev-parse --short HEAD)", "yes"),
         ("export CI_PASSED=$(git rev-parse HEAD); commit second", "no"),
+        ("export CI_PASSED=HEAD", "no"),
         ("export CI_PASSED=unknown; touch new", "no"),
     ],
 )
