@@ -3,7 +3,7 @@
     member:  pins the commit ──► its meta page, and for a new cache a copy of the index ──► child
              ◄── a last line: sound, damaged, or the reason of a failure ──
 
-The child reads every page, and decodes the groups that the `start_cache` lacks. It has a low priority, and ends
+The child reads every page, and decodes the groups that the `start_cache` lacks. It asks for a low priority, and ends
 with the member. The store never waits for it: if a map must grow or be closed, the check is aborted.
 """
 
