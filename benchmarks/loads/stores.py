@@ -8,26 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 from contextlib import suppress
-from functools import partial
 from typing import Any, Protocol
 
 import grpc
 
-from raftkv.errors import Compacted, RequestError
+from raftkv.errors import Compacted, Outcome, RequestError
 from raftkv.lab.cluster.access import client_of, metadata
 from raftkv.net.client_tls import ClientTls
 from raftkv.pb import rpc_pb2
 
 CALL_TIMEOUT_S = 10.0
 COMPACTION_TIMEOUT_S = 120.0
-
-
-class CompareFailed(Exception):
-    """A compare-and-swap failed because the key had another revision than expected."""
-
-
-FAILURES = (RequestError, grpc.aio.AioRpcError, CompareFailed)
-"""Exceptions that a failed operation may raise. Any other exception is a bug in the benchmark."""
 _PLAIN_OPTIONS = (("grpc.enable_retries", 0), ("grpc.use_local_subchannel_pool", 1))
 
 
@@ -58,15 +49,6 @@ class Store(Protocol):
 def key_of(number: int) -> bytes:
     """Return the key with this number. It has 16 bytes."""
     return b"%016d" % number
-
-
-def failure_text(error: BaseException) -> str:
-    """Return the text under which the benchmark counts errors of this kind."""
-    if isinstance(error, RequestError):
-        return f"{type(error).__name__}: {error} ({error.outcome.value})"
-    if isinstance(error, grpc.aio.AioRpcError):
-        return f"{error.code().name}: {error.details()}"
-    return str(error)
 
 
 class OwnStore:
@@ -121,7 +103,15 @@ class PlainStore:
             request_serializer=request_type.SerializeToString,
             response_deserializer=answer_type.FromString,
         )
-        return partial(method, metadata=self._metadata) if self._metadata else method
+
+        async def call(request: Any, timeout: float) -> Any:
+            try:
+                return await method(request, timeout=timeout, metadata=self._metadata or None)
+            except grpc.aio.AioRpcError as error:
+                outcome = Outcome.NOT_APPLIED if name == "Range" else Outcome.UNKNOWN
+                raise RequestError(f"{error.code().name}: {error.details()}", outcome=outcome) from None
+
+        return call
 
     def put(self, key: bytes, value: bytes) -> Awaitable[Any]:
         call: Awaitable[Any] = self._put(rpc_pb2.PutRequest(key=key, value=value), timeout=CALL_TIMEOUT_S)

@@ -16,8 +16,9 @@ from typing import Any, Self
 import grpc
 import uvloop
 
-from benchmarks.loads.load import VALUE_BYTES, Load, Run
+from benchmarks.loads.load import VALUE_BYTES, Load, generator_of
 from benchmarks.loads.stores import OwnStore, key_of
+from raftkv.lab.bench.tally import Tally
 from raftkv.pb import rpc_pb2
 
 WAIT_S = 30.0
@@ -136,20 +137,26 @@ async def _write(endpoint: str, watchers: int, rate: float) -> None:
     # Nobody writes to standard input, so it becomes readable only when it is closed.
     loop.add_reader(sys.stdin, stop)
     store = OwnStore([endpoint])
+    generator = generator_of([store], Load(callers=_WRITERS, keys=watchers, rate=rate))
+    puts = Tally()
     try:
-        async with Run([store], Load(callers=_WRITERS, keys=watchers, rate=rate)) as run:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(generator.run())
             compacted_at = time.monotonic()
             while not stopped.done():
-                await run.lap(_REPORT_S)
-                print(run.writes, flush=True)
+                await asyncio.sleep(_REPORT_S)
+                puts.merge(generator.take_lap().total())
+                print(puts.succeeded, flush=True)
                 if time.monotonic() - compacted_at > _COMPACT_EVERY_S:
                     await store.compact()
                     compacted_at = time.monotonic()
+            generator.stop()
     finally:
         await store.close()
-    if run.failures:
-        raise SystemExit(f"{run.failures} puts failed")
-    print(run.writes, flush=True)
+    puts.merge(generator.take_lap().total())
+    if puts.errors:
+        raise SystemExit(f"{puts.errors.total()} puts failed")
+    print(puts.succeeded, flush=True)
 
 
 if __name__ == "__main__":
