@@ -38,6 +38,7 @@ class Lazy:
         extra: name of the extra in pyproject.toml that installs the packages of the subcommand.
         is_hidden: whether --help of the parent command leaves out the subcommand. An abbreviation can stand for a
             hidden subcommand only if it matches no visible subcommand.
+        shortest: the shortest abbreviation, if shorter ones belong to an older subcommand.
     """
 
     module: str
@@ -45,6 +46,7 @@ class Lazy:
     help: str
     extra: str = "cli"
     is_hidden: bool = False
+    shortest: str = ""
 
 
 class _Shared(click.Command):
@@ -206,6 +208,7 @@ class LazyGroup(_Shared, click.Group):
         if name in self.lazy or ctx.resilient_parsing:
             return super().resolve_command(ctx, args)
         matching = [known for known in self.lazy if known.startswith(name)] if name else []
+        matching = [known for known in matching if name.startswith(self.lazy[known].shortest)]
         meant = [known for known in matching if not self.lazy[known].is_hidden] or matching
         meant = [known for known in meant if known not in {f"{other}s" for other in meant}]  # `loc` means `lock`.
         if len(meant) == 1:  # A command can be abbreviated, as in etcdctl, such as `compact` for `compaction`.

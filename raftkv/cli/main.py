@@ -54,7 +54,7 @@ COMMANDS = {
     "data": Lazy("data", "data", "Show the data of a stopped member, set it aside, or put it back."),
     "defrag": Lazy("etcdctl.maintenance", "defrag", "Defragment databases: return free pages to the file system."),
     "alarm": Lazy("etcdctl.maintenance", "alarm", "List and clear alarms."),
-    "bench": Lazy("bench", "bench", "Measure the rate and latency of a running cluster, also of etcd."),
+    "bench": Lazy("bench", "bench", "Measure the rate and latency of a running cluster, also of etcd.", shortest="be"),
     "check": Lazy("etcdctl.check", "check", "Test the performance of the cluster."),
     "downgrade": Lazy(
         "etcdctl.downgrade",

@@ -109,6 +109,8 @@ def test_every_unambiguous_prefix_of_a_command_runs_it(path: tuple[str, ...], gr
         meant = [name for name in matching if not group.lazy[name].is_hidden] or matching
         if "lock" in meant:  # As in etcdctl, which has no `locks`.
             meant.remove("locks")
+        if set(meant) == {"backup", "bench"}:  # `b` was released for `backup`.
+            meant.remove("bench")
         if len(meant) == 1:
             assert group.resolve_command(context, [prefix, "x"])[0::2] == (meant[0], ["x"])
         else:
