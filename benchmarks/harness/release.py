@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import compileall
 import os
+import shutil
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,6 +17,8 @@ import pytest
 from tests.versions.releases import RELEASES, ROOT, Version, unpack
 
 LAST_RELEASE: Final = [release for release in RELEASES if not release.is_interim][-1]
+_GENERATOR: Final = "raftkv/lab/bench"
+"""It belongs to the benchmarks, so both sides get today's."""
 
 
 def name_of(commit: str) -> str:
@@ -39,6 +42,7 @@ def _unpacked() -> Iterator[Version]:
 def release_environment() -> Iterator[dict[str, str]]:
     """Yield the environment of a process that imports `raftkv` from the release, and all else from this checkout."""
     with _unpacked() as version:
+        shutil.copytree(ROOT / _GENERATOR, version.directory / _GENERATOR, dirs_exist_ok=True)
         yield os.environ | {"PYTHONPATH": f"{version.directory}{os.pathsep}{ROOT}", "PYTHONSAFEPATH": "1"}
 
 
