@@ -208,7 +208,9 @@ class _Replacement:
         return is_empty and MemberTable.of(roster.table).has_had(self._known.member_id)
 
     def _continues(self, roster: peer_pb2.Roster, damage: RaftkvError) -> bool:
-        """Whether the sender of `roster` has all writes of this member."""
+        """Whether the sender of `roster` has all writes of this member, and has applied its removal, if any."""
+        if isinstance(damage, MemberRemovedError) and any(map(self._is_this, roster.table.members)):
+            return False  # `--force-new-cluster` might have removed the sender, too, so that it is about to stop.
         other = Claim.of(roster.claim)
         if not roster.HasField("claim"):  # A release before 0.4 does not describe its log.
             other = replace(other, commit_index=self._claim.commit_index)
@@ -222,8 +224,10 @@ class _Replacement:
 
     def _is_new(self, member: rpc_pb2.Member) -> bool:
         """Return whether `member` is a replacement that has never started."""
-        is_known = self._known is not None and member.ID == self._known.member_id
-        return member.isLearner and not member.name and not is_known
+        return member.isLearner and not member.name and not self._is_this(member)
+
+    def _is_this(self, member: rpc_pb2.Member) -> bool:
+        return self._known is not None and self._known.member_id == member.ID
 
     async def _replace(self, member: rpc_pb2.Member, cluster_id: int, addresses: Collection[str]) -> str:
         """Request this member's replacement at all `addresses`, because the leader is unknown. Returns an empty string

@@ -53,3 +53,7 @@ def test_a_member_that_knows_no_voters_yet_can_be_told_of_its_removal() -> None:
 
 def test_a_leader_that_dials_its_own_copy_of_the_same_term_keeps_its_history() -> None:
     assert not isinstance(run_seed(3, 20842), Failure)
+
+
+def test_a_removed_member_does_not_copy_from_peers_that_were_removed_with_it():
+    assert not isinstance(run_seed(3, 21762), Failure)
