@@ -4,7 +4,8 @@
 etcdctl, the cluster passes if they reach 90 % of that rate, no put takes more than 500 ms, and the standard deviation
 of the latency is at most 100 ms.
 
-Unlike in etcdctl, the clients share one connection, which batches requests. `--duration` exists only in raftkv.
+Unlike in etcdctl, the clients share one connection, which batches requests. `--duration` exists only in raftkv,
+and so does the early end of a test that could fill the database.
 """
 
 from __future__ import annotations
@@ -14,19 +15,22 @@ import random
 import shlex
 import sys
 import time
+from contextlib import aclosing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import click
 
-from raftkv.cli.clients import async_client_of
+from raftkv.cli.clients import async_client_of, target_of
 from raftkv.cli.exits import Exit, Failure, bad_arguments
 from raftkv.cli.lazy import Lazy, LazyGroup, takes
 from raftkv.cli.options import Duration, Settings, flag
 from raftkv.cli.progress import Progress, bar
 from raftkv.cli.signals import stopping_gracefully
 from raftkv.errors import PermissionDenied
+from raftkv.lab.bench.allowance import Costs
 from raftkv.lab.bench.generator import Call, Generator
+from raftkv.lab.bench.observer import Observer
 from raftkv.lab.bench.tally import Tally
 
 if TYPE_CHECKING:
@@ -116,8 +120,13 @@ async def _run(
 ) -> tuple[Tally, float]:
     """Return the puts of a test, and the seconds that they took."""
     value = bytes(VALUE_BYTES)
+    puts_left = 0
 
-    def put() -> Call:
+    def put() -> Call | None:
+        nonlocal puts_left
+        if not puts_left:
+            return None
+        puts_left -= 1
         return "put", kv.put(prefix + random.randbytes(9).hex().encode().ljust(KEY_BYTES, b"\0"), value)
 
     # etcdctl's limits are for latencies that count from the sending.
@@ -125,11 +134,25 @@ async def _run(
     loop = asyncio.get_running_loop()
     async with async_client_of(settings) as kv:
         await check_unused(kv, settings, prefix)
+        puts_left = await _puts_that_fit(settings, prefix)
         with stopping_gracefully(lambda: loop.call_soon_threadsafe(generator.stop)):
             seconds = await _run_with_progress(generator, duration_s)
             deleted = await kv.delete(prefix=prefix, timeout=DELETE_S)
+        if not puts_left:
+            click.echo(f"The test ended after {seconds:.1f} s, to leave half of the database's free space.", err=True)
         await free_space(kv, settings, deleted.revision, auto_compact, auto_defrag)
     return generator.take_lap().total(), seconds
+
+
+async def _puts_that_fit(settings: Settings, prefix: bytes) -> int:
+    """A minute of a large load can exceed the default quota. A full store gets one put, whose error is the verdict."""
+    target = target_of(settings)
+    async with aclosing(Observer(target, {})) as observer:
+        await observer.refresh()
+    if not observer.knows_limit:
+        return sys.maxsize
+    costs = Costs.of(len(target.stored_key(prefix)) + KEY_BYTES, VALUE_BYTES)
+    return max(1, (observer.limit_bytes - observer.size_bytes) // 2 // costs.key_bytes)
 
 
 async def _run_with_progress(generator: Generator, duration_s: float) -> float:
