@@ -53,6 +53,8 @@ def _writable(_ctx: click.Context, _option: click.Parameter, path: Path | None) 
     """Refuse a wrong path now, and not after the run."""
     if path is not None and (path.is_dir() or not (path.parent.is_dir() and os.access(path.parent, os.W_OK))):
         raise click.BadParameter(f'"{path}" is not a file in a writable directory')
+    if path is not None and path.suffix == ".json":  # It might be a saved result.
+        raise click.BadParameter(f'"{path}" would get HTML; name it FILE.html, or use -w json')
     return path
 
 
@@ -213,12 +215,14 @@ def _removal(settings: Settings, prefix: bytes) -> str:
 
 def _present(result: Result, saved: summary.Runs, report: Path | None, *, is_json: bool) -> None:
     runs = {"this run": result, **saved}
-    click.echo(result.to_json() if is_json else "\n".join(map(printable, _lines(runs))))
-    for warning in summary.warnings(runs):
-        click.echo(f"warning: {printable(warning)}", err=True)
-    if report is not None:
-        report.write_text(html_report.page(runs), encoding="utf-8")
-        click.echo(f"The report is in {click.format_filename(report)}", err=True)
+    try:
+        click.echo(result.to_json() if is_json else "\n".join(map(printable, _lines(runs))))
+        for warning in summary.warnings(runs):
+            click.echo(f"warning: {printable(warning)}", err=True)
+    finally:  # Ctrl-C also ends the reader of a pipe.
+        if report is not None:
+            report.write_text(html_report.page(runs), encoding="utf-8")
+            click.echo(f"The report is in {click.format_filename(report)}", err=True)
 
 
 def _lines(runs: summary.Runs) -> Iterator[str]:

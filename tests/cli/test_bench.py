@@ -133,6 +133,27 @@ def test_a_pause_of_the_server_shows_in_the_percentiles_of_one_caller(node, kv):
     assert puts["p99_ms"] > 500
 
 
+def test_the_wait_for_the_last_answers_counts_as_latency_but_not_as_duration(node, kv):
+    cluster, _ = node
+    with running(kv, "--rate=0", "--duration=3s", "--command-timeout=1m") as process:
+        cluster.pause("n1")
+        time.sleep(5)
+        cluster.resume("n1")
+
+        result = json.loads(process.communicate(timeout=WAIT_S)[0])
+
+    assert result["seconds"] <= 3.75 < result["calls"]["all"]["longest_ms"] / 1000
+
+
+def test_the_report_is_written_although_the_output_is_closed(kv, tmp_path):
+    with running(kv, f"--report={tmp_path}/report.html") as process:
+        process.stdout.close()
+        process.terminate()
+        process.wait(WAIT_S)
+
+    assert "<svg" in (tmp_path / "report.html").read_text()
+
+
 def test_a_pause_of_the_generator_is_not_blamed_on_the_store(kv):
     with running(kv, "--callers=1000") as process:
         (worker,) = (one for one in family_of(process.pid) if one.pid != process.pid)
@@ -208,6 +229,7 @@ def test_equal_settings_cause_no_warning(kv, raftkv, measure, tmp_path):
         ("--value-size=big", "4KB"),
         ("--value-size=1GB", "up to 64MB"),
         ("--report=missing/a.html", "writable directory"),
+        ("--report=other.json", "FILE.html"),
         ("--compare=other.json", "version is missing"),
     ],
 )
@@ -333,6 +355,16 @@ def test_a_run_stops_before_its_history_causes_an_alarm_or_a_compaction(measure,
         assert (reason in result["stopped_early"], result["errors"]) == (True, {})
         assert (too_large.code, b"this run may write" in too_large.err) == (1, True)
         assert (kv.maintenance.alarms(), kv.get("app", revision=revision).text, kv.count(prefix="")) == ((), "old", 1)
+
+
+@pytest.mark.parametrize("system", SYSTEMS)
+def test_check_perf_ends_early_only_if_it_could_fill_the_store(raftkv, system):
+    with store(system, QUOTA) as (_, kv):
+        small = raftkv(at(kv), "check", "perf", "--duration=200ms")
+        large = raftkv(at(kv), "check", "perf", "--load=xl")
+
+        assert [b"free space" in one.err for one in (small, large)] == [False, True]
+        assert (b"Throughput" in large.out, kv.maintenance.alarms(), kv.count(prefix="")) == (True, (), 0)
 
 
 def test_a_run_stops_when_an_application_fills_the_store():

@@ -65,11 +65,15 @@ def allowance_of(size_bytes: int, limit_bytes: int, *, might_halve: bool, wanted
     if might_halve:
         risk = f"above {100 * HALVING_SHARE:.0f} %, --limit-history without a retention could drop history"
         budget_bytes = max(0, int(HALVING_SHARE * limit_bytes) - size_bytes)
-        return Allowance(budget_bytes, HALVING_SHARE, f"{state}, and {risk}; if you accept that, {more}")
+        return Allowance(
+            budget_bytes, HALVING_SHARE, f"{state}, and {risk}; with a retention, or if you accept that, {more}"
+        )
     return Allowance(room_bytes // 2, FULL_SHARE, f"{state}, and a run takes half of the room below {full}; {more}")
 
 
 def size_text(size_bytes: int) -> str:
     """Spell a size as --space takes it."""
+    if size_bytes < 2**20:
+        return f"{size_bytes / 1024:.0f}KiB"
     mebibytes = size_bytes / 2**20
     return f"{mebibytes:.1f}MiB" if mebibytes < 100 else f"{mebibytes:.0f}MiB"

@@ -75,6 +75,10 @@ class Generator:
         self.behind_s = 0.0
         """How long the next call had been due when the load stopped."""
 
+    @property
+    def is_stopped(self) -> bool:
+        return self._stopped.is_set()
+
     async def run(self, duration_s: float = math.inf) -> float:
         """Make calls for this long or until `stop`, and wait for their answers. Returns the seconds that it took."""
         self._started_at = self._succeeded_at = time.perf_counter()

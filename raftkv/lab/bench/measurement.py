@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 from contextlib import AsyncExitStack, aclosing, suppress
 from dataclasses import dataclass, replace
@@ -110,6 +111,7 @@ class Measurement:
                 await worker.prepare(self._share(number))
             started_at = datetime.now(UTC)
             idle_before_s = caveats.host_idle_s()
+            began = time.monotonic()
             following = asyncio.create_task(self._observer.follow())
             try:
                 await self._collect(workers)
@@ -117,7 +119,7 @@ class Measurement:
                 following.cancel()
                 with suppress(asyncio.CancelledError):
                     await following
-            return self._result(started_at, self._strain(idle_before_s))
+            return self._result(started_at, self._strain(idle_before_s, time.monotonic() - began))
 
     async def _fill(self) -> None:
         """Write the keys with one transaction at a time, which leaves room for the calls of an application."""
@@ -169,13 +171,17 @@ class Measurement:
         unit = f"s, {now.per_s:,.0f} calls/s, p99 {now.p99_ms:,.1f} ms"
         self._on_progress("measuring", int(self._timeline.end_s), round(self._plan.duration_s), unit)
 
-    def _strain(self, idle_before_s: float | None) -> caveats.Strain:
+    def _strain(self, idle_before_s: float | None, took_s: float) -> caveats.Strain:
         endings, seconds, idle_s = self._endings.values(), self._timeline.end_s, caveats.host_idle_s()
+        host_cores, idle_cores = len(caveats.usable_cores()), None
+        if idle_s and idle_before_s:
+            idle_after_load_s = host_cores * (took_s - seconds)
+            idle_cores = max(0.0, idle_s - idle_before_s - idle_after_load_s) / seconds
         return caveats.Strain(
             busy_share=max(ending.busy_s for ending in endings) / seconds,
             cores=sum(ending.cpu_s for ending in endings) / seconds,
-            host_cores=len(caveats.usable_cores()),
-            host_idle_cores=(idle_s - idle_before_s) / seconds if idle_s and idle_before_s else None,
+            host_cores=host_cores,
+            host_idle_cores=idle_cores,
             lag_s=self._whole.longest_lag_s,
             behind_s=max(ending.behind_s for ending in endings),
         )

@@ -172,9 +172,10 @@ async def _work(share: Share, selector: _TimedSelector) -> None:
             return
         selector.idle_s = 0.0
         cpu_before_s = time.process_time()
+        started_at = time.perf_counter()
         seconds = await _send_laps(generator, plan.duration_s)
         ending = Ending(
-            busy_s=seconds - selector.idle_s,
+            busy_s=time.perf_counter() - started_at - selector.idle_s,
             cpu_s=time.process_time() - cpu_before_s,
             behind_s=generator.behind_s,
             was_batched=plan.batch and has_batches,
@@ -184,7 +185,10 @@ async def _work(share: Share, selector: _TimedSelector) -> None:
 
 
 async def _send_laps(generator: Generator, duration_s: float) -> float:
-    """Run the load, send all laps but the last, and return the seconds that it took."""
+    """Run the load, send all laps but the last, and return the seconds that it took.
+
+    The wait for the last answers counts as at most one more lap. Otherwise, a few hanging calls would lower the rate.
+    """
     loop = asyncio.get_running_loop()
 
     def stop() -> None:
@@ -196,10 +200,10 @@ async def _send_laps(generator: Generator, duration_s: float) -> float:
     running = asyncio.create_task(generator.run(duration_s))
     for end_s in itertools.count(LAP_S, LAP_S):
         await asyncio.wait([running], timeout=started_at + end_s - loop.time())
-        if running.done():
+        if running.done() or generator.is_stopped:
             break
         _send(Reading(end_s, generator.take_lap()))
-    return running.result()
+    return min(await running, end_s + LAP_S)
 
 
 def _send(message: object) -> None:
