@@ -71,9 +71,6 @@ class KeyBlocks:
     def __len__(self) -> int:
         return len(self._starts)
 
-    def begins_at(self, key: bytes) -> bool:
-        return key in self._blocks
-
     def clear(self) -> None:
         self._starts.clear()
         self._blocks.clear()

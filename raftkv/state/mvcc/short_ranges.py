@@ -89,13 +89,12 @@ def short_response(
 
 def response_from_blocks(store: Store, request: RangeRequest, revision: int, keys: int) -> tuple[bytes, bytes] | None:
     """Like `short_response`, for a range that was read before. It reads fewer than `keys` keys from its start."""
-    start, blocks = request.key, store.blocks
-    if not (blocks.begins_at(start) and request.range_end) or is_sorted(request) or filter_of(request):
+    if not request.range_end or is_sorted(request) or filter_of(request):
         return None
     if request.limit >= keys:
         return None  # Probably a page, whose blocks would be added up twice.
     end = None if request.range_end == FROM_KEY else request.range_end
-    count, uncounted = blocks.count(start, end, revision, blocks_max=SHORT_BLOCKS)
+    count, uncounted = store.blocks.count(request.key, end, revision, blocks_max=SHORT_BLOCKS)
     if uncounted is not None:
         return None
     if request.count_only or not count:
