@@ -210,7 +210,6 @@ class LazyGroup(_Shared, click.Group):
         matching = [known for known in self.lazy if known.startswith(name)] if name else []
         matching = [known for known in matching if name.startswith(self.lazy[known].shortest)]
         meant = [known for known in matching if not self.lazy[known].is_hidden] or matching
-        meant = [known for known in meant if known not in {f"{other}s" for other in meant}]  # `loc` means `lock`.
         if len(meant) == 1:  # A command can be abbreviated, as in etcdctl, such as `compact` for `compaction`.
             return super().resolve_command(ctx, [meant[0], *rest])
         if meant:

@@ -30,7 +30,7 @@ COMMANDS = {
     "compaction": Lazy("etcdctl.kv", "compaction", "Delete old versions of all keys before a revision."),
     "lease": Lazy("etcdctl.lease", "lease", "Manage leases. When a lease expires, its keys are deleted."),
     "lock": Lazy("etcdctl.lock", "lock", "Hold a distributed lock while a command runs."),
-    "locks": Lazy("locks", "locks", "List locks, semaphores and elections, or free a holder."),
+    "locks": Lazy("locks", "locks", "List locks, semaphores and elections, or free a holder.", shortest="locks"),
     "elect": Lazy("etcdctl.elect", "elect", "Take part in an election among clients, or show its leaders."),
     "watch": Lazy("etcdctl.watch", "watch", "Show changes of keys as they happen."),
     "queue": Lazy("queue", "queue", "Manage the jobs of kv.queue, and show the schedules of kv.every."),
