@@ -16,9 +16,9 @@ HALVING_SHARE: Final = 0.1
 """`--limit-history` without a retention can halve the history at any size from 11 % on; see `server/space/plan.py`."""
 _PAGE_BYTES: Final = 4096
 _INDEX_BYTES: Final = 400
-"""For each version of a key."""
+"""Space in the index for each version of a key."""
 _COPIES_OF_A_KEY: Final = 8
-"""In the half-empty pages of the index and of the deletion."""
+"""A key takes this many times its length in the half-empty pages of the index and of its deletion."""
 
 
 @dataclass(frozen=True, slots=True)

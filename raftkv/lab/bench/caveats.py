@@ -18,7 +18,7 @@ NOTABLE_DELAY_S: Final = 0.1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Strain:
-    """What a run has cost the generator and its host.
+    """The load of a run on the generator and its host.
 
     Attributes:
         busy_share: of the time of the busiest process.

@@ -16,7 +16,7 @@ _TOP: Final = 12
 _BOTTOM: Final = _HEIGHT - 24
 _STEPS_MAX: Final = 6
 _SMALLEST: Final = 0.001
-"""On a logarithmic axis."""
+"""The lowest value on a logarithmic axis."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from raftkv.system.daemon_call import DaemonCall
 
 POLL_INTERVAL_S: Final = 0.25
 SCRAPE_INTERVAL_S: Final = 30.0
-"""For a user who may not ask for the status. A scrape in every second would show in the p99."""
+"""Time between scrapes if the user may not ask for the status. One in every second would show in the p99."""
 DEFAULT_QUOTA_BYTES: Final = 2 << 30
 LEADER_CHANGES_MAX: Final = 1000
 """Earlier ones are dropped."""
