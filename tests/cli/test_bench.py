@@ -1,5 +1,6 @@
 """`raftkv bench` on real nodes of raftkv and etcd."""
 
+import asyncio
 import json
 import re
 import shlex
@@ -7,11 +8,12 @@ import signal
 import subprocess
 import sys
 import time
-from contextlib import contextmanager
+from contextlib import aclosing, contextmanager
 
 import pytest
 
 from raftkv import connect
+from raftkv.lab.bench.observer import STRAGGLER_S, Observer
 from raftkv.lab.bench.target import Metrics, Target
 from raftkv.lab.bench.workloads import WORKLOADS
 from raftkv.lab.cluster import SERVE, LocalCluster
@@ -180,6 +182,35 @@ def test_a_run_continues_through_a_failover_and_marks_it(system, tmp_path):
         assert new in [change["leader"] for change in result["leader_changes"]]
         assert f"new leader {new}" in report.read_text()
         assert (result["calls"]["all"]["wrong"], kv.count(prefix="")) == (0, 0)
+
+
+@pytest.mark.parametrize(
+    ("words", "text"), [(SMALL, "did not answer"), (("check", "perf", "--duration=200ms"), "Throughput")]
+)
+def test_a_run_does_not_wait_for_the_timeout_of_a_dead_endpoint(kv, dead_endpoint, words, text):
+    flags = (f"--endpoints={dead_endpoint},{kv.endpoints[0]}", "--command-timeout=1h")
+
+    done = subprocess.run(
+        [sys.executable, "-m", "raftkv", *words, *flags], capture_output=True, text=True, timeout=WAIT_S, check=False
+    )
+
+    assert text in done.stdout + done.stderr
+
+
+def test_the_limit_is_awaited_while_no_endpoint_has_reported_one(node, kv):
+    cluster, _ = node
+
+    async def knows_limit():
+        async with aclosing(Observer(Target(kv.endpoints, WAIT_S), {})) as observer:
+            refreshing = asyncio.create_task(observer.refresh())
+            await asyncio.sleep(1.5 * STRAGGLER_S)
+            cluster.resume("n1")
+            await refreshing
+            return observer.knows_limit
+
+    cluster.pause("n1")
+
+    assert asyncio.run(knows_limit())
 
 
 def test_wrong_answers_fail_the_run(kv):

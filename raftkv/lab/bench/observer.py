@@ -18,6 +18,8 @@ from raftkv.pb import paths, report_pb2, rpc_pb2
 from raftkv.system.daemon_call import DaemonCall
 
 POLL_INTERVAL_S: Final = 0.25
+STRAGGLER_S: Final = 1.0
+"""Time to wait for the other endpoints when one has reported its limit. They might be down."""
 SCRAPE_INTERVAL_S: Final = 30.0
 """Time between scrapes if the user may not ask for the status. One in every second would show in the p99."""
 DEFAULT_QUOTA_BYTES: Final = 2 << 30
@@ -133,7 +135,14 @@ class Observer:
         return any(await asyncio.gather(*(probe.might_limit_history() for probe in self._probes)))
 
     async def refresh(self) -> None:
-        await asyncio.gather(*(probe.refresh() for probe in self._probes))
+        async with asyncio.TaskGroup() as group:
+            pending = {group.create_task(probe.refresh()) for probe in self._probes}
+            while pending and not self.knows_limit:
+                _, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+            if pending:
+                await asyncio.wait(pending, timeout=STRAGGLER_S)
+            for task in pending:
+                task.cancel()
         self._term = max(probe.status.raftTerm for probe in self._probes)
 
     async def follow(self) -> None:
