@@ -17,6 +17,7 @@ from raftkv.cli.etcdctl.check import DELETE_S, check_unused, free_space, size_of
 from raftkv.cli.exits import Failure
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Settings, flag
+from raftkv.cli.signals import stopping_gracefully
 from raftkv.errors import RequestError
 from raftkv.net.endpoints import SECURE
 
@@ -62,9 +63,12 @@ async def _run(settings: Settings, load: Load, prefix: bytes, auto_compact: bool
         )
         numbers = iter(range(load.keys))
         errors: Counter[str] = Counter()
+        interrupted = asyncio.Event()
 
         async def write() -> None:
             for _ in numbers:
+                if interrupted.is_set():
+                    return
                 key = random.randbytes(9).hex().encode().ljust(KEY_BYTES, b"\0")
                 try:
                     await kv.put(prefix + key, bytes(VALUE_BYTES))
@@ -72,14 +76,16 @@ async def _run(settings: Settings, load: Load, prefix: bytes, auto_compact: bool
                     errors[error.message] += 1
                     return  # The test has failed, so do not write the remaining keys.
 
-        async with asyncio.TaskGroup() as writers:
-            for _ in range(load.writers):
-                writers.create_task(write())
-        try:
-            used = await asyncio.to_thread(memory_bytes, settings) - before
-        finally:
-            deleted = await kv.delete(prefix=prefix, timeout=DELETE_S)
-            await free_space(kv, settings, deleted.revision, auto_compact, auto_defrag)
+        # Puts in flight are not cancelled, so none arrives after the deletion.
+        with stopping_gracefully(interrupted.set):
+            async with asyncio.TaskGroup() as writers:
+                for _ in range(load.writers):
+                    writers.create_task(write())
+            try:
+                used = await asyncio.to_thread(memory_bytes, settings) - before
+            finally:
+                deleted = await kv.delete(prefix=prefix, timeout=DELETE_S)
+        await free_space(kv, settings, deleted.revision, auto_compact, auto_defrag)
     if errors:
         raise Failure(f"too many errors: {'; '.join(f'{text} ({count} times)' for text, count in errors.items())}")
     return used

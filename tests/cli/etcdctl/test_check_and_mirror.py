@@ -44,8 +44,11 @@ def test_check_perf_does_not_advise_deleting_the_keys_of_an_application(etcd, ra
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_an_interrupted_check_perf_deletes_its_keys_and_does_not_compact(etcd, number):
-    words = ["--endpoints", etcd.endpoint, "check", "perf", "--prefix", "/stop/", "--auto-compact"]
+@pytest.mark.parametrize(
+    ("command", "output"), [("perf", b""), ("datascale --load=l", b"Start .*\n")], ids=["perf", "datascale"]
+)
+def test_an_interrupted_check_deletes_its_keys_and_does_not_compact(etcd, command, output, number):
+    words = ["--endpoints", etcd.endpoint, "check", *command.split(), "--prefix", "/stop/", "--auto-compact"]
     with (
         library.connect(etcd.endpoint, timeout=WAIT_S) as kv,
         subprocess.Popen([sys.executable, "-m", "raftkv", *words], stdout=subprocess.PIPE) as check,
@@ -54,7 +57,8 @@ def test_an_interrupted_check_perf_deletes_its_keys_and_does_not_compact(etcd, n
 
         check.send_signal(number)
 
-        assert (check.communicate(timeout=WAIT_S)[0], check.returncode) == (b"", 130)
+        assert re.fullmatch(output, check.communicate(timeout=WAIT_S)[0])
+        assert check.returncode == 130
         assert kv.count(prefix="/stop/") == 0
 
 
