@@ -50,3 +50,17 @@ def _value_heads(field_bytes: int) -> tuple[bytes, ...]:
 
 def begins_with_header(response: bytes) -> bool:
     return response.startswith(tags.HEADER)
+
+
+def split_kvs(fields: bytes, count: int) -> tuple[bytes, bytes]:
+    """Return the first `count` of these serialized `kvs` fields, and the others."""
+    at = 0
+    for _ in range(count):
+        at += 1  # The tag.
+        size = shift = 0
+        while (byte := fields[at]) >= 0x80:
+            size |= (byte & 0x7F) << shift
+            shift += 7
+            at += 1
+        at += 1 + (size | byte << shift)
+    return fields[:at], fields[at:]

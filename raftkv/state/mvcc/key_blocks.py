@@ -8,7 +8,8 @@ and searches the index only between the blocks. It skips blocks whose keys are a
 repeatedly, its serialized keys and values are cached, too, until one of them is written.
 
 Short ranges leave no blocks. Longer ones leave their borders, but join the small blocks next to them. The number of
-blocks therefore depends on the number of keys, and not on the number of earlier reads.
+blocks therefore depends on the number of keys, and not on the number of earlier reads. Cached responses are split and
+joined with their blocks, so overlapping ranges share them.
 
 Blocks are computed from the index, never stored, and deleted when the state is loaded again. They differ between
 members, so the result of a log entry must not depend on them.
@@ -20,6 +21,8 @@ import sys
 from bisect import bisect_left, bisect_right, insort
 from typing import Final
 
+from raftkv.pb.fast_parse import split_kvs
+
 BLOCKS_MAX: Final = 16_384
 """Maximum number of blocks, which take about 5 MB. At the limit, all are deleted, and later reads create new ones."""
 
@@ -30,6 +33,10 @@ ANSWER_BYTES_MAX: Final = 8 << 20
 
 ANSWERS_MAX: Final = 64
 """Maximum number of cached responses that are joined into one piece of a larger response."""
+
+
+JOINED_BYTES_MAX: Final = 1 << 20
+"""Joined blocks keep their cached responses up to this size, which is that of a slice of a read."""
 
 
 class Block:
@@ -129,24 +136,40 @@ class KeyBlocks:
         end of a larger block, the rest of the larger block is kept.
 
         Returns:
-            The cached block with the same borders, or None if there was none.
+            The block, if an earlier read has counted its keys, too; otherwise None.
         """
         around = self._around(start)
-        if around is not None:
-            if around.start == start and around.end == end:
-                around.entries = max(entries, count)
-                return around
-            self._remove(around)
-            rest = around.count - count
-            if around.end == end:
-                self._add(Block(around.start, start, rest, around.changed, around.entries - entries))
-            elif around.start == start:
-                assert end is not None, f"a block from {start!r} on reaches beyond its border"
-                self._add(Block(end, around.end, rest, around.changed, around.entries - entries))
+        if around is not None and around.start == start and around.end == end:
+            around.entries = max(entries, count)
+            return around
+        block = Block(start, end, count, revision, entries)
         if len(self._starts) >= BLOCKS_MAX:
             self.clear()
-        self._add(Block(start, end, count, revision, entries))
+        elif around is not None and (around.start == start or around.end == end):
+            self._split(around, block)
+            return block
+        elif around is not None:
+            self._remove(around)
+        self._add(block)
         return None
+
+    def _split(self, whole: Block, part: Block) -> None:
+        """Replace a block by `part`, which is its beginning or its end, and by the rest."""
+        rest = Block(whole.start, whole.end, whole.count - part.count, whole.changed, whole.entries - part.entries)
+        if whole.end == part.end:
+            rest.end = part.start
+            first, second = rest, part
+        else:
+            assert part.end is not None, f"a block from {part.start!r} on reaches beyond its border"
+            rest.start = part.end
+            first, second = part, rest
+        answers = whole.answers.copy()
+        self._remove(whole)
+        self._add(rest)
+        self._add(part)
+        for keys_only, answer in answers.items():
+            for block, own in zip((first, second), split_kvs(answer, first.count), strict=True):
+                self.keep(block, own, whole.answered, keys_only=keys_only)
 
     def join_small(self, key: bytes, entries_max: int, borders: tuple[bytes | None, ...]) -> None:
         """Join adjacent blocks near `key` that have fewer than `entries_max` entries together, except at `borders`."""
@@ -242,6 +265,12 @@ class KeyBlocks:
                 self._join(before, block)
 
     def _join(self, before: Block, block: Block) -> None:
+        cached = [one.answers for one in (before, block) if one.count]
+        answers = {
+            keys_only: b"".join(one[keys_only] for one in cached)
+            for keys_only in (False, True)
+            if all(keys_only in one for one in cached)
+        }
         self._remove(block)
         if before.answers:
             self._drop_answers(before)
@@ -249,6 +278,9 @@ class KeyBlocks:
         before.count += block.count
         before.entries += block.entries
         before.changed = max(before.changed, block.changed)
+        for keys_only, answer in answers.items():
+            if len(answer) <= JOINED_BYTES_MAX:
+                self.keep(before, answer, max(block.answered, before.changed), keys_only=keys_only)
 
     def _drop_answers(self, block: Block) -> None:
         self._answer_bytes -= sum(map(len, block.answers.values()))

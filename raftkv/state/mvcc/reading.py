@@ -21,7 +21,7 @@ from typing import Any, Final
 from raftkv.errors import COMPACTED, Compacted
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.pb.encode_responses import kvs_fields, range_of_one, revision_header
-from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX
+from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX, Block
 from raftkv.state.mvcc.range_options import (
     RANK_OF_VERSION,
     VALUE,
@@ -243,28 +243,40 @@ def _plain_pieces(
         piece, next_start = select_slice(store, start, border, revision, slice_keys if left else COUNTED_KEYS)
         found = len(piece.keys)
         count += found
-        known_block = None
+        slice_end, known_block, block_count = next_start or border, None, len(blocks)
         if piece.is_current:
             # A slice of long keys is full with fewer of them.
             entries = max(piece.looked_at, slice_keys) if next_start else piece.looked_at - 1
-            known_block = blocks.learn(start, next_start or border, found, revision, entries)
-            if known_block is None:
-                blocks.join_small(start, min(slice_keys, SHORT_KEYS), (request.key, end, next_start or border))
-        if left:
-            answers = _value_pieces(store, piece.keys[:left], piece.versions[:left], keys_only=keys_only)
-            is_all = found <= left
-            left -= min(found, left)
-            first, second = next(answers), next(answers, None)
-            if known_block and second is None and is_all:
-                blocks.keep(known_block, first, revision, keys_only=keys_only)
-            yield first
-            if second is not None:
-                yield second
-                yield from answers
-        else:
-            yield b""
+            known_block = blocks.learn(start, slice_end, found, revision, entries)
+        answers = _slice_pieces(store, piece, known_block, revision, left, keys_only=keys_only)
+        first = next(answers)
+        if len(blocks) > block_count:
+            blocks.join_small(start, min(slice_keys, SHORT_KEYS), (request.key, end, slice_end))
+        left -= min(found, left)
+        yield first
+        yield from answers
         start = border if next_start is None and border != end else next_start
     yield summary(present, count, more=0 < limit < count and not request.count_only)
+
+
+def _slice_pieces(
+    store: Store, piece: Slice, block: Block | None, revision: int, wanted: int, *, keys_only: bool
+) -> Iterator[bytes]:
+    """Yield the first `wanted` keys of a slice in at least one piece. Only the first step uses the slice's `block`."""
+    if not wanted or not piece.keys:
+        yield b""
+        return
+    answers = _value_pieces(store, piece.keys[:wanted], piece.versions[:wanted], keys_only=keys_only)
+    if block is None or wanted < len(piece.keys):
+        yield from answers
+    elif keys_only in block.answers:  # It was split from a cached one.
+        yield block.answers[keys_only]
+    else:
+        first_two = list(islice(answers, 2))
+        if len(first_two) == 1:
+            store.blocks.keep(block, first_two[0], revision, keys_only=keys_only)
+        yield from first_two
+        yield from answers
 
 
 def _range_pieces(

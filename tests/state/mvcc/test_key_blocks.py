@@ -181,3 +181,47 @@ def test_repeated_pages_are_cached_again_after_other_listings_have_moved_the_bor
         read_range(store, page)
 
     assert [looked_at(store, page) for page in pages] == [0, 0]
+
+
+def listing(store, first, last, **options):
+    request = rpc.RangeRequest(key=b"k%04d" % first, range_end=b"k%04d" % last, **options)
+    return rpc.RangeResponse.FromString(b"".join(read_range_slices(store, request, slice_keys=20)))
+
+
+def test_overlapping_listings_share_their_cached_values(store, monkeypatch):
+    for number in range(300):
+        commands.put(store, rpc.PutRequest(key=b"k%04d" % number), wanted=False)
+    listing(store, 0, 300)
+    listing(store, 0, 300)
+    read, values = [], Store.values
+    monkeypatch.setattr(Store, "values", lambda self, some, most: read.extend(some) or values(self, some, most))
+
+    counts = {len(listing(store, first, first + 50).kvs) for first in random.Random(0).sample(range(250), 200)}
+
+    assert counts == {50}
+    assert len(read) < 300
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_overlapping_listings_between_writes_equal_uncached_ones(store, seed):
+    """A filter that every key passes avoids the blocks. The lengths of the values take one to three bytes."""
+    rng = random.Random(seed)
+
+    def put(number):
+        value = rng.randbytes(rng.choice([0, 110, 120, 130, 17_000]))
+        commands.put(store, rpc.PutRequest(key=b"k%04d" % number, value=value), wanted=False)
+
+    for number in range(200):
+        put(number)
+    for _ in range(500):
+        first = rng.randrange(200)
+        if rng.random() < 0.15:
+            put(first)
+        elif rng.random() < 0.03:
+            deletion = rpc.DeleteRangeRequest(key=b"k%04d" % first, range_end=b"k%04d" % (first + rng.randrange(12)))
+            apply_delete(store, deletion, wanted=False)
+        span = first, first + rng.randrange(20, 90)
+        revision, limit = store.revision - rng.choice([0, 0, 1, 9]), rng.choice([0, 0, rng.randrange(60)])
+        options = {"revision": revision, "limit": limit, "keys_only": rng.random() < 0.3}
+
+        assert listing(store, *span, **options) == listing(store, *span, min_mod_revision=1, **options)
