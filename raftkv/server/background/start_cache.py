@@ -35,6 +35,8 @@ OPENING_SHARE: Final = 1 / 6
 """A renewal begins in this first part of a turn, which must be longer than `POLL_INTERVAL_S`."""
 BURST_RECORDS: Final = 360_000
 """No renewal begins if the last `TURN_S` had this many writes. It would cost much, and be outdated at once."""
+BURST_S_MAX: Final = 3600.0
+"""A load that lasts longer is the ordinary one, and gets its renewals. They cost little beside an hour of writes."""
 PAUSE_FACTOR: Final = 50
 """The pause after a renewal is this many times its CPU time. Renewals therefore take at most 2 % of a core."""
 FAILURE_PAUSE_S: Final = 600.0
@@ -63,14 +65,17 @@ class RenewalPace:
     def __init__(self) -> None:
         self._needed_since = math.inf
         self._missing_since = math.inf
+        self._burst_since = math.inf
         self._paused_until = -math.inf
         self._written: deque[tuple[float, int]] = deque()
-        """The time and the store's count of writes at each poll of the last `TURN_S`."""
+        """The time and the store's count of writes at the polls that cover the last `TURN_S`."""
 
     def note_writes(self, records_written: int, *, now_s: float) -> None:
         self._written.append((now_s, records_written))
-        while self._written[0][0] < now_s - TURN_S:
+        while len(self._written) > 1 and self._written[1][0] <= now_s - TURN_S:
             self._written.popleft()
+        is_burst = records_written - self._written[0][1] >= BURST_RECORDS
+        self._burst_since = min(self._burst_since, now_s) if is_burst else math.inf
 
     def may_begin(self, need: Need | None, *, rank: int, member_count: int, now_s: float, wall_s: float) -> bool:
         """Call this at each poll, after `note_writes`. `rank` is the number of members with a lower ID."""
@@ -78,7 +83,7 @@ class RenewalPace:
             self._needed_since = self._missing_since = math.inf
             return False
         self._needed_since = min(self._needed_since, now_s)
-        if self._written[-1][1] - self._written[0][1] >= BURST_RECORDS:
+        if self._burst_since <= now_s < self._burst_since + BURST_S_MAX:
             self._missing_since = math.inf  # The burst ends on all members at once.
             return False
         if need is Need.MISSING:

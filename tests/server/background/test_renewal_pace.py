@@ -74,3 +74,14 @@ def test_members_renew_only_after_an_hour_of_full_load_and_not_together(need):
     moments = sorted(renewals(need, rank=rank, since_s=60, written=written)[0] for rank in range(3))
 
     assert 3_600 < moments[0] <= moments[1] - 30 <= moments[2] - 60 < 3_600 + 720
+
+
+@pytest.mark.parametrize("need", Need)
+@pytest.mark.parametrize("per_s", [2_100, 20_000])
+def test_a_load_that_never_ends_gets_regular_renewals(need, per_s):
+    begun = renewals(need, cpu_s=20, since_s=200, until_s=DAY_S, written=lambda now_s: per_s * now_s)
+
+    pauses = [later - earlier for earlier, later in pairwise([*begun[1:], DAY_S])]
+
+    assert 3_600 < begun[0] < 3_600 + 720
+    assert 1_000 <= min(pauses[:-1]) <= max(pauses) <= 1_100
