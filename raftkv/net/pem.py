@@ -36,7 +36,7 @@ def clean_pem_file(path: str | os.PathLike[str]) -> Iterator[str]:
     """Yield the path of the file if it is clean, and otherwise that of a cleaned copy. Raises OSError."""
     content = Path(path).read_bytes()
     clean = clean_pem(content)
-    if clean == content:
+    if clean == content and Path(path).is_file():  # A pipe can be read only once.
         yield os.fspath(path)
     else:
         with as_file(clean) as copy:

@@ -1,5 +1,6 @@
 """Clients and nodes read PEM files as editors save them."""
 
+import os
 import ssl
 import textwrap
 from datetime import UTC, datetime
@@ -12,6 +13,7 @@ from raftkv.net.certificates import Pair
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.listeners.client_certificates import read_revocation_lists
 from raftkv.net.listeners.tls_context import ServerPair, date_remark, make_context
+from raftkv.net.pem import clean_pem_file
 from raftkv.net.tls_config import TlsConfig
 from raftkv.server.auth.jwt import tokens_of
 from tests.certificate_files import Authority
@@ -91,6 +93,17 @@ def test_an_authority_that_is_commented_out_is_not_trusted(tmp_path, mark):
     trusted = ClientTls(ca_cert=bundle.encode()).context().get_ca_certs(binary_form=True)
 
     assert trusted == [ssl.PEM_cert_to_DER_cert(ours.file.read_text())]
+
+
+def test_openssl_gets_a_key_that_came_through_a_pipe(tmp_path):
+    cert, key = Authority(tmp_path).issue("node", hosts=["127.0.0.1"])
+    reader, writer = os.pipe()
+    with open(writer, "wb") as pipe:
+        pipe.write(key.read_bytes())
+
+    with open(reader, "rb"), clean_pem_file(f"/dev/fd/{reader}") as file, open(file, "rb") as copy:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(cert, file)
+        assert copy.read() == key.read_bytes()
 
 
 def test_a_file_of_accents_alone_is_refused_in_one_line():
