@@ -47,7 +47,7 @@ BLOCKS: Final = {
     "cpu-time": Block(DISTANCES, tables.cpu_time, shows_commands=False),
     "workers": Block(("workers",), tables.workers),
     "worker-ratios": Block(("workers",), tables.worker_ratios, shows_commands=False),
-    "sustained": Block(("sustained",), tables.sustained, tables.draw_sustained),
+    "sustained": Block(("sustained",), tables.sustained),
     "throughput": Block(("throughput",), tables.throughput),
     "mixes": Block(("mixes",), tables.mixes),
     "keys": Block(("keys",), tables.keys),

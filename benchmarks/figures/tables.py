@@ -1,4 +1,7 @@
-"""The rows and charts of the manual. A table gets one run, and a chart all runs, by the name of their part."""
+"""The rows and charts of the manual. A table gets one run, and a chart all runs, by the name of their part.
+
+Peak loads show no latencies, because those are waits for a core.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from benchmarks.figures.parts import LATENCY_RATE
 from benchmarks.harness import plots
 from benchmarks.harness.release import name_of
 from benchmarks.hiccups.rows import ROWS
-from benchmarks.mixes.report import FIGURES, mean_ratio
+from benchmarks.mixes.report import mean_ratio
 from benchmarks.mixes.rig import MIXES
 from benchmarks.soak import report
 
@@ -48,9 +51,8 @@ _FLEET_SUMMARY: Final = {
     "lost_leases": "clients that lose their lease",
 }
 _SUSTAINED: Final = (
-    *("per_s", "p99_ms", "quiet_put_p99_ms", "node_cpu_us", "device_bytes", "private_mib"),
-    *("elections", "refused", "errors", "flood_per_s", "flood_refused", "flood_refused_p99_ms", "flood_unsent"),
-    *("flood_errors", "flood_quiet_errors", "flood_lost_leases", "normal_s"),
+    *("per_s", "node_cpu_us", "device_bytes", "private_mib", "elections", "refused", "errors", "flood_per_s"),
+    *("flood_refused", "flood_unsent", "flood_errors", "flood_quiet_errors", "flood_lost_leases", "normal_s"),
 )
 
 
@@ -197,17 +199,17 @@ def cpu_time(results: Json) -> Rows:
 
 def workers(results: Json) -> Rows:
     (rows,) = results["workers"]["processes"].values()
-    yield "call", "per second", "p50, ms", "p99, ms", "requests", "log entries", "client, µs", "redis-py, µs"
+    yield "call", "per second", "requests", "log entries", "client, µs", "redis-py, µs"
     for call, row in rows.items():
         if "requests" in row:
-            own = (row[name] for name in ("per_s", "p50_ms", "p99_ms", "requests", "entries", "client_us"))
+            own = (row[name] for name in ("per_s", "requests", "entries", "client_us"))
             yield call, *own, rows.get(f"{call} (Redis)", {}).get("client_us")
 
 
 def worker_ratios(results: Json) -> Rows:
     (rows,) = results["workers"]["processes"].values()
     yield "in the same runs", "ratio"
-    yield from ((title, row["ratio"]) for title, row in rows.items() if "ratio" in row)
+    yield from ((title, row["ratio"]) for title, row in rows.items() if "ratio" in row and "p99" not in title)
 
 
 def sustained(results: Json) -> Rows:
@@ -216,12 +218,6 @@ def sustained(results: Json) -> Rows:
     for name in _SUSTAINED:
         row = {system: late if value is None else value for system, value in medians.get(name, {}).items()}
         yield report.TITLES[name], *map(row.get, SYSTEMS)
-
-
-def draw_sustained(results: Json, path: Path) -> str:
-    samples = {run["system"]: run["samples"] for run in results["sustained"][0]["runs"]}
-    report.draw_clients(samples, "puts, while the history is compacted", path)
-    return "The rate of puts and the latency of the quiet client during the first run"
 
 
 def throughput(results: Json) -> Rows:
@@ -238,16 +234,16 @@ def _callers(count: int) -> str:
 
 
 def mixes(results: Json) -> Rows:
-    cells = results["mixes"]["cells"]
+    cells, shown = results["mixes"]["cells"], ("per_s", "cpu_us")
     release = name_of(results["mixes"]["release"])
-    yield "operations per second", *SYSTEMS, "ratio", "ratio of p99", "ratio of CPU time", f"rate of {release}, to etcd"
+    yield "operations per second", *SYSTEMS, "ratio", "ratio of CPU time", f"rate of {release}, to etcd"
     for (callers,) in sorted(_distinct(cells, "callers"), reverse=True):
         who = _callers(callers)
         ours, old, theirs = (_where(cells, callers=callers, system=one) for one in ("raftkv", "release", "etcd"))
         for our, earlier, their in zip(ours, old, theirs, strict=True):
             rates = ("errors" if cell["errors"] else cell["per_s"] for cell in (our, their))
-            yield f"{who}: {MIXES[our['mix']]}", *rates, *map(our["ratios"].get, FIGURES), earlier["ratios"]["per_s"]
-        means = (mean_ratio(ours, name) for name in FIGURES)
+            yield f"{who}: {MIXES[our['mix']]}", *rates, *map(our["ratios"].get, shown), earlier["ratios"]["per_s"]
+        means = (mean_ratio(ours, name) for name in shown)
         yield f"**{who}: geometric mean, without the random mixes**", None, None, *means, mean_ratio(old, "per_s")
 
 

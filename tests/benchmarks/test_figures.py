@@ -68,9 +68,9 @@ def test_the_table_of_mixes_has_ratios_to_etcd_and_no_rate_of_a_turn_with_errors
 
     _, page = written(tmp_path, {"mixes": [ABOUT | {"release": "abc", "cells": cells}]})
 
-    assert "| 64 callers: get | 800 | 100 | 8.00 | 1.00 | - | 0.50 |" in page
+    assert "| 64 callers: get | 800 | 100 | 8.00 | - | 0.50 |" in page
     assert "| 64 callers: put | 200 | errors |" in page
-    assert "without the random mixes** | - | - | 4.00 | 1.00 | - | 0.50 |" in page
+    assert "without the random mixes** | - | - | 4.00 | - | 0.50 |" in page
 
 
 def mixes(**rates):
