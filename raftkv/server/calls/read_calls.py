@@ -156,7 +156,9 @@ class _SharedRead:
         self._calls.append(call)
         if range_count:
             self._range_count += range_count
-            self._is_short &= self._method.range_count <= RANGES_MAX
+            _, _, is_local = self._key
+            # A short local read runs between the steps of a write, which many ranges would slow down severalfold.
+            self._is_short &= not is_local and self._method.range_count <= RANGES_MAX
         else:
             self._different.add(request if isinstance(request, bytes) else len(self._calls))
             self._is_short &= len(self._different) <= self._method.short_max

@@ -158,3 +158,13 @@ async def test_the_event_loop_takes_a_bounded_number_of_ranges_of_all_users():
         list_keys(node, b"a", Caller(str(number), 1, False))
 
     assert [read.is_short for read in node.made] == [True] * RANGES_MAX + [False]
+
+
+@pytest.mark.parametrize(("range_count", "is_short"), [(0, True), (1, False)])
+async def test_serializable_gets_overtake_a_long_write_but_ranges_do_not(range_count, is_short):
+    node = Echo()
+
+    node.calls.add(ReadRequest(b"a", is_local=True, range_count=range_count), StreamCall(), NOBODY)
+    await asyncio.sleep(0)
+
+    assert [read.is_short for read in node.made] == [is_short]
