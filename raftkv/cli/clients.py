@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from functools import cache
 from typing import TYPE_CHECKING
 
 import click
@@ -128,15 +129,16 @@ def tls_of_settings(settings: Settings, names: tuple[str, str, str] = FLAGS) -> 
     """
     if not (settings.cacert or settings.cert or settings.key or settings.insecure_skip_tls_verify):
         return None
+    return _tls(settings.cacert, settings.cert, settings.key, names, is_verifying=not settings.insecure_skip_tls_verify)
 
+
+@cache
+def _tls(ca_cert: str, cert: str, key: str, names: tuple[str, str, str], *, is_verifying: bool) -> ClientTls:
+    """All clients of a command share this, because a pipe can be read only once."""
     from raftkv.net.client_tls import ClientTls
 
     return ClientTls(
-        ca_cert=settings.cacert or None,
-        cert=settings.cert or None,
-        key=settings.key or None,
-        names=names,
-        is_verifying=not settings.insecure_skip_tls_verify,
+        ca_cert=ca_cert or None, cert=cert or None, key=key or None, names=names, is_verifying=is_verifying
     )
 
 

@@ -125,3 +125,15 @@ def test_node_client_and_command_run_on_files_in_utf_16(tmp_path):
         )
 
     assert done.stdout == "soup\nhot\n"
+
+
+@pytest.mark.long
+def test_a_command_with_several_clients_takes_its_key_from_a_pipe(tmp_path):
+    authority = Authority(tmp_path)
+    cert, key = authority.issue("node", hosts=["127.0.0.1"])
+
+    with serving("raftkv", tmp_path / "node", own=Issued(cert, key), client_ca=authority.file) as url:
+        flags = f"--endpoints={url}", f"--cacert={authority.file}", f"--cert={cert}", "--key=/dev/stdin"
+        done = command(*flags, "check", "perf", "--duration=200ms", stdin=key.read_text())
+
+    assert "Throughput" in done.stdout, done.stderr
