@@ -199,7 +199,7 @@ PARTS: Final = {
     "sustained": Part(
         _sustained,
         "soak --operation=put",
-        "--minutes=1.2 --every=3 --compact-every=6",
+        "--minutes=2.4 --every=3 --compact-every=6",
         "--minutes=0.2 --every=2 --compact-every=3 --keys=20000",
         shared=("sustained",),
     ),

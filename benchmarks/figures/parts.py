@@ -67,10 +67,11 @@ PARTS: Final = {
     ),
     "zones": Part(30, f"{ZONES}=20 --against=etcd", "--seconds=3", "--seconds=0.5"),
     "near-zones": Part(20, f"{ZONES}=2 --against=etcd", "--seconds=3", "--seconds=0.5"),
+    # The second half must be flat, so the first must include the growth of the file and a commit of the index.
     "sustained": Part(
-        100,
+        350,
         "soak --against=etcd --operation=put --trial=flood",
-        "--minutes=1.2 --every=3 --compact-every=6 --flood-seconds=7 --wait-seconds=15",
+        "--minutes=2.4 --every=3 --compact-every=6 --flood-seconds=7 --wait-seconds=15",
         "--minutes=0.04 --every=0.5 --compact-every=1 --flood-seconds=1 --wait-seconds=1 --keys=1000",
     ),
     "workers": Part(20, "ordinary.workers --against=redis --repeats=1", "--seconds=1", "--seconds=0.1"),
@@ -97,7 +98,7 @@ PARTS: Final = {
     "keys": Part(85, "growth --against=etcd --seconds=1", "--keys=300000", "--keys=1000"),
 }
 """The most important ones come first, in case the time runs out."""
-DEFAULT_PARTS: Final = [name for name in PARTS if name not in ("lasting", "fleet", "fleet-faults")]
+DEFAULT_PARTS: Final = [name for name in PARTS if name not in ("sustained", "lasting", "fleet", "fleet-faults")]
 """These fit into an hour."""
 PAIRED_PARTS: Final = ("outages", "steady", "zones", "sustained", "workers", "many-workers")
 """In a series, the last release also runs these. The fleet, hiccups and mixes have a column for it instead."""
