@@ -31,8 +31,11 @@ from raftkv.state.mvcc.responses import LARGE_BYTES
 
 log = logging.getLogger("raftkv.server")
 
-_Key = tuple[Caller, int, bool]
-"""Calls share a read if they have the same caller and nearly the same deadline, and are all serializable or none."""
+_Key = tuple[Caller, int, bool, bool]
+"""Calls share a read if they have the same caller and nearly the same deadline, and are all serializable or none.
+
+The last field separates serializable ranges, which wait for a long write, from serializable gets, which overtake it.
+"""
 
 
 class ReadCalls:
@@ -75,7 +78,7 @@ class ReadCalls:
         self.counts.started += 1
         self.counts.received += 1
         # Calls without a deadline have equal timeouts, so their arrival stands for it.
-        key = (caller, int((call.deadline or -now) / GRAIN_S), is_local)
+        key = (caller, int((call.deadline or -now) / GRAIN_S), is_local, is_local and range_count > 0)
         if (shared := self.newest.get(key)) is not None and shared.join(request, call, range_count):
             return True
         shared = self.newest[key] = _SharedRead(self, key, now, self._timeout_s(call.deadline))
@@ -156,7 +159,7 @@ class _SharedRead:
         self._calls.append(call)
         if range_count:
             self._range_count += range_count
-            _, _, is_local = self._key
+            _, _, is_local, _ = self._key
             # A short local read runs between the steps of a write, which many ranges would slow down severalfold.
             self._is_short &= not is_local and self._method.range_count <= RANGES_MAX
         else:

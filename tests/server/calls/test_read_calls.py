@@ -168,3 +168,14 @@ async def test_serializable_gets_overtake_a_long_write_but_ranges_do_not(range_c
     await asyncio.sleep(0)
 
     assert [read.is_short for read in node.made] == [is_short]
+
+
+@pytest.mark.parametrize("range_counts", [(0, 1, 0, 1), (1, 0, 0, 1)])
+async def test_serializable_gets_do_not_wait_with_ranges_that_arrive_beside_them(range_counts):
+    node = Echo()
+
+    for range_count in range_counts:
+        node.calls.add(ReadRequest(b"a", is_local=True, range_count=range_count), StreamCall(), NOBODY)
+    await asyncio.sleep(0)
+
+    assert [read.is_short for read in node.made] == [not count for count in range_counts[:2]]
