@@ -81,14 +81,14 @@ async def _run(settings: Settings, load: Load, prefix: bytes, auto_compact: bool
             async with asyncio.TaskGroup() as writers:
                 for _ in range(load.writers):
                     writers.create_task(write())
-            try:
-                used = await asyncio.to_thread(memory_bytes, settings) - before
-            finally:
-                deleted = await kv.delete(prefix=prefix, timeout=DELETE_S)
+            (after,) = await asyncio.gather(asyncio.to_thread(memory_bytes, settings), return_exceptions=True)
+            deleted = await kv.delete(prefix=prefix, timeout=DELETE_S)
         await free_space(kv, settings, deleted.revision, auto_compact, auto_defrag)
+    if isinstance(after, BaseException):  # A failed measurement must not skip the cleanup.
+        raise after
     if errors:
         raise Failure(f"too many errors: {'; '.join(f'{text} ({count} times)' for text, count in errors.items())}")
-    return used
+    return after - before
 
 
 def memory_bytes(settings: Settings) -> float:

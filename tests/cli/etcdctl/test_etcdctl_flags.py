@@ -6,13 +6,14 @@ import re
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import click
 import pytest
 
 from raftkv.cli.etcdctl import datascale
 from raftkv.cli.etcdctl.datascale import LOADS, Load
-from raftkv.cli.exits import Exit
+from raftkv.cli.exits import Exit, Failure
 from raftkv.cli.main import cli, run
 from raftkv.errors import NO_SPACE, ResourceExhausted
 from tests.cli.conftest import Command
@@ -150,6 +151,17 @@ def test_check_datascale_prints_the_used_memory_and_deletes_its_keys(
     assert re.search(
         rb"\[100 key-value pairs, 1024 bytes per key-value, 10 concurrent clients\]\.\nPASS: .* MB\.", done.out
     )
+    assert raftkv("--endpoints", node.endpoint, "get", "/check/", "--prefix").out == b""
+
+
+def test_check_datascale_cleans_up_if_its_last_measurement_fails(node, raftkv, monkeypatch):
+    monkeypatch.setitem(LOADS, "s", Load(keys=100, writers=10))
+    monkeypatch.setattr(datascale, "memory_bytes", Mock(side_effect=[1.0, Failure("no metrics")]))
+
+    done = raftkv("--endpoints", node.endpoint, "check", "datascale", "--prefix", "/check/", "--auto-compact")
+
+    assert (done.code, done.err) == (1, b"Error: no metrics\n")
+    assert b"Compacted with revision" in done.out
     assert raftkv("--endpoints", node.endpoint, "get", "/check/", "--prefix").out == b""
 
 
