@@ -10,7 +10,7 @@ import pytest
 
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.state.mvcc import commands
-from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX, KeyBlocks
+from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX, JOINED_BYTES_MAX, KeyBlocks
 from raftkv.state.mvcc.reading import read_range, read_range_slices
 from raftkv.state.mvcc.store import Store
 from tests.state.mvcc.support import apply_delete
@@ -225,3 +225,17 @@ def test_overlapping_listings_between_writes_equal_uncached_ones(store, seed):
         options = {"revision": revision, "limit": limit, "keys_only": rng.random() < 0.3}
 
         assert listing(store, *span, **options) == listing(store, *span, min_mod_revision=1, **options)
+
+
+@pytest.mark.parametrize(("size", "is_kept"), [(JOINED_BYTES_MAX, True), (JOINED_BYTES_MAX + 1, False)])
+def test_joined_blocks_keep_only_a_response_that_fits_into_a_slice(size, is_kept):
+    blocks, rest = KeyBlocks(), bytes(size - 1)
+    for _ in range(2):  # Only a second read caches responses.
+        first, second = blocks.learn(b"a", b"b", 1, 10), blocks.learn(b"b", b"c", 1, 10)
+    blocks.keep(first, b"a", 10, keys_only=False)
+    blocks.keep(second, rest, 10, keys_only=False)
+
+    blocks.join_small(b"b", 100, ())
+
+    assert len(blocks) == 1
+    assert first.answers == ({False: b"a" + rest} if is_kept else {})
