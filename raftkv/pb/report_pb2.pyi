@@ -142,7 +142,7 @@ class OtherHistory(_message.Message):
     def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class Spares(_message.Message):
-    __slots__ = ("voters", "replace_after", "ready", "gone", "promoted", "demoted", "wait")
+    __slots__ = ("voters", "replace_after", "ready", "gone", "promoted", "demoted", "wait", "relieved", "held_back", "spreads_votes")
     VOTERS_FIELD_NUMBER: _ClassVar[int]
     REPLACE_AFTER_FIELD_NUMBER: _ClassVar[int]
     READY_FIELD_NUMBER: _ClassVar[int]
@@ -150,6 +150,9 @@ class Spares(_message.Message):
     PROMOTED_FIELD_NUMBER: _ClassVar[int]
     DEMOTED_FIELD_NUMBER: _ClassVar[int]
     WAIT_FIELD_NUMBER: _ClassVar[int]
+    RELIEVED_FIELD_NUMBER: _ClassVar[int]
+    HELD_BACK_FIELD_NUMBER: _ClassVar[int]
+    SPREADS_VOTES_FIELD_NUMBER: _ClassVar[int]
     voters: int
     replace_after: float
     ready: _containers.RepeatedScalarFieldContainer[int]
@@ -157,7 +160,10 @@ class Spares(_message.Message):
     promoted: _containers.RepeatedScalarFieldContainer[int]
     demoted: _containers.RepeatedScalarFieldContainer[int]
     wait: float
-    def __init__(self, voters: _Optional[int] = ..., replace_after: _Optional[float] = ..., ready: _Optional[_Iterable[int]] = ..., gone: _Optional[_Iterable[_Union[Gone, _Mapping]]] = ..., promoted: _Optional[_Iterable[int]] = ..., demoted: _Optional[_Iterable[int]] = ..., wait: _Optional[float] = ...) -> None: ...
+    relieved: _containers.RepeatedScalarFieldContainer[int]
+    held_back: _containers.RepeatedScalarFieldContainer[int]
+    spreads_votes: bool
+    def __init__(self, voters: _Optional[int] = ..., replace_after: _Optional[float] = ..., ready: _Optional[_Iterable[int]] = ..., gone: _Optional[_Iterable[_Union[Gone, _Mapping]]] = ..., promoted: _Optional[_Iterable[int]] = ..., demoted: _Optional[_Iterable[int]] = ..., wait: _Optional[float] = ..., relieved: _Optional[_Iterable[int]] = ..., held_back: _Optional[_Iterable[int]] = ..., spreads_votes: _Optional[bool] = ...) -> None: ...
 
 class Gone(_message.Message):
     __slots__ = ("member", "seconds")
@@ -196,18 +202,20 @@ class Follower(_message.Message):
     def __init__(self, member: _Optional[int] = ..., match_index: _Optional[int] = ..., state: _Optional[str] = ..., is_active: _Optional[bool] = ...) -> None: ...
 
 class Link(_message.Message):
-    __slots__ = ("member", "trouble", "round_trip", "heard", "ping")
+    __slots__ = ("member", "trouble", "round_trip", "heard", "ping", "zone")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     TROUBLE_FIELD_NUMBER: _ClassVar[int]
     ROUND_TRIP_FIELD_NUMBER: _ClassVar[int]
     HEARD_FIELD_NUMBER: _ClassVar[int]
     PING_FIELD_NUMBER: _ClassVar[int]
+    ZONE_FIELD_NUMBER: _ClassVar[int]
     member: int
     trouble: str
     round_trip: float
     heard: float
     ping: float
-    def __init__(self, member: _Optional[int] = ..., trouble: _Optional[str] = ..., round_trip: _Optional[float] = ..., heard: _Optional[float] = ..., ping: _Optional[float] = ...) -> None: ...
+    zone: str
+    def __init__(self, member: _Optional[int] = ..., trouble: _Optional[str] = ..., round_trip: _Optional[float] = ..., heard: _Optional[float] = ..., ping: _Optional[float] = ..., zone: _Optional[str] = ...) -> None: ...
 
 class Machine(_message.Message):
     __slots__ = ("id", "open_files_max", "processor_time", "resident_bytes")

@@ -96,6 +96,7 @@ def _member(cluster: Cluster, member: Member) -> dict[str, Any]:
         "name": member.name,
         "id": f"{member.node:x}",
         "role": role_of(cluster, member),
+        "zone": (member.report.settings.zone if member.report else member.zone) or None,
         "is_voter": member.is_voter,
         "is_serving": member.node in cluster.serving,
         "trouble": member.trouble or None,
@@ -111,7 +112,6 @@ def _reported(cluster: Cluster, report: NodeReport) -> dict[str, Any]:
     storage, load, syncs = report.storage, report.load, report.storage.log_syncs
     return {
         "version": report.version,
-        "zone": report.settings.zone or None,
         "health": report.severity,
         "reasons": list(report.reasons),
         "started_at": report.started_at,
