@@ -7,89 +7,28 @@ import shutil
 import signal
 import subprocess
 import threading
-import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from benchmarks.failover.faults import lacks_program
 from benchmarks.harness.systems import COMMANDS
-from raftkv.errors import RequestError
-from raftkv.lab.cluster import probe
-from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths
+from tests.rigs import hosted_members
 from tests.rigs.disks import missing_for_disks
+from tests.rigs.hosted_members import Member
 from tests.rigs.hosts import Host
 from tests.rigs.slow_network import Link, wide_area_devices
 from tests.rigs.strace import HANG_S, SlowDisk, missing_for_tracing
 from tests.support import wait_for
 
-START_S = 60.0
 HEAL_S = 20.0
 SMALL_QUOTA_BYTES = 1 << 20
 FREE_BYTES = 32 << 20
 FAR_S = 0.6
-_PATIENT = Timeouts(call_s=20.0, dial_s=10.0)
-_POLLING = Timeouts(call_s=3.0, dial_s=0.5)
-
-
-class Member:
-    """A node with default settings, except for `flags`. Its log is next to its data directory."""
-
-    def __init__(self, system: str, name: str, host: Host, data: Path, initial_cluster: str) -> None:
-        self.name, self.host, self.data = name, host, data
-        self.flags: list[str] = []
-        self.has_own_session = False
-        """Linux divides the processors among sessions. Such a member does not get Ctrl-C."""
-        self._command = [*COMMANDS[system], "--name", name, "--data-dir", str(data)]
-        self._initial_cluster = initial_cluster
-        self._process: subprocess.Popen[bytes] | None = None
-
-    @property
-    def endpoint(self) -> str:
-        return f"{self.host.address}:2379"
-
-    @property
-    def pid(self) -> int | None:
-        return self._process.pid if self._process is not None and self._process.poll() is None else None
-
-    def start(self, *flags: str, environment: Sequence[str] = ()) -> None:
-        """Start the node unless it runs."""
-        if self.pid is None:
-            clients, peers = f"http://{self.endpoint}", f"http://{self.host.address}:2380"
-            command = self.host.command(
-                *("env", *environment, *self._command, "--initial-cluster", self._initial_cluster),
-                *("--listen-client-urls", clients, "--advertise-client-urls", clients),
-                *("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, *self.flags, *flags),
-            )
-            with self.data.with_suffix(".log").open("ab") as log:
-                self._process = subprocess.Popen(
-                    command, stdout=log, stderr=log, start_new_session=self.has_own_session
-                )
-
-    def send(self, number: signal.Signals) -> None:
-        if self._process is not None:
-            self._process.send_signal(number)
-
-    def kill(self) -> None:
-        if self._process is not None:
-            self._process.kill()
-            self._process.wait()
-
-    def call(self, path: str, timeouts: Timeouts = _PATIENT, **fields: Any) -> Any:
-        with Caller([self.endpoint], timeouts) as caller:
-            return caller.call(path, **fields)
-
-    def accepts(self, path: str, **fields: Any) -> bool:
-        try:
-            self.call(path, _POLLING, **fields)
-        except RequestError:
-            return False
-        return True
 
 
 class Cluster:
@@ -98,9 +37,9 @@ class Cluster:
     def __init__(self, system: str, hosts: Sequence[Host], directory: Path) -> None:
         named = {f"n{number}": host for number, host in enumerate(hosts[:-1], start=1)}
         listed = ",".join(f"{name}=http://{host.address}:2380" for name, host in named.items())
-        self.members = [Member(system, name, host, directory / name, listed) for name, host in named.items()]
+        self.members = [Member(COMMANDS[system], name, host, directory / name, listed) for name, host in named.items()]
         self.sick = self.members[-1]
-        self.clone = Member(system, self.sick.name, hosts[-1], directory / "clone", listed)
+        self.clone = Member(COMMANDS[system], self.sick.name, hosts[-1], directory / "clone", listed)
 
     def close(self) -> None:
         for member in (*self.members, self.clone):
@@ -112,33 +51,16 @@ class Cluster:
         return [self.members[(first + step) % count].endpoint for step in range(count)]
 
     def start(self) -> None:
-        if not self.heals(START_S):
-            raise TimeoutError(f"the cluster does not start: {self.sick.data.with_suffix('.log').read_text()[-2000:]}")
+        hosted_members.start_all(self.members)
 
     def heals(self, within_s: float = HEAL_S) -> bool:
-        """Start the members that do not run, as a supervisor does. Returns whether all accept a put in time."""
-        end = time.monotonic() + within_s
-        while time.monotonic() < end:
-            for member in self.members:
-                member.start()
-            if all(member.accepts(paths.PUT, key=b"healed") for member in self.members):
-                return True
-            time.sleep(0.1)
-        return False
+        return hosted_members.heal(self.members, within_s)
 
     def leader(self) -> Member | None:
-        name = probe.leader_of(probe.statuses({member.name: member.endpoint for member in self.members}))
-        return next((member for member in self.members if member.name == name), None)
+        return hosted_members.leader_of(self.members)
 
     def elect(self, member: Member) -> None:
-        """Move the leadership to this member."""
-        member_id = member.call(paths.STATUS).header.member_id
-
-        def has_moved() -> bool:
-            leader = self.leader()
-            return leader is member or (leader is not None and leader.accepts(paths.MOVE_LEADER, targetID=member_id))
-
-        wait_for(has_moved, f"{member.name} as the leader")
+        hosted_members.elect(member, self.members)
 
 
 # Faults. Each is a context, in which `Cluster.sick` has the fault.

@@ -18,9 +18,10 @@ from pathlib import Path
 from typing import Final, Literal
 
 from benchmarks.failover.faults import lacks_program
-from benchmarks.failover.minority_cluster import Cluster, Member
+from benchmarks.failover.minority_cluster import Cluster
 from benchmarks.hiccups.balancer import publish
 from raftkv.pb import paths
+from tests.rigs.hosted_members import Member
 from tests.rigs.hosts import Host
 from tests.rigs.strace import HANG_S, SlowDisk, missing_for_tracing
 from tests.support import wait_for

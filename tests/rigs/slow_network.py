@@ -2,21 +2,25 @@
 
 Not every kernel has netem, so a process forwards the packets between the hosts' TUN devices:
 
-    python -m tests.rigs.slow_network BITS_PER_S ROUND_TRIP_S LOSS PID...
+    python -m tests.rigs.slow_network BITS_PER_S ROUND_TRIP_S LOSS PID=ADDRESS,ADDRESS...
+
+Unlike a relay of TCP connections, this shows the distance to the kernel.
 """
 
 from __future__ import annotations
 
 import fcntl
+import json
 import os
 import random
 import select
+import socket
 import struct
 import subprocess
 import sys
 import time
-from collections import deque
-from collections.abc import Iterator, Sequence
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import astuple, dataclass
 
@@ -30,6 +34,9 @@ URGENT = ("setsid", "nice", "-n", "-20")
 """Runs a command ahead of the other work on this host, because a process that waits for a processor looks like a broken
 link. Linux can share the processors between sessions first, and then a nice value counts only within its session.
 """
+
+RoundTrips = Mapping[tuple[int, int], float | None]
+"""Seconds that replace `Link.round_trip_s` between two namespaces, by `Host.pid`. None drops all their packets."""
 
 
 @dataclass(frozen=True)
@@ -54,50 +61,87 @@ def distant_hosts(count: int, link: Link) -> Iterator[Sequence[Host]]:
 
 
 @contextmanager
-def wide_area_devices(hosts: Sequence[Host], link: Link) -> Iterator[None]:
-    """Give each host the device `wan`, which leads to the other hosts."""
+def wide_area_devices(hosts: Sequence[Host], link: Link) -> Iterator[Callable[[RoundTrips], None]]:
+    """Give each namespace the device `wan`, which leads to the others. Yields a function that sets their distances."""
+    spaces = {host.pid: host for host in hosts}
+    routes = [f"{pid}={','.join(host.address for host in hosts if host.pid == pid)}" for pid in spaces]
+    command = [*URGENT, "unshare", "--net", sys.executable, "-m", __name__, *map(str, astuple(link)), *routes]
     with ExitStack() as stack:
-        arguments = [*map(str, astuple(link)), *(str(host.pid) for host in hosts)]
-        command = [*URGENT, "unshare", "--net", sys.executable, "-m", __name__, *arguments]
-        network = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
+        network = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
         stack.callback(network.kill)
-        assert network.stdout is not None
-        assert network.stdout.readline() == "ready\n"
-        for host in hosts:
+
+        def set_round_trips(round_trips: RoundTrips) -> None:
+            assert network.stdin is not None
+            assert network.stdout is not None
+            os.write(network.stdin.fileno(), json.dumps(list(round_trips.items())).encode() + b"\n")
+            assert network.stdout.readline() == b"ready\n"
+
+        set_round_trips({})
+        for host in spaces.values():
             host.run("ip link set wan txqueuelen 10000 up")
-        yield
+        yield set_round_trips
 
 
-def _device_in(pid: str) -> int:
+def _device_in(pid: int) -> int:
     """Create a TUN device, and move it to the namespace of a process."""
     device = os.open("/dev/net/tun", os.O_RDWR)
     fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", b"wan", IFF_TUN | IFF_NO_PI))
-    subprocess.run(["ip", "link", "set", "wan", "netns", pid], check=True)
+    subprocess.run(["ip", "link", "set", "wan", "netns", str(pid)], check=True)
     return device
 
 
-def _forward(devices: Sequence[int], link: Link) -> None:
-    by_address = {bytes([10, 0, 0, number]): device for number, device in enumerate(devices, start=1)}
-    in_flight: dict[int, deque[tuple[float, bytes]]] = {device: deque() for device in devices}
-    busy_until = dict.fromkeys(devices, 0.0)
-    rng = random.Random(1)
-    while True:
-        due = min((packets[0][0] for packets in in_flight.values() if packets), default=None)
-        readable, _, _ = select.select(devices, [], [], None if due is None else max(0.0, due - time.monotonic()))
-        now = time.monotonic()
-        for device in readable:
-            packet = os.read(device, 2048)
-            is_routable = packet[0] >> 4 == 4 and packet[16:20] in by_address
-            if is_routable and busy_until[device] - now < QUEUE_S and rng.random() >= link.loss:
-                busy_until[device] = max(now, busy_until[device]) + 8 * len(packet) / link.bits_per_s
-                in_flight[device].append((busy_until[device] + link.round_trip_s / 2, packet))
-        for packets in in_flight.values():
-            while packets and packets[0][0] <= now:
-                _, packet = packets.popleft()
-                os.write(by_address[packet[16:20]], packet)
+class _Router:
+    """Forwards packets between the devices."""
+
+    def __init__(self, link: Link, routes: Sequence[str]) -> None:
+        self._link = link
+        self._devices: dict[int, int] = {}
+        self._by_address: dict[bytes, int] = {}
+        for route in routes:
+            pid, addresses = route.split("=")
+            device = self._devices[int(pid)] = _device_in(int(pid))
+            self._by_address |= dict.fromkeys(map(socket.inet_aton, addresses.split(",")), device)
+        self._round_trips_s: dict[tuple[int, int], float | None] = {}
+        self._in_flight: dict[tuple[int, int], deque[tuple[float, bytes]]] = defaultdict(deque)
+        self._busy_until = dict.fromkeys(self._devices.values(), 0.0)
+        self._rng = random.Random(1)
+
+    def run(self) -> None:
+        """Run until the standard input ends. Each of its lines has new round trips."""
+        orders = sys.stdin.fileno()
+        while True:
+            due = min((packets[0][0] for packets in self._in_flight.values() if packets), default=None)
+            wait_s = None if due is None else max(0.0, due - time.monotonic())
+            readable, _, _ = select.select([orders, *self._devices.values()], [], [], wait_s)
+            now = time.monotonic()
+            for source in readable:
+                if source != orders:
+                    self._accept(source, now)
+                elif line := sys.stdin.readline():
+                    self._set_round_trips(line)
+                else:
+                    return
+            for (_, target), packets in self._in_flight.items():
+                while packets and packets[0][0] <= now:
+                    os.write(target, packets.popleft()[1])
+
+    def _set_round_trips(self, line: str) -> None:
+        self._round_trips_s = {}
+        for pids, seconds in json.loads(line):
+            one, other = (self._devices[pid] for pid in pids)
+            self._round_trips_s[one, other] = self._round_trips_s[other, one] = seconds
+        os.write(sys.stdout.fileno(), b"ready\n")
+
+    def _accept(self, source: int, now: float) -> None:
+        link, packet = self._link, os.read(source, 2048)
+        target = self._by_address.get(packet[16:20])
+        if packet[0] >> 4 != 4 or target is None:
+            return
+        round_trip_s = self._round_trips_s.get((source, target), link.round_trip_s)
+        if round_trip_s is not None and self._busy_until[source] - now < QUEUE_S and self._rng.random() >= link.loss:
+            self._busy_until[source] = max(now, self._busy_until[source]) + 8 * len(packet) / link.bits_per_s
+            self._in_flight[source, target].append((self._busy_until[source] + round_trip_s / 2, packet))
 
 
 if __name__ == "__main__":
-    opened = [_device_in(pid) for pid in sys.argv[4:]]
-    os.write(sys.stdout.fileno(), b"ready\n")
-    _forward(opened, Link(*map(float, sys.argv[1:4])))
+    _Router(Link(*map(float, sys.argv[1:4])), sys.argv[4:]).run()
