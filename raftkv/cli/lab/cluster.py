@@ -19,10 +19,12 @@ from typing import Any
 import click
 from rich.console import Console
 from rich.table import Table
+from rich.text import Text
 
 from raftkv.cli.clients import login_of_settings
 from raftkv.cli.lab.reaching import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, directions
 from raftkv.cli.options import FiniteRange, settings_of
+from raftkv.config.settings import ZONE_CHARACTERS_MAX
 from raftkv.errors import RaftkvError
 from raftkv.extras import import_server
 from raftkv.lab.cluster import SERVE, LocalCluster, NodeStatus
@@ -33,6 +35,7 @@ from raftkv.lab.cluster.probe import NodeAnswer
 from raftkv.lab.drill.rolling import Rolling, rolling_restart, upgrade
 from raftkv.lab.errors import LabError
 from raftkv.system import logs
+from raftkv.zones import named_zones, survives_zone
 
 SCRIPT = "python cluster/local.py"
 """Shows how to call `raftkv cluster` in a source checkout, where raftkv might not be installed."""
@@ -80,6 +83,18 @@ def _dir_option(name: str, **settings: Any) -> Callable[..., Any]:
 directory_option = _dir_option("directory")
 cluster_option = _dir_option("cluster", callback=lambda ctx, _param, directory: ctx.obj or LocalCluster.load(directory))
 """Passes the existing cluster in --dir to the command, or the cluster in `ctx.obj`, which the demo sets."""
+zone_option = click.option(
+    "--zone", "zones", multiple=True, metavar="NAME", help="All nodes of this zone, at once; repeatable."
+)
+
+
+def _zone_names(_ctx: click.Context, _param: click.Parameter, text: str | None) -> list[str]:
+    names = [] if text is None else [name.strip() for name in text.split(",")]
+    if not all(name.isprintable() and 0 < len(name) <= ZONE_CHARACTERS_MAX for name in names):
+        raise click.BadParameter(
+            f"{text!r}; allowed: names of 1 to {ZONE_CHARACTERS_MAX} printable characters, such as a,b,c"
+        )
+    return names
 
 
 @click.group(
@@ -95,6 +110,8 @@ def local(ctx: click.Context) -> None:
     python cluster/local.py partition 'n1|n2,n3'
     python cluster/local.py status
     python cluster/local.py down
+    python cluster/local.py up --nodes 6 --zones a,b,c -- --voters 3
+    python cluster/local.py kill --zone a
     """  # noqa: D301 - click reads the \b
     if ctx.invoked_subcommand is None:
         click.echo(ctx.get_help())
@@ -102,6 +119,9 @@ def local(ctx: click.Context) -> None:
 
 @local.command()
 @click.option("--nodes", type=click.IntRange(1, 9), default=None, help="Number of nodes.  [default: 3]")
+@click.option(
+    "--zones", callback=_zone_names, metavar="NAMES", help="Deal the nodes to these zones in turn, such as a,b,c."
+)
 @click.option(
     "--tie-breaker",
     is_flag=False,
@@ -131,6 +151,7 @@ def local(ctx: click.Context) -> None:
 @click.argument("flags", nargs=-1, type=click.UNPROCESSED)
 def up(
     nodes: int | None,
+    zones: list[str],
     tie_breaker: str | None,
     proxy: bool,
     gateway: bool,
@@ -140,6 +161,8 @@ def up(
     flags: tuple[str, ...],
 ) -> None:
     """Start a new cluster, or restart the stopped cluster in --dir. The FLAGS after `--` are passed to every node."""
+    if zones and any(word.partition("=")[0] == "--zone" for word in flags):
+        raise click.UsageError("--zone would put all nodes into one zone; allowed: either --zones or --zone")
     if server is None:
         import_server()
     is_new = not state_file.exists(directory)
@@ -147,7 +170,8 @@ def up(
         cluster = LocalCluster.load(directory)
         if any(cluster.pid(name) for name in cluster.names):
             raise click.ClickException(f"the cluster in {directory} is running; `status` shows it, `down` ends it")
-        if nodes not in (None, len(cluster.names)) or flags or server or gateway or tls or tie_breaker is not None:
+        has_options = any((zones, flags, server, gateway, tls, tie_breaker is not None))
+        if nodes not in (None, len(cluster.names)) or has_options:
             raise click.ClickException(
                 f"{directory} holds a cluster of {len(cluster.names)} nodes; restart it with `up` and no other flags, "
                 "or delete it with `down`"
@@ -157,6 +181,7 @@ def up(
         cluster = LocalCluster.create(
             directory,
             nodes=nodes or 3,
+            zones=zones,
             proxy=proxy,
             gateway=gateway,
             tls=tls,
@@ -171,15 +196,34 @@ def up(
         raise
     click.echo(f"{len(cluster.names)} nodes are serving; data and logs are in {directory}\n")
     for name, node in cluster.state.nodes.items():
-        click.echo(f"  {name}  {node.endpoint}" + (f"  {node.http_url}/v3/" if node.http_url else ""))
+        details = (node.endpoint, node.http_url and f"{node.http_url}/v3/", node.zone and f"zone {node.zone}")
+        click.echo("  ".join(["", name, *filter(None, details)]))
     click.echo(f"\n{directions(cluster)}")
+    if len(named_zones(zones)) > 1:
+        _warn_of_fatal_zones(cluster)
+
+
+def _warn_of_fatal_zones(cluster: LocalCluster) -> None:
+    voting = [cluster.zones[name] for name in cluster.voters()]
+    has_tie_breaker = cluster.state.flag("--tie-breaker") is not None
+    fatal = [
+        zone
+        for zone in named_zones(voting)
+        if not survives_zone(zone, voting, len(voting), has_tie_breaker=has_tie_breaker)
+    ]
+    if fatal:
+        click.echo(
+            f"Warning: the cluster stops if it loses zone {' or '.join(fatal)}. Use three zones with `-- --voters 3`, "
+            "or two with `--tie-breaker -- --voters 4`",
+            err=True,
+        )
 
 
 @local.command()
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object instead of a table.")
 @cluster_option
 def status(as_json: bool, cluster: LocalCluster) -> None:
-    """Show the process and the Raft role of every node, and the network links that are cut."""
+    """Show the process, the zone and the Raft role of every node, and the network links that are cut."""
     with ExitStack() as stack:
         try:
             stack.enter_context(_signed_in(cluster))
@@ -190,12 +234,7 @@ def status(as_json: bool, cluster: LocalCluster) -> None:
     if as_json:
         click.echo(json.dumps({"nodes": [_node_as_json(node) for node in nodes], "links": cuts}))
         return
-    table = Table(box=None, pad_edge=False)
-    for title in ("NODE", "PROCESS", "PID", "ENDPOINT", "ROLE", "TERM", "APPLIED", "REVISION"):
-        table.add_column(title)
-    for node in nodes:
-        table.add_row(node.name, node.state, str(node.pid or "-"), node.endpoint, *_answer_columns(node.answer))
-    Console(width=None if sys.stdout.isatty() else 120).print(table)
+    Console(width=None if sys.stdout.isatty() else 200).print(_status_table(nodes))
     if cuts:
         click.echo("links: " + ", ".join(cuts))
     is_in_demo = click.get_current_context().obj is not None
@@ -204,49 +243,72 @@ def status(as_json: bool, cluster: LocalCluster) -> None:
 
 
 @local.command()
-@click.argument("names", nargs=-1, required=True, metavar="NODE...")
+@click.argument("names", nargs=-1, metavar="[NODE...]")
+@zone_option
 @cluster_option
-def kill(names: tuple[str, ...], cluster: LocalCluster) -> None:
+def kill(names: tuple[str, ...], zones: tuple[str, ...], cluster: LocalCluster) -> None:
     """Kill nodes with SIGKILL. NODE can be the word leader, also for stop, pause and restart."""
-    cluster.kill(*_nodes(cluster, names, "killing"))
+    cluster.kill(*_victims(cluster, names, zones, "killing"))
 
 
 @local.command()
-@click.argument("names", nargs=-1, required=True, metavar="NODE...")
+@click.argument("names", nargs=-1, metavar="[NODE...]")
+@zone_option
 @cluster_option
-def stop(names: tuple[str, ...], cluster: LocalCluster) -> None:
+def stop(names: tuple[str, ...], zones: tuple[str, ...], cluster: LocalCluster) -> None:
     """Stop nodes with SIGTERM. A leader transfers its leadership before it stops."""
-    cluster.stop(*_nodes(cluster, names, "stopping"))
+    cluster.stop(*_victims(cluster, names, zones, "stopping"))
 
 
 @local.command()
-@click.argument("names", nargs=-1, required=True, metavar="NODE...")
+@click.argument("names", nargs=-1, metavar="[NODE...]")
+@zone_option
 @cluster_option
-def pause(names: tuple[str, ...], cluster: LocalCluster) -> None:
+def pause(names: tuple[str, ...], zones: tuple[str, ...], cluster: LocalCluster) -> None:
     """Pause nodes with SIGSTOP. A paused node keeps its connections open, but does not respond."""
-    cluster.pause(*_nodes(cluster, names, "pausing"))
+    cluster.pause(*_victims(cluster, names, zones, "pausing"))
 
 
 @local.command()
 @click.argument("names", nargs=-1, metavar="[NODE...]")
+@zone_option
 @cluster_option
-def resume(names: tuple[str, ...], cluster: LocalCluster) -> None:
+def resume(names: tuple[str, ...], zones: tuple[str, ...], cluster: LocalCluster) -> None:
     """Resume paused nodes with SIGCONT, by default all of them."""
-    cluster.resume(*(names or [name for name in cluster.names if cluster.process_state(name) == "paused"]))
+    chosen = [*names, *_running_in(cluster, zones)]
+    cluster.resume(*(chosen or [name for name in cluster.names if cluster.process_state(name) == "paused"]))
 
 
 @local.command()
 @click.argument("names", nargs=-1, metavar="[NODE...]")
+@zone_option
 @cluster_option
-def restart(names: tuple[str, ...], cluster: LocalCluster) -> None:
-    """Restart nodes, and keep their data. Without NODE, start all nodes that are stopped."""
+def restart(names: tuple[str, ...], zones: tuple[str, ...], cluster: LocalCluster) -> None:
+    """Restart nodes, and keep their data. Without NODE or --zone, start all nodes that are stopped."""
     absent = [name for name in cluster.names if cluster.pid(name) is None]
-    if names:
-        cluster.restart(*_nodes(cluster, names, "restarting"))
+    if names or zones:
+        together = list(dict.fromkeys(name for zone in zones for name in cluster.in_zone(zone)))
+        cluster.restart(*(name for name in _nodes(cluster, names, "restarting") if name not in together))
+        cluster.stop(*together)
+        cluster.start(together)
     elif absent:
         cluster.start(absent)
     else:
         raise click.ClickException("all nodes are running; name those to restart: " + " ".join(cluster.names))
+
+
+def _victims(cluster: LocalCluster, names: tuple[str, ...], zones: tuple[str, ...], verb: str) -> list[str]:
+    """Return the named nodes, and the running ones of the named zones."""
+    if not names and not zones:
+        raise click.UsageError("missing argument NODE... or --zone NAME")
+    return _nodes(cluster, (*names, *_running_in(cluster, zones)), verb)
+
+
+def _running_in(cluster: LocalCluster, zones: tuple[str, ...]) -> list[str]:
+    running = [name for zone in zones for name in cluster.in_zone(zone) if cluster.pid(name)]
+    if zones and not running:
+        raise click.ClickException(f"no node of zone {' or '.join(zones)} is running")
+    return running
 
 
 def _nodes(cluster: LocalCluster, names: tuple[str, ...], verb: str) -> list[str]:
@@ -336,13 +398,17 @@ def upgrade_nodes(command: str, kill_leader: bool, names: tuple[str, ...], load:
 
 
 @local.command()
-@click.argument("groups", metavar="GROUPS")
+@click.argument("groups", required=False, metavar="[GROUPS]")
+@zone_option
 @cluster_option
-def partition(groups: str, cluster: LocalCluster) -> None:
-    """Cut all links between GROUPS of nodes, such as 'n1|n2,n3'. Connections between the groups stay open, but their
-    data is held back until you run `heal`.
+def partition(groups: str | None, zones: tuple[str, ...], cluster: LocalCluster) -> None:
+    """Cut all links between GROUPS of nodes, such as 'n1|n2,n3'. Each --zone is a group. Connections between the groups
+    stay open, but their data is held back until you run `heal`.
     """
-    cut = cluster.partition(groups)
+    if groups is None and not zones:
+        raise click.UsageError("missing argument GROUPS or --zone NAME")
+    of_zones = [",".join(cluster.in_zone(zone)) for zone in zones]
+    cut = cluster.partition("|".join(filter(None, [groups, *of_zones])))
     click.echo("cut: " + " | ".join(",".join(group) for group in cut))
 
 
@@ -410,10 +476,22 @@ def _show_and_exit(found: Rolling) -> None:
     sys.exit(0 if found.ok else 1)
 
 
+def _status_table(nodes: list[NodeStatus]) -> Table:
+    titles = ("NODE", "PROCESS", "PID", "ENDPOINT", "ROLE", "TERM", "APPLIED", "REVISION")
+    table = Table(*titles, box=None, pad_edge=False)
+    if any(node.zone for node in nodes):
+        table.add_column("ZONE")
+    for node in nodes:
+        zone = [Text(node.zone)] if node.zone else []
+        table.add_row(node.name, node.state, str(node.pid or "-"), node.endpoint, *_answer_columns(node.answer), *zone)
+    return table
+
+
 def _answer_columns(answer: NodeAnswer | str) -> tuple[str, ...]:
     if isinstance(answer, str):
         return (answer, "-", "-", "-")
-    role = "leader" if answer.leads else "follower" if answer.leader_id else "no leader"
+    following = "spare" if answer.is_learner else "follower"
+    role = "leader" if answer.leads else following if answer.leader_id else "no leader"
     return (role, str(answer.term), str(answer.applied_index), str(answer.revision))
 
 

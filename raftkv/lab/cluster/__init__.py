@@ -4,7 +4,7 @@
            └───────────────┴──────┬──────┴────────────┴────────┘
                              LocalCluster (local.py)
               state.py  cluster.json: the cluster's processes and ports
-              ports.py  free ports, reserved
+              ports.py  free ports, reserved            zone_layout.py  the zone of each node
               nodes.py  flags, logs, readiness          access.py clients of a cluster, with or without TLS
               reaper.py   cleans up after a parent that died
               links.py    rules for the traffic between nodes

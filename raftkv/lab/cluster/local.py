@@ -31,12 +31,13 @@ from typing import Self
 
 from raftkv.lab.cluster import probe
 from raftkv.lab.cluster import state as state_file
-from raftkv.lab.cluster.access import CertificateFiles
+from raftkv.lab.cluster.access import TIMEOUT_S, CertificateFiles
 from raftkv.lab.cluster.links import OPEN, Mode, ProxyControl, Rule, Rules, one_way_rules, parse_groups, partition_rules
 from raftkv.lab.cluster.nodes import Launcher
 from raftkv.lab.cluster.ports import is_taken
 from raftkv.lab.cluster.reaper import CleanupProcess, start_reaper
 from raftkv.lab.cluster.state import TOKEN_VARIABLE, ClusterState, NodeState, planned
+from raftkv.lab.cluster.zone_layout import nodes_in
 from raftkv.lab.errors import LabError
 from raftkv.net.client_tls import ClientTls
 from raftkv.system import logs
@@ -54,6 +55,7 @@ _STOP_GRACE_S = 30.0
 _SIGNAL_DEADLINE_S = 10.0
 """Maximum time, in seconds, until a signal such as SIGSTOP has taken effect."""
 _POLL_S = 0.02
+_REPORT_POLL_S = 0.2
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -70,6 +72,7 @@ class NodeStatus:
     pid: int | None
     endpoint: str
     answer: probe.NodeAnswer | str
+    zone: str = ""
 
 
 class LocalCluster:
@@ -89,6 +92,7 @@ class LocalCluster:
         directory: Path,
         *,
         nodes: int = 3,
+        zones: Sequence[str] = (),
         proxy: bool = True,
         gateway: bool = False,
         tls: bool = False,
@@ -103,6 +107,7 @@ class LocalCluster:
         Args:
             directory: the cluster's directory, which is created if needed.
             nodes: number of nodes, from 1 to ``NODES_MAX``.
+            zones: the zones to which the nodes are dealt in turn. A name can be repeated; an empty one means no zone.
             proxy: put a proxy between the nodes, so that links can be cut. The server must support ``--peer-dial``.
             gateway: serve JSON, health checks and metrics on a separate port of each node.
             tls: serve clients with TLS, and create the certificates for nodes and clients. Clients must use a
@@ -124,7 +129,9 @@ class LocalCluster:
         state_file.make_directory(directory)
         if tie_breaker is not None:
             flags = (*flags, "--tie-breaker", tie_breaker or f"file://{directory / TIE_BREAKER}")
-        state, holders = planned(nodes, proxy=proxy, gateway=gateway, tls=tls, command=command, flags=flags)
+        state, holders = planned(
+            nodes, zones=zones, proxy=proxy, gateway=gateway, tls=tls, command=command, flags=flags
+        )
         with state_file.locked(directory):
             if state_file.exists(directory):
                 raise LabError(f"a cluster already exists in {directory}")
@@ -142,6 +149,7 @@ class LocalCluster:
         cls,
         *,
         nodes: int = 3,
+        zones: Sequence[str] = (),
         proxy: bool = True,
         gateway: bool = False,
         tls: bool = False,
@@ -158,6 +166,7 @@ class LocalCluster:
             return cls.create(
                 directory,
                 nodes=nodes,
+                zones=zones,
                 proxy=proxy,
                 gateway=gateway,
                 tls=tls,
@@ -211,6 +220,15 @@ class LocalCluster:
         certificates = self.certificates
         return None if certificates is None else certificates.for_clients()
 
+    @property
+    def zones(self) -> dict[str, str]:
+        """The zone of each node; empty for a node without one."""
+        return {name: node.zone for name, node in self.state.nodes.items()}
+
+    def in_zone(self, zone: str) -> list[str]:
+        """Return the names of a zone's nodes. Raises LabError for an unknown zone."""
+        return nodes_in(zone, self.zones)
+
     def endpoint(self, name: str) -> str:
         return self._node(self.state, name).endpoint
 
@@ -263,6 +281,7 @@ class LocalCluster:
                 pid=self.pid(name),
                 endpoint=node.endpoint,
                 answer=answers.get(name, "no process"),
+                zone=node.zone,
             )
             for name, node in state.nodes.items()
         ]
@@ -271,6 +290,11 @@ class LocalCluster:
         """Return the name of the node that reports to be the leader, or None if there is none."""
         alive = {name: node.endpoint for name, node in self.state.nodes.items() if node.alive}
         return probe.leader_of(probe.statuses(alive, tls=self.tls, deadline_s=deadline_s))
+
+    def voters(self) -> list[str]:
+        """Return the nodes that respond, and report to be voters."""
+        answers = {node.name: node.answer for node in self.status(deadline_s=TIMEOUT_S)}
+        return [name for name, one in answers.items() if isinstance(one, probe.NodeAnswer) and not one.is_learner]
 
     def wait_for_leader(self, *, other_than: str | None = None, deadline_s: float = LEADER_DEADLINE_S) -> str:
         """Wait for a leader, and return its name. Raises LabError at the deadline."""
@@ -287,7 +311,8 @@ class LocalCluster:
     def up(self) -> str:
         """Start all nodes, and return the leader's name once all nodes know the client URLs of all members.
 
-        A new cluster has then also raised its cluster version, which enables all features.
+        A new cluster has then also raised its cluster version, which enables all features. With zones and
+        ``--voters``, it has chosen its voters.
 
         Raises:
             LabError: a node does not start, or the leader or the URLs are not known in time.
@@ -298,7 +323,20 @@ class LocalCluster:
         if not wait_until(lambda: not probe.unannounced(endpoints, tls=tls), READY_DEADLINE_S):
             raise LabError(f"{', '.join(probe.unannounced(endpoints, tls=tls))} lacks the client URLs of some members")
         wait_until(lambda: not probe.has_first_version(endpoints, tls=tls, deadline_s=_FIRST_RAISE_S), _FIRST_RAISE_S)
+        self._wait_for_first_voters()
         return leader
+
+    def _wait_for_first_voters(self) -> None:
+        """All nodes of a new cluster begin as voters. The leader then demotes the surplus ones, by their zones."""
+        state, endpoints, tls = self.state, self.endpoints, self.tls
+        is_new = all(node.starts == 1 for node in state.nodes.values())
+        if not (is_new and any(self.zones.values()) and int(state.flag("--voters") or 0)):
+            return
+        end = time.monotonic() + READY_DEADLINE_S
+        while not probe.has_chosen_voters(endpoints, tls=tls):
+            if time.monotonic() > end:
+                raise LabError(f"the cluster has not chosen its voters within {READY_DEADLINE_S:g} s")
+            time.sleep(_REPORT_POLL_S)
 
     def start(
         self, names: Sequence[str] | None = None, *, wait: bool = True, deadline_s: float = READY_DEADLINE_S
@@ -491,10 +529,10 @@ class LocalCluster:
 
     def _signal(self, names: Sequence[str], number: Signals, wanted: ProcessState) -> None:
         state = self.state
-        for name in names:
-            process = self._running(state, name).process
-            assert process is not None
+        processes = {name: process for name in names if (process := self._running(state, name).process)}
+        for process in processes.values():
             process.send(number)
+        for name, process in processes.items():
             if not wait_until(lambda p=process: p.state is wanted, _SIGNAL_DEADLINE_S):  # type: ignore[misc]
                 raise LabError(f"{name} is {process.state.value} and not {wanted.value} after signal {number}")
 

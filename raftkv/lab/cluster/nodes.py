@@ -136,6 +136,8 @@ class Launcher:
         ]
         if node.http_url is not None:
             flags["--listen-client-http-urls"] = node.http_url
+        if node.zone:
+            flags["--zone"] = node.zone
         if node.tls:
             flags |= self.certificates.node_flags()
         return [word for pair in [*flags.items(), *through_proxy] for word in pair]

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from raftkv.lab.cluster.access import call_all
 from raftkv.net.client_tls import ClientTls
-from raftkv.pb import paths, rpc_pb2
+from raftkv.pb import paths, report_pb2, rpc_pb2
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -24,6 +24,7 @@ class NodeAnswer:
     revision: int
     version: str
     bytes_on_disk: int
+    is_learner: bool = False
 
     @property
     def leads(self) -> bool:
@@ -55,6 +56,7 @@ def statuses(
             revision=answer.header.revision,
             version=answer.version,
             bytes_on_disk=answer.dbSize,
+            is_learner=answer.isLearner,
         )
         for name, answer in answers.items()
     }
@@ -100,6 +102,18 @@ def has_first_version(endpoints: Mapping[str, str], *, tls: ClientTls | None, de
     answers = call_all(endpoints, paths.STATUS, rpc_pb2.StatusRequest(), tls=tls, timeout_s=deadline_s)
     versions = [answer.clusterVersion for answer in answers.values() if not isinstance(answer, str)]
     return min(versions, default=0) == 1
+
+
+def has_chosen_voters(endpoints: Mapping[str, str], *, tls: ClientTls | None) -> bool:
+    """Return whether the cluster keeps a number of voters, plans no change of them, and all nodes know them."""
+    reports = call_all(endpoints, paths.NODE_REPORT, report_pb2.NodeRequest(), tls=tls, timeout_s=1.0).values()
+    if any(isinstance(one, str) or one.outgoing_voters for one in reports):
+        return False
+    leading = next((one for one in reports if one.spares.voters), None)
+    if leading is None or leading.spares.promoted or leading.spares.demoted:
+        return False
+    listed = [{member.ID for member in one.members if not member.isLearner} for one in reports]
+    return len(leading.voters) <= leading.spares.voters and all(voters == set(leading.voters) for voters in listed)
 
 
 def leader_of(answers: Mapping[str, NodeAnswer | str]) -> str | None:

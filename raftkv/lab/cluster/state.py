@@ -15,11 +15,12 @@ import socket
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from itertools import permutations
+from itertools import pairwise, permutations
 from pathlib import Path
 from typing import Any
 
 from raftkv.lab.cluster.ports import LOOPBACK, hold_ports, port_of
+from raftkv.lab.cluster.zone_layout import dealt
 from raftkv.lab.errors import LabError
 from raftkv.system.process import ProcessRef
 
@@ -44,6 +45,7 @@ class NodeState:
         http_port: port for JSON, health checks and metrics; None if there is none.
         tls: whether the node serves clients with TLS.
         command: command that starts this node, if it differs from the cluster's command.
+        zone: the node's --zone; empty if it has none.
     """
 
     name: str
@@ -57,6 +59,7 @@ class NodeState:
     http_port: int | None = None
     tls: bool = False
     command: list[str] | None = None
+    zone: str = ""
 
     @property
     def _scheme(self) -> str:
@@ -140,8 +143,17 @@ class ClusterState:
         known = [node.process for node in self.nodes.values()] + [self.proxy.process if self.proxy else None]
         return [process for process in known if process is not None]
 
+    def flag(self, name: str) -> str | None:
+        """Return the value of one of the flags for every node, or None if it is not given."""
+        words = [part for word in self.flags for part in word.split("=", 1)]
+        return dict(pairwise(words)).get(name)
+
     def to_json(self) -> str:
-        return json.dumps(dataclasses.asdict(self), indent=1)
+        raw = dataclasses.asdict(self)
+        for node in raw["nodes"].values():
+            if not node["zone"]:
+                del node["zone"]  # Release 0.9 refuses a field that it does not know.
+        return json.dumps(raw, indent=1)
 
     @classmethod
     def from_json(cls, text: str) -> ClusterState:
@@ -225,10 +237,18 @@ def locked(directory: Path) -> Iterator[None]:
 
 
 def planned(
-    nodes: int, *, proxy: bool, gateway: bool, tls: bool, command: Sequence[str], flags: Sequence[str]
+    nodes: int,
+    *,
+    zones: Sequence[str],
+    proxy: bool,
+    gateway: bool,
+    tls: bool,
+    command: Sequence[str],
+    flags: Sequence[str],
 ) -> tuple[ClusterState, list[socket.socket]]:
     """Return the state of a new cluster, and the sockets that reserve its ports. See ``LocalCluster.create``."""
     names = [f"n{number}" for number in range(1, nodes + 1)]
+    zone_by_node = dict(zip(names, dealt(zones, nodes), strict=True))
     links = list(permutations(names, 2)) if proxy else []
     holders = hold_ports((3 if gateway else 2) * nodes + len(links) + bool(links))
     ports = iter([port_of(holder) for holder in holders])
@@ -239,6 +259,7 @@ def planned(
             peer_port=next(ports),
             http_port=next(ports) if gateway else None,
             tls=tls,
+            zone=zone_by_node[name],
         )
         for name in names
     }

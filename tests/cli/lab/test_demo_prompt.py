@@ -56,8 +56,8 @@ def test_the_demo_prompt_reports_each_mistake_in_one_line(enter: Enter) -> None:
     assert [line for line in output.splitlines() if line.startswith("Error: ")] == [
         f"Error: unknown command 'dance'; allowed: {', '.join(COMMANDS)}, check, help, exit",
         "Error: the value is missing; allowed: put KEY VALUE",
-        "Error: missing argument NODE...",
+        "Error: missing argument NODE... or --zone NAME",
         "Error: no node 'n9' in this cluster; it has n1",
         "Error: No closing quotation",
     ]
-    assert "kill NODE...         Kill nodes with SIGKILL." in output
+    assert "kill [NODE...]       Kill nodes with SIGKILL." in output

@@ -63,6 +63,47 @@ def test_a_cluster_is_started_broken_healed_and_stopped_by_shell_commands(run: R
     assert not (tmp_path / ".raftkv/local").exists()
 
 
+def test_a_cluster_starts_with_a_voter_in_each_zone_and_commands_hit_whole_zones(run: Run) -> None:
+    def not_running_after(*command: str) -> dict[str, str]:
+        done = run(*command)
+        assert done.returncode == 0, done.stderr
+        return {name: state for name, state in states(run).items() if state != "running"}
+
+    started = run("up", "--nodes", "6", "--zones", "a,b,[/c]", "--", "--voters", "3")
+    assert (started.returncode, started.stderr) == (0, "")
+    rows = [line.split() for line in run("status").stdout.splitlines()[1:7]]
+    assert [row[-1] for row in rows] == ["a", "b", "[/c]"] * 2
+    assert sorted(row[-1] for row in rows if "spare" in row) == ["[/c]", "a", "b"]
+
+    assert not_running_after("pause", "--zone", "B") == {"n2": "paused", "n5": "paused"}
+    assert not_running_after("resume", "--zone", "b") == {}
+    assert run("stop", "n1").returncode == 0
+    assert not_running_after("kill", "--zone", "a") == {"n1": "stopped", "n4": "killed"}
+    assert run("kill", "--zone", "a").stderr == "Error: no node of zone a is running\n"
+    assert not_running_after("restart", "--zone", "a") == {}
+    assert not_running_after("stop", "--zone", "b") == {"n2": "stopped", "n5": "stopped"}
+    assert run("partition", "--zone", "a").stdout == "cut: n1,n4 | n2,n3,n5,n6\n"
+    assert run("kill", "--zone", "d").stderr == "Error: no zone 'd' in this cluster; it has [/c], a, b\n"
+
+
+def test_up_warns_if_one_zone_holds_the_quorum(run: Run) -> None:
+    done = run("up", "--zones", "a,b", "--no-proxy")
+
+    assert done.returncode == 0
+    assert done.stderr.startswith("Warning: the cluster stops if it loses zone a. ")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "complaint"),
+    [("a,,b", "allowed: names of 1 to"), ("a,b,c,d", "at least 4 nodes"), ("a,b -- --zone=c", "either --zones or")],
+)
+def test_up_refuses_zones_that_cannot_be_dealt(run: Run, arguments: str, complaint: str) -> None:
+    done = run("up", "--zones", *arguments.split())
+
+    assert done.returncode != 0
+    assert complaint in done.stderr
+
+
 def test_a_kept_cluster_restarts_with_its_data_and_its_gateway(run: Run) -> None:
     shown = up(run, 1, "--gateway")
     (url,) = [word for word in shown.split() if word.endswith("/v3/")]
@@ -86,6 +127,7 @@ def test_mistakes_in_raftkv_local_commands_get_one_line(run: Run, tmp_path: Path
 
     for arguments, complaint in {
         ("kill", "n9"): "no node 'n9' in this cluster; it has n1",
+        ("kill", "--zone", "a"): "no zone 'a' in this cluster; it has no zones",
         ("up",): "is running; `status` shows it",
         ("partition", "n1|n2"): "no node 'n2'",
         ("restart",): "all nodes are running; name those to restart: n1",
