@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import warnings
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -120,6 +121,16 @@ class TxnResult:
     succeeded: bool
     revision: int
     responses: tuple[PutResult | DeleteResult | RangeResult | IncrementResult | TxnResult, ...] = ()
+
+    def __bool__(self) -> bool:
+        """Always true, because programs tell a result from None in this way. Warns if that might hide a failure."""
+        if not self.succeeded:
+            warnings.warn(
+                "this transaction has failed, but its result counts as true; test `.succeeded`, or `is not None`",
+                RuntimeWarning,
+                stacklevel=2,
+            )
+        return True
 
 
 @dataclass(frozen=True, slots=True)

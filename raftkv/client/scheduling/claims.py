@@ -111,7 +111,9 @@ class QueueRequests:
             if done is not None and done.succeeded:
                 return done.revision, done.responses[: len(bids)]
         request = rpc_pb2.TxnRequest(success=[self.store.claim(bid.job, bid.lease.id, bid.token) for bid in bids])
-        done = await self._try(request) or await self.transact(request)
+        done = await self._try(request)
+        if done is None:
+            done = await self.transact(request)
         return done.revision, [one.responses[0] for one in done.responses if isinstance(one, TxnResult)]
 
     async def _try(self, request: rpc_pb2.TxnRequest) -> TxnResult | None:
