@@ -108,6 +108,12 @@ class Engine:
         return bool(self._queue or self._in_flight)
 
     @property
+    def address(self) -> str:
+        """The endpoint of the current connection; empty if there is none."""
+        current = self._pool.current
+        return "" if current is None else current.address
+
+    @property
     def cluster_version(self) -> int:
         """The cluster version that the current server has last reported; 0: unknown."""
         current = self._pool.current
@@ -225,6 +231,10 @@ class Engine:
         self._beside.add(task)
         task.add_done_callback(self._beside.discard)
         return task
+
+    async def connect_to_first(self) -> None:
+        """See `Pool.connect_to_first`."""
+        await self._pool.connect_to_first()
 
     def expect_renewals(self) -> None:
         """Prepare to renew leases while a member hands its clients over; see `renewal_stream.py`."""

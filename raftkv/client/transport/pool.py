@@ -124,6 +124,10 @@ class Pool:
             await self._changed.wait()
         return self.current
 
+    async def connect_to_first(self) -> None:
+        """Before the first call, try the first endpoint alone, so that a nearer one cannot overtake it."""
+        await self._attempt(self._endpoints[self.addresses[0]], (), takes_turns=True)
+
     def doubt(self, connection: Connection, *, holds: bool = True) -> None:
         """Try once to replace a silent connection, unless it sends data first. With `holds`, new calls wait a moment."""
         if connection is self.current:
