@@ -42,7 +42,7 @@ from raftkv.server.services.settings import SettingsService
 from raftkv.server.services.tie_breaker import TieBreakerService
 from raftkv.server.services.watch import WatchService
 from raftkv.server.space.alarm import SpaceAlarm
-from raftkv.server.space.keeper import SpaceKeeper
+from raftkv.server.space.keeper import SpaceKeeper, history_of
 from raftkv.state.lease.validate import min_ttl_s
 from raftkv.state.watch import WatchLimits
 
@@ -81,7 +81,12 @@ class AllServices:
             is_outvoted=lambda: node.raft.node_id in outvoted(machine.records.alarms, node.raft.membership),
             is_undecided=parts.versions.is_undecided,
         )
-        maintenance = MaintenanceService(node, parts.snapshot_dir, quota_bytes=lambda: parts.capacity.quota_bytes)
+        maintenance = MaintenanceService(
+            node,
+            parts.snapshot_dir,
+            quota_bytes=lambda: parts.capacity.quota_bytes,
+            history=lambda: history_of(parts.profiles),
+        )
         turns = LongReadLimit(lambda: self._batches.unread_bytes + unread_bytes())
         ttl_s = min_ttl_s(
             election_timeout_ms=config.election_timeout_ms, heartbeat_interval_ms=config.heartbeat_interval_ms

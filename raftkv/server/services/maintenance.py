@@ -25,6 +25,7 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve, ServeMany
 from raftkv.server.calls.responses import header, submit_command
 from raftkv.server.services.snapshots import SnapshotStreams, no_room
+from raftkv.server.space.plan import History
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.alarms import listed
 from raftkv.system.shield import shielded
@@ -41,9 +42,17 @@ HAND_OVER_S = 1.5
 class MaintenanceService:
     """Implements methods for this node only, except for Alarm and MoveLeader, which affect the whole cluster."""
 
-    def __init__(self, node: Node, snapshot_dir: Path, *, quota_bytes: Callable[[], int] = lambda: 0) -> None:
+    def __init__(
+        self,
+        node: Node,
+        snapshot_dir: Path,
+        *,
+        quota_bytes: Callable[[], int] = lambda: 0,
+        history: Callable[[], History] = lambda: History.DEFAULT,
+    ) -> None:
         self._node = node
         self._quota_bytes = quota_bytes
+        self._history = history
         self._snapshots = SnapshotStreams(node, snapshot_dir)
         self._directory = snapshot_dir
         self._defragmenting: asyncio.Task[None] | None = None
@@ -95,6 +104,7 @@ class MaintenanceService:
             downgradeInfo=rpc_pb2.DowngradeInfo(),
             raftkvVersion=__version__,
             clusterVersion=version,
+            raftkvHistory=self._history().name.lower(),
         )
 
     async def alarm(self, request: rpc_pb2.AlarmRequest, context: Context) -> rpc_pb2.AlarmResponse:
