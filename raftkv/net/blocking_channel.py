@@ -24,6 +24,7 @@ from raftkv.net.grpc_status import (
     NotConnected,
     end_by_reset,
     end_in_headers,
+    is_renewal_cut_by_proxy,
     request_headers,
     timeout_header,
 )
@@ -263,6 +264,15 @@ class Channel:
                     raise CallEnded(End(Code.INTERNAL, "the server gave more than one answer"))
                 answers.append(answer)
             return b"".join(answers)
+        except CallEnded as ended:
+            if not is_renewal_cut_by_proxy(path, ended.end):
+                raise
+            call = self.begin(path, metadata=metadata, timeout_s=timeout_s)
+            call.send(message)
+            answer = call.read(deadline)
+            if answer is None:
+                raise
+            return answer
         finally:
             call.cancel()
 

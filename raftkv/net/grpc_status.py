@@ -15,6 +15,7 @@ from raftkv.errors import NOT_FOR_LEARNER, NOT_PRIMARY_LESSOR, TOO_MANY_REQUESTS
 from raftkv.net.grpc_messages import OUTCOME_KEY, is_grpc, status_of
 from raftkv.net.http2.errors import ErrorCode
 from raftkv.net.http2.hpack import Fields, encode
+from raftkv.pb import paths
 
 _RESETS: Final[dict[int, tuple[Code, str]]] = {
     ErrorCode.REFUSED_STREAM: (Code.UNAVAILABLE, "the server takes no more calls"),
@@ -146,3 +147,13 @@ def end_by_reset(code: int) -> End:
     """Return the status of a call after its stream was reset with this HTTP/2 error code."""
     status, message = _RESETS.get(code, (Code.INTERNAL, f"the server broke the call off with code {code}"))
     return End(status, message, was_refused=code == ErrorCode.REFUSED_STREAM)
+
+
+def is_renewal_cut_by_proxy(path: str, end: End) -> bool:
+    """Return whether etcd's gRPC proxy has cancelled a renewal, as it does when the client's side of the call ends.
+
+    The client must then leave its side open until the answer. Doing so always would cost every server more.
+
+    Source: `LeaseKeepAlive` in etcd's grpcproxy/lease.go.
+    """
+    return path == paths.LEASE_KEEP_ALIVE and end.message == "context canceled"

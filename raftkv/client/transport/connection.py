@@ -24,10 +24,10 @@ from raftkv.client.transport.batch_stream import Answer, BatchStream
 from raftkv.client.transport.interface import HEALTH_CHECK, GrpcCall, GrpcChannel
 from raftkv.client.transport.login import AUTHENTICATE, Login, is_over, needs_none
 from raftkv.client.transport.outcomes import CLOSED, CallFailed, failure_of, unreadable
-from raftkv.client.transport.renewal_stream import RenewalStream
+from raftkv.client.transport.renewal_stream import RenewalStream, renew_through_proxy
 from raftkv.client.transport.silence import Silence
 from raftkv.errors import Code, Outcome
-from raftkv.net.grpc_status import CallEnded, End, NotConnected
+from raftkv.net.grpc_status import CallEnded, End, NotConnected, is_renewal_cut_by_proxy
 from raftkv.pb import paths, store_pb2
 
 _SHARED_BYTES_MAX: Final = 4 << 20
@@ -83,6 +83,7 @@ class Connection:
         self._shared: BatchStream | None = None
         self._streams: set[BatchStream] = set()
         self._renewals: RenewalStream | None = None
+        self._is_etcds_proxy = False
         self._lacking: set[Kind] = set()
         """Kinds of requests for which the server does not implement an RPC."""
         login = self._login = access.login
@@ -298,15 +299,22 @@ class Connection:
     async def _call(self, kind: Kind, request: bytes, timeout: float) -> Any:
         if kind in self._lacking and kind.otherwise is not None:
             kind = kind.otherwise
+        stays_open = self._is_etcds_proxy and kind.path == paths.LEASE_KEEP_ALIVE
         try:
             if kind.path == paths.LEASE_KEEP_ALIVE and not self.is_ready and self._renewals and self._can_renew():
                 return kind.parse(await self._renewals.ask(request, timeout))
             channel = self._free_channel() or await self._another_channel()
             metadata = self.metadata()
+            if stays_open:
+                call = channel.begin(kind.path, metadata=metadata)
+                return kind.parse(await renew_through_proxy(call, request, timeout))
             return kind.parse(
                 await channel.ask(kind.path, request, timeout, metadata=metadata, is_stream=kind.is_stream)
             )
         except CallEnded as error:
+            if not stays_open and is_renewal_cut_by_proxy(kind.path, error.end):
+                self._is_etcds_proxy = True
+                return await self._call(kind, request, timeout)
             if kind.otherwise is not None and error.end.code is Code.UNIMPLEMENTED:
                 self._lacking.add(kind)
                 return await self._call(kind, request, timeout)

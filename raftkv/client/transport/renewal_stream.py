@@ -1,4 +1,4 @@
-"""A stream that renews leases after a GOAWAY.
+"""Streams that renew leases after a GOAWAY, or through etcd's gRPC proxy.
 
 A renewal is normally a call of its own, so that neither its wait nor its error affects other leases. A stopping member
 accepts no new call, but serves open streams for several seconds. A client with leases therefore opens this one in advance.
@@ -58,3 +58,21 @@ class RenewalStream:
         self.is_open = False
         while self._awaited:
             self._awaited.popleft().set_result(End(Code.UNAVAILABLE, end.message))
+
+
+async def renew_through_proxy(call: GrpcCall, request: bytes, timeout: float) -> bytes:
+    """Send one renewal on a new call, which stays open until the response. Raises CallEnded if there is none.
+
+    Renewals cannot share a stream there. The proxy answers them in any order, and renews by itself while it is open.
+    """
+    try:
+        call.say(request)
+        async with asyncio.timeout(timeout):
+            response = await call.read()
+    except TimeoutError:
+        raise CallEnded(End(Code.DEADLINE_EXCEEDED, "Deadline Exceeded")) from None
+    finally:
+        call.cancel()
+    if response is None:
+        raise CallEnded(End(Code.UNAVAILABLE, "the proxy ended the call without an answer"))
+    return response
