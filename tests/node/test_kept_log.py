@@ -12,6 +12,7 @@ import pytest
 from raftkv.node import NodeConfig, kept_log
 from raftkv.node.events import Durable
 from raftkv.raft import Entry
+from raftkv.raft.messages import AppendRequest
 from tests.node.support import Member, cluster, settled
 from tests.support import eventually
 
@@ -178,3 +179,23 @@ async def test_a_slow_snapshot_does_not_cost_another_follower_its_entries(member
     kept.compact(last, snapshot_indexes=[last - 8, last - 2], state_bytes=3000)
 
     assert leader.raft.first_index == last - 1
+
+
+async def test_repeated_requests_do_not_pile_up_while_the_disk_reads(members, tmp_path):
+    await write(members[1])
+    raft, first, sent = members[1].raft, (await written_entry(members[1], members[3])).index, []
+    kept = kept_log.KeptLog(raft, tmp_path, bytes_retained=0, send=sent.extend, failed=sent.append)
+    kept.written_index = raft.last_index
+
+    def append(receiver, offset):
+        entry = raft.entry(first + offset)
+        fields = {"term": raft.term, "prev_index": entry.index - 1, "prev_term": entry.term, "commit_index": 0}
+        return AppendRequest(sender=1, receiver=receiver, entries=(entry,), **fields)
+
+    kept.take_unread([append(3, 0), append(3, 1), append(2, 1)])
+    for _ in range(50):
+        kept.take_unread([append(3, 1), append(3, 2)])
+    kept.take_unread([append(3, 3)])
+
+    await eventually(lambda: sent and sent[-1].entries[0].index == first + 3)
+    assert [(one.receiver, one.entries[0].index - first) for one in sent] == [(3, 0), (3, 1), (2, 1), (3, 2), (3, 3)]
