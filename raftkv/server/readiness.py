@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from raftkv.errors import RequestError
 from raftkv.node import Node
+from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.server.background.versions import ClusterVersion
 from raftkv.state.machine.promised_votes import has_promised_vote
 
@@ -18,9 +19,11 @@ ANNOUNCE_POLL_INTERVAL_S = 0.01
 READ_AGAIN_S = 0.1
 
 
-async def wait_until_ready(node: Node, publishing: asyncio.Future[None], versions: ClusterVersion) -> None:
+async def wait_until_ready(
+    node: Node, publishing: asyncio.Future[None], versions: ClusterVersion, voters: VoterWatch
+) -> None:
     """Wait until the member is ready, or has stopped. `publishing` writes its URLs to the member table."""
-    voters = await voters_kept(node)
+    await voters_kept(node)  # The settings are current after this read.
     await versions.wait_for_first_raise()  # Until then, a new cluster refuses long keys.
     now = asyncio.get_running_loop().time
     end = now() + ANNOUNCE_S
@@ -30,19 +33,14 @@ async def wait_until_ready(node: Node, publishing: asyncio.Future[None], version
         await asyncio.wait([node.stopped], timeout=ANNOUNCE_POLL_INTERVAL_S)
 
 
-def awaits_vote(node: Node, voters: int) -> bool:
-    """Whether this member is a learner that the leader will promote. Until then, the next member must not stop.
-
-    `voters` is the number of voters that the cluster keeps, or 0.
-    """
+def awaits_vote(node: Node, voters: VoterWatch) -> bool:
+    """Whether this member is a learner that the leader will promote. Until then, the next member must not stop."""
     own, membership = node.raft.node_id, node.raft.membership
     if membership.is_voter(own) and not any(member.isLearner for member in node.members if own == member.ID):
         return membership.is_joint and own not in membership.outgoing_voters
-    if not voters:
+    if not voters.voters_wanted:
         return has_promised_vote(own)
-    # With a tie-breaker, two sites keep equal numbers of voters, so only the second voter is certain.
-    certain = voters if node.raft.tie_breaker is None else min(voters, 2)
-    return len(membership.voters) < certain or membership.is_voter(own)
+    return len(membership.voters) < voters.voters_certain or membership.is_voter(own)
 
 
 async def voters_kept(node: Node) -> int:

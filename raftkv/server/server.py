@@ -38,6 +38,7 @@ from raftkv.pb import paths, peer_pb2, store_pb2
 from raftkv.raft import Raft, RaftConfig
 from raftkv.server.background.corruption import check_data
 from raftkv.server.background.only_voter import STARTING, must_wait
+from raftkv.server.background.settings import wait_for_voters_flag
 from raftkv.server.background.tasks import background_tasks, publish_member
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.versions import ClusterVersion
@@ -241,7 +242,12 @@ class Server:
             listened_urls=start.listened_urls,
         )
         guard.forget(self.node.removed)
-        own_profile = OwnProfile(config, self._machine, free_bytes=lambda: self._space.free_bytes)
+        own_profile = OwnProfile(
+            config,
+            self._machine,
+            free_bytes=lambda: self._space.free_bytes,
+            lacks_tie_breaker=lambda: bool(self.node.tie_breaker.trouble),
+        )
         self._transport = PeerTransport(
             node_id=node_id,
             cluster_id=self.node.cluster_id,
@@ -267,7 +273,7 @@ class Server:
         )
         self._opened.push_async_callback(self._transport.close)
         self.node.lease_clock.peer_clocks_ms = self._transport.wall_clocks_ms
-        profiles = Profiles(self.node.raft, own=own_profile, peers=self._transport.profiles)
+        profiles = self._profiles = Profiles(self.node.raft, own=own_profile, peers=self._transport.profiles)
         versions = self._versions = ClusterVersion(
             self.node,
             present=lambda: self._machine.records.cluster_version,
@@ -280,7 +286,9 @@ class Server:
             settings=lambda: self._machine.records.settings,
             connected=lambda: connected_peers(self._transport),
             zones=lambda: {node_id: config.zone, **self._transport.zones()},
+            profiles=self._transport.profiles,
         )
+        self.voters = voters.watch
         return Parts(
             start=start,
             config=config,
@@ -401,7 +409,11 @@ class Server:
 
     async def wait_until_ready(self) -> None:
         """See `raftkv.server.readiness`."""
-        await wait_until_ready(self.node, self._publishing, self._versions)
+        await wait_until_ready(self.node, self._publishing, self._versions, self.voters)
+
+    async def wait_for_voters_flag(self) -> None:
+        """See `raftkv.server.background.settings`."""
+        await wait_for_voters_flag(self.node, self._profiles)
 
     async def wait(self) -> None:
         """Wait until the node stops. Raises the error that stopped the node."""

@@ -26,6 +26,8 @@ async def vote_when_ready(server: Server, join: str) -> None:
     While the cluster keeps a fixed number of voters, the leader decides who votes.
     """
     node, own = server.node, server.node.raft.node_id
+    if join and not node.raft.membership.is_voter(own):
+        await server.wait_for_voters_flag()
     while (join or _has_lost_vote(node)) and not node.stopped.done():
         if await voters_kept(node):
             if not _has_lost_vote(node):

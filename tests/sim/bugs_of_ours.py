@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftkv.node.membership import spares
+from raftkv.node.membership import spares, voter_watch
 from raftkv.node.recovery import recover_raft
 from raftkv.raft import Membership, Raft, Save, SavedMark, SnapshotMeta
 from tests.sim.planting import Planter, bug
@@ -26,9 +26,9 @@ def joining_node_empties_its_log_in_a_restart(plant: Planter) -> None:
 def voters_that_answer_are_replaced(plant: Planter) -> None:
     """Voters and spares change places without end."""
 
-    def replaced(membership: Membership, standings: Any, *others: Any) -> spares.Exchange | None:
+    def replaced(leader: int, membership: Membership, standings: Any, **others: Any) -> spares.Exchange | None:
         ready = spares.ready_spares(membership, standings)
         oldest = frozenset({min(membership.voters)})
         return spares.Exchange(promoted=frozenset(ready[:1]), demoted=oldest) if ready else None
 
-    plant(spares, "_replaced", replaced)
+    plant(voter_watch, "next_exchange", replaced)

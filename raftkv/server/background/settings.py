@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import suppress
 from typing import Final
 
 from raftkv.config import ServerConfig
@@ -12,7 +13,7 @@ from raftkv.node import Node
 from raftkv.pb import store_pb2
 from raftkv.pb.settings_pb2 import ClusterSettings, SettingsChange, SettingsResponse
 from raftkv.raft.quorum import has_quorum
-from raftkv.raft.types import Membership
+from raftkv.raft.types import Membership, NodeId
 from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.profiles import Profiles
 from raftkv.state.auth import THE_NODE
@@ -23,6 +24,8 @@ log = logging.getLogger("raftkv.server")
 POLL_INTERVAL_S: Final = 0.2
 CONSENT_POLL_INTERVAL_S: Final = 1.0
 SUBMIT_S: Final = 5.0
+FLAG_WAIT_S: Final = 30.0
+"""A joining member waits this long for `--voters` to be stored. A member that never starts can prevent that for good."""
 
 
 def settings_in(config: ServerConfig) -> ClusterSettings:
@@ -56,8 +59,7 @@ async def _wait_for_consent(node: Node, profiles: Profiles, voters: int) -> None
     """Wait while `--voters` would take the votes of members, and no quorum has this flag. Raises RequestError."""
 
     def is_held(settings: ClusterSettings, membership: Membership) -> bool:
-        agreeing = {node.raft.node_id, *(peer for peer, one in profiles.peers().items() if one.voters == voters)}
-        return not (settings.HasField("voters") or voters >= len(membership.voters) or has_quorum(membership, agreeing))
+        return not (settings.HasField("voters") or _has_consent(voters, membership, _flags(node, profiles)))
 
     has_warned = False
     while is_held(*await node.read(lambda one: (one.records.settings, one.membership), timeout_s=SUBMIT_S)):
@@ -65,6 +67,31 @@ async def _wait_for_consent(node: Node, profiles: Profiles, voters: int) -> None
             log.warning("--voters %d would demote voters, so it waits until a quorum of them has this flag", voters)
         has_warned = True
         await asyncio.sleep(CONSENT_POLL_INTERVAL_S)
+
+
+async def wait_for_voters_flag(node: Node, profiles: Profiles) -> None:
+    """Wait while some member is about to store its `--voters`. Until then, a joining member would ask for a vote."""
+    now = asyncio.get_running_loop().time
+    end = now() + FLAG_WAIT_S
+    while now() < end and not node.stopped.done():
+        with suppress(RequestError):
+            settings = await node.read(lambda machine: machine.records.settings, timeout_s=SUBMIT_S)
+            flags = _flags(node, profiles)
+            is_coming = any(_has_consent(voters, node.raft.membership, flags) for voters in flags.values())
+            if settings.HasField("voters") or not is_coming:
+                return
+        await asyncio.sleep(POLL_INTERVAL_S)
+
+
+def _flags(node: Node, profiles: Profiles) -> dict[NodeId, int]:
+    """Return `--voters` of each member that has this flag."""
+    known = {**profiles.peers(), node.raft.node_id: profiles.own()}
+    return {member: profile.voters for member, profile in known.items() if profile.voters}
+
+
+def _has_consent(voters: int, membership: Membership, flags: dict[NodeId, int]) -> bool:
+    agreeing = {member for member, flag in flags.items() if flag == voters}
+    return voters >= len(membership.voters) or has_quorum(membership, agreeing)
 
 
 def _warn_of_others(wanted: ClusterSettings, answer: SettingsResponse | RequestError) -> None:

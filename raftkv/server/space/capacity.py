@@ -33,13 +33,26 @@ RESERVE_BYTES_MIN: Final = 32 << 20
 
 
 class OwnProfile:
-    """Returns this member's current profile when it is called. `free_bytes` returns the free space on its disk."""
+    """Returns this member's current profile when it is called.
 
-    def __init__(self, config: ServerConfig, machine: StateMachine, *, free_bytes: Callable[[], int | None]) -> None:
+    Args:
+        free_bytes: returns the free space on its disk.
+        lacks_tie_breaker: returns whether its last read of the tie-breaker's record has failed.
+    """
+
+    def __init__(
+        self,
+        config: ServerConfig,
+        machine: StateMachine,
+        *,
+        free_bytes: Callable[[], int | None],
+        lacks_tie_breaker: Callable[[], bool] = bool,
+    ) -> None:
         self._profile = profile_of(config)
         self._free_bytes_min = config.watchdog_disk_free_bytes
         self._machine = machine
         self._free_bytes = free_bytes
+        self._lacks_tie_breaker = lacks_tie_breaker
         self._memory_at = -inf
 
     def __call__(self) -> Profile:
@@ -52,6 +65,7 @@ class OwnProfile:
             profile.room_bytes = self._machine.bytes_at_commit + max(0, free_bytes - self._free_bytes_min)
         else:  # It is unknown, or a drill pretends that the disk is full, which must not cost any history.
             profile.room_bytes = inf
+        profile.lacks_tie_breaker = self._lacks_tie_breaker()
         profile.wall_ms = wall_clock_ms()
         return profile
 

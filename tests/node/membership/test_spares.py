@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 
-from raftkv.node.membership.spares import SETTLE_S, Exchange, Standing, next_exchange
+import pytest
+
+from raftkv.node.membership.spares import SETTLE_S, STEADY_S, Exchange, Standing, next_exchange
 from raftkv.raft.types import Membership
 
 LEADER = 1
@@ -158,7 +161,7 @@ def test_voters_in_one_zone_shrink_although_a_spare_is_in_another() -> None:
 
 def test_only_the_lost_voter_becomes_a_spare_if_the_zones_are_unequal() -> None:
     assert planned(members({1, 2, 3}), in_zones("aab", 3), has_tie_breaker=True) == exchange(set(), {3})
-    assert planned(members({1, 2}, {3}), in_zones("aab"), has_tie_breaker=True) == exchange({3}, set())
+    assert planned(members({1, 2}, {3}), in_zones("aab"), has_tie_breaker=True) == exchange({3}, {2})
 
 
 def test_a_single_voter_does_not_wait_for_all_members_of_both_zones() -> None:
@@ -193,8 +196,8 @@ def test_the_spare_of_a_site_votes_if_the_zone_of_the_lost_site_is_unknown() -> 
     )
 
 
-def test_a_running_member_without_a_zone_keeps_no_spare_from_voting() -> None:
-    assert planned(members({1, 3}, {2, 4}), in_zones("aab?"), voters=4, has_tie_breaker=True) == exchange({2, 4}, set())
+def test_a_running_member_without_a_zone_gets_no_vote_that_might_tip_two_sites() -> None:
+    assert planned(members({1, 3}, {2, 4}), in_zones("aab?"), voters=4, has_tie_breaker=True) is None
 
 
 def test_two_sites_become_equal_again_if_only_one_member_of_a_lost_site_returns() -> None:
@@ -202,8 +205,8 @@ def test_two_sites_become_equal_again_if_only_one_member_of_a_lost_site_returns(
     for zones in ("aabb", "aab?"):
         sites = partial(planned, others=in_zones(zones, 4), voters=4, quiet_s=0, has_tie_breaker=True)
 
-        assert sites(members({1, 2}, {3, 4})) == exchange({3}, set())
-        assert sites(members({1, 2, 3}, {4})) == exchange(set(), {2})
+        assert sites(members({1, 2}, {3, 4})) == exchange({3}, {2})
+        assert sites(members({1, 2, 3}, {4})) == exchange(set(), {2}, wait_s=10)
         assert sites(members({1, 3}, {2, 4})) is None
 
 
@@ -214,6 +217,93 @@ def test_the_larger_site_keeps_its_voters_while_the_other_site_may_still_be_star
     assert sites(members({1, 2, 3}, {4}), in_zones("aabb", 4)) == exchange(set(), {2}, wait_s=SETTLE_S - 1)
 
 
-def test_unequal_sites_stay_without_a_tie_breaker_or_with_the_wanted_number_of_voters() -> None:
+def test_unequal_sites_become_equal_only_with_a_tie_breaker() -> None:
     assert planned(members({1, 2, 3}), in_zones("aab"), voters=4) is None
-    assert planned(members({1, 2, 3}), in_zones("aab"), voters=3, has_tie_breaker=True) is None
+    assert planned(members({1, 2, 3}), in_zones("aab"), voters=3, has_tie_breaker=True) == exchange(set(), {2})
+
+
+def but(standings, node, **fields):
+    return standings | {node: replace(standings[node], **fields)}
+
+
+@pytest.mark.parametrize(
+    ("voting", "spares", "wanted", "has_tie_breaker", "after"),
+    [
+        ("aab", "bcc", 3, False, "abc"),
+        ("abb", "acc", 3, False, "abc"),
+        ("a?b", "c", 3, False, "abc"),
+        ("?ab", "c", 3, False, "abc"),
+        ("aaabc", "", 5, False, "abc"),
+        ("abc", "ab", 5, False, "aabbc"),
+        ("aaab", "bb", 4, True, "aabb"),
+    ],
+)
+def test_the_votes_spread_over_the_zones_in_one_change(voting, spares, wanted, has_tie_breaker, after):
+    zones = voting + spares
+    before = members(set(range(1, len(voting) + 1)), set(range(len(voting) + 1, len(zones) + 1)))
+
+    change = planned(before, in_zones(zones), voters=wanted, has_tie_breaker=has_tie_breaker)
+
+    assert sorted(zones[node - 1] for node in (before.voters | change.promoted) - change.demoted) == list(after)
+
+
+def test_no_vote_moves_if_that_gains_no_safety():
+    assert planned(members({1, 2, 3}, {4, 5}), in_zones("aaabb")) is None
+    assert planned(members({1, 2, 3, 4, 5}, {6}), in_zones("aabbcd"), voters=5) is None
+
+
+def test_a_spare_in_a_crowded_zone_replaces_a_lost_zone():
+    assert planned(members({1, 2, 3}, {4}), in_zones("abca", 3)) == exchange({4}, {3})
+
+
+def test_five_voters_shrink_to_three_safe_ones_only_when_a_voter_is_lost():
+    five = partial(planned, members({1, 2, 3, 4, 5}), in_zones("abcab", 5), voters=5)
+
+    assert five(replace_after_s=300) == exchange(set(), {4, 5}, wait_s=201)
+    assert five(replace_after_s=0) is None
+
+
+@pytest.mark.parametrize("returned", [3, 4], ids=["a voter", "the spare"])
+def test_a_move_for_the_zones_waits_for_unchanged_voters_and_steady_members(returned):
+    move = partial(planned, members({1, 2, 3}, {4}), replace_after_s=300)
+
+    assert move(in_zones("aabc"), quiet_s=15) == exchange({4}, {2}, wait_s=SETTLE_S - 15)
+    assert move(but(in_zones("aabc"), returned, answered_s=3)) == exchange({4}, {2}, wait_s=STEADY_S - 3)
+
+
+def test_no_working_voter_steps_back_for_the_zones_with_replacement_turned_off():
+    assert planned(members({1, 2, 3}, {4}), in_zones("aabc"), replace_after_s=0) is None
+    assert planned(members({1, 2, 3, 4}, {5}), in_zones("aabca"), voters=5, replace_after_s=0) == exchange({5}, set())
+
+
+def test_no_working_voter_steps_back_for_a_quorum_that_lags():
+    one_lags = but(in_zones("aaabc"), 4, is_current=False)
+
+    assert planned(members({1, 2, 3, 4, 5}), one_lags, voters=5) == exchange(set(), {2, 3})
+    assert planned(members({1, 2, 3, 4, 5}), but(one_lags, 5, is_current=False), voters=5) is None
+
+
+@pytest.mark.parametrize(("lacking", "change"), [(1, None), (3, None), (2, exchange(set(), {2}))])
+def test_three_voters_become_a_pair_only_if_both_can_read_the_tie_breaker(lacking, change):
+    standings = but(in_zones("aab"), lacking, lacks_tie_breaker=True)
+
+    assert planned(members({1, 2, 3}), standings, has_tie_breaker=True) == change
+
+
+def test_votes_move_but_do_not_become_fewer_beside_a_running_member_of_release_0_9():
+    five = partial(planned, members({1, 2, 3, 4, 5}, {6}), voters=5)
+
+    assert five(but(in_zones("aaabca"), 6, expects_all_votes=True)) is None
+    assert five(but(in_zones("aaabcb"), 6, expects_all_votes=True)) == exchange({6}, {3})
+    assert five(but(in_zones("aaabca", 6), 6, expects_all_votes=True)) == exchange(set(), {2, 3})
+
+
+@pytest.mark.parametrize("zones", ["abcaa", "ab?aa"], ids=["its zone is known", "the leader has restarted"])
+def test_held_back_spares_vote_only_when_an_absent_voter_is_lost(zones):
+    change = planned(members({1, 2, 3}, {4, 5}), in_zones(zones, 3), voters=5, replace_after_s=300)
+
+    assert change == exchange({4, 5}, {3}, wait_s=201)
+
+
+def test_a_leader_that_has_removed_itself_plans_nothing():
+    assert planned(members({2, 3}, {4})) is None

@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 
 from raftkv.node.health.lags import Lags
-from raftkv.node.membership.spares import SETTLE_S
+from raftkv.node.membership.spares import SETTLE_S, STEADY_S
 from raftkv.node.membership.voter_watch import VoterWatch
+from raftkv.pb.peer_pb2 import Profile
 from raftkv.pb.settings_pb2 import ClusterSettings
+from raftkv.raft.tie_breaker import TieBreakerRecord
 from raftkv.state.machine import promised_votes
 from tests.node.support import peers_after
 from tests.raft.cluster import Group, change, cluster, voters
@@ -43,14 +45,15 @@ STEP_S = 0.25
 class Watched:
     """The leader n1 of a cluster that should have `wanted` voters, with a clock that the test advances."""
 
-    def __init__(self, group: Group, *, wanted: int | None) -> None:
+    def __init__(self, group: Group, *, wanted: int | None, zones=(), profiles=None) -> None:
         self.group, self.now_s = group.elect(1), 0.0
         settings = ClusterSettings(voters=wanted)
         self.watch = VoterWatch(
             group[1],
             settings=lambda: settings,
             connected=lambda: group.up,
-            zones=dict,
+            zones=lambda: dict(enumerate(zones, 1)),
+            profiles=lambda: profiles or {},
             lags=Lags(group[1], peers_after(), 0).measured,
             now_s=0.0,
             step_s=STEP_S,
@@ -124,3 +127,49 @@ def test_a_learner_is_promoted_for_its_promised_vote_only_if_no_number_decides(m
     group = cluster(4, membership=voters(*range(1, present + 1), learners=range(present + 1, 5)))
 
     assert Watched(group, wanted=wanted).promoted_after(3.0) == promoted
+
+
+def test_a_spare_takes_the_vote_of_a_crowded_zone_only_when_it_is_steady():
+    zones = ["Berlin", "berlin ", "hamburg", "munich"]
+    leader = Watched(cluster(4, membership=voters(1, 2, 3, learners=[4])), wanted=3, zones=zones)
+
+    assert not leader.promoted_after(STEADY_S - 1)
+    assert not leader.promoted_after_an_interruption(4, STEADY_S - 1)
+    assert leader.promoted_after(2) == {4}
+    assert not leader.watch.survives_any_zone()
+
+
+@pytest.mark.parametrize(("zones", "held", "certain"), [("abcaa", [4, 5], 3), ("abcab", [], 3), ("aaaaa", [], 5)])
+def test_votes_are_held_back_only_if_one_zone_would_get_the_quorum(zones, held, certain):
+    leader = Watched(cluster(5, membership=voters(1, 2, 3, learners=[4, 5])), wanted=5, zones=zones)
+
+    assert leader.promoted_after(3) == {4, 5} - set(held)
+    assert (leader.watch.held_back(), leader.watch.voters_certain) == (held, certain)
+
+
+def test_a_promised_vote_ignores_the_zones(monkeypatch):
+    monkeypatch.setattr(promised_votes, "with_promised_vote", lambda _: 4)
+    group = cluster(4, membership=voters(1, 2, 3, learners=[4]))
+
+    assert Watched(group, wanted=None, zones="abca").promoted_after(3) == {4}
+
+
+def test_two_sites_get_a_third_voter_only_if_the_tie_breaker_stays_away():
+    leader = Watched(cluster(3, membership=voters(1, 2, learners=[3])), wanted=3, zones="aba")
+    leader.group[1].tie_breaker_read(TieBreakerRecord(term=1, half=frozenset()))
+    assert not leader.promoted_after(1)
+
+    leader.group[1].tie_breaker_read(None)
+
+    assert not leader.promoted_after(STEADY_S - 1)
+    assert leader.promoted_after(2) == {3}
+
+
+@pytest.mark.parametrize("lacks", [False, True])
+def test_two_sites_are_safe_only_if_both_can_read_the_tie_breaker(lacks):
+    leader = Watched(cluster(2), wanted=2, zones="ab", profiles={2: Profile(lacks_tie_breaker=lacks)})
+    leader.group[1].tie_breaker_read(TieBreakerRecord(term=1, half=frozenset()))
+
+    leader.promoted_after(1)
+
+    assert leader.watch.survives_any_zone() != lacks
