@@ -14,6 +14,7 @@
 | `endpoints.py` | parses the endpoints that users enter |
 | `lookup.py`, `connecting.py` | look up a host name, and connect to the first of its addresses that answers |
 | `connect_reason.py` | describes why a connection failed |
+| `tcp_info.py` | reads round trips and other statistics of a connection from the kernel |
 | `s3.py` | sends requests to S3, for tie-breakers and backups |
 
 Only `listeners/`, `certificates.py` and `s3.py` may import libraries that are installed with `raftkv[server]`. All other

@@ -20,11 +20,11 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from raftkv.net.tcp_info import tcp_info
 from raftkv.pb import peer_pb2
 from raftkv.raft.types import NodeId
 from raftkv.transport.events import PeerProgress, RoundTripMeasured, TransportEvent
 from raftkv.transport.peer_stream import PeerStream
-from raftkv.transport.tcp_info import tcp_info
 
 TCP_NOTSENT_LOWAT: Final[int | None] = 25 if sys.platform == "linux" else getattr(socket, "TCP_NOTSENT_LOWAT", None)
 """From linux/tcp.h, because portable builds of Python lack this name."""

@@ -23,12 +23,12 @@ from google.protobuf.message import DecodeError
 
 from raftkv import wire
 from raftkv.errors import Code, PeerError, ResourceExhausted
+from raftkv.net.tcp_info import tcp_info
 from raftkv.pb import peer_pb2
 from raftkv.raft.messages import InstallSnapshot
 from raftkv.raft.types import NodeId
 from raftkv.transport.dialing import DIAL_WAIT_S, PEER, ClientContext, dial
 from raftkv.transport.peer_stream import PeerStream
-from raftkv.transport.tcp_info import tcp_info
 from raftkv.transport.thread_file import ThreadFile
 
 T = TypeVar("T")
