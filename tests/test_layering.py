@@ -51,7 +51,7 @@ ROWS: dict[int, set[str]] = {
         "diagnosis.drill_result",
         "diagnosis.why",
     },
-    0: {"build_version", "errors", "extras", "immutable", "pb", "system"},
+    0: {"build_version", "errors", "extras", "immutable", "pb", "replicated_limits", "system"},
 }
 ROW_OF = {name: row for row, names in ROWS.items() for name in names}
 
@@ -70,6 +70,7 @@ ALLOWED_ALWAYS: dict[str, set[str]] = {
         "errors",
         "extras",
         "pb",
+        "replicated_limits",
         "system",
         "version",
         "net.blocking_channel",

@@ -14,14 +14,6 @@ TAKEN: Final = b"taken/"
 NOTES: Final = b"jobs.notes/"
 DUE: Final = b"jobs.due/"
 FAILED_NOTES: Final = b"failed.notes/"
-QUEUE_PREFIX_BYTES_MAX: Final = 1024
-"""Nodes look for queues only in this many bytes of a key. The workers of a queue with a longer name search for their jobs."""
-CLAIMS_MAX: Final = 64
-"""Maximum number of jobs that one request claims, with two writes each."""
-CLAIMED_BYTES: Final = 192 * 1024
-"""The jobs of one request have at most this size together, unless there is only one. A session can store that much."""
-AHEAD_SHARE: Final = 4
-"""At most one in this many free jobs is claimed in advance, so that other workers are not left idle."""
 _DUE_TIME: Final = re.compile(rb"[0-9a-f]{16}")
 _JOB: Final = re.compile(
     rb"/(?:(?P<unfinished>jobs/|jobs\.delayed/)|failed/)[0-9a-f]{16}(?:-[0-9a-f]{8}\Z|=)|/failed\.notes/"

@@ -6,7 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from raftkv.state.machine.sessions import SESSION_TTL_MS, Sessions
+from raftkv.replicated_limits import SESSION_TTL_MS
+from raftkv.state.machine.sessions import Sessions
 from tests.growth.cost import RATIO_MAX, growth
 
 

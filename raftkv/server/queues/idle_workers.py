@@ -24,8 +24,9 @@ from typing import Final
 from raftkv.errors import InvalidArgument, Outcome, RequestError, ResourceExhausted, Unavailable, request_error
 from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2, store_pb2
-from raftkv.pb.job_keys import CLAIMS_MAX, DUE, JOBS, TAKEN
+from raftkv.pb.job_keys import DUE, JOBS, TAKEN
 from raftkv.pb.key_queue_requests import end_of
+from raftkv.replicated_limits import CLAIMS_MAX
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.queues.inner_watch import InnerWatch

@@ -30,10 +30,9 @@ from raftkv.errors import (
     InvalidArgument,
 )
 from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.replicated_limits import NAME_BYTES_MAX
 from raftkv.state.auth.users import ROOT, Permission, Role, User, UserTable
 
-NAME_BYTES_MAX: Final = 256
-"""Maximum length of user and role names, which are part of LMDB keys."""
 NAME_TOO_LONG: Final = f"raftkv: the name of a user or a role is longer than {NAME_BYTES_MAX} bytes"
 
 

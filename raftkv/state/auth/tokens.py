@@ -18,16 +18,10 @@ from google.protobuf.message import DecodeError
 
 from raftkv.errors import CorruptionError
 from raftkv.pb import store_pb2
+from raftkv.replicated_limits import TOKENS_PER_USER_MAX, USES_TOLD_IN_A_TTL
 from raftkv.state.auth.caller import Caller
 
 DIGEST_BYTES: Final = 16
-TOKENS_PER_USER_MAX: Final = 10_000
-"""Maximum number of tokens per user. If a user already has this many, a new token replaces the least recently used one.
-A script that logs in for every command creates this many tokens in a minute.
-"""
-USES_TOLD_IN_A_TTL: Final = 4
-"""Minimum number of times per token TTL that members report the tokens in use, and that the replicated clock advances.
-"""
 CLOCK_EVERY_MS: Final = 60_000
 """While tokens exist, the leader advances the replicated clock at least this often, however long their TTL is."""
 

@@ -17,6 +17,8 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from raftkv.replicated_limits import LEAD_MAX_MS
+
 ADVANCE_EVERY_MS = 250
 """Interval between advances of the replicated clock while there are leases. If the leader fails, the time from its last
 advance to the next election is not counted.
@@ -24,10 +26,6 @@ advance to the next election is not counted.
 COARSE_EVERY_MS = 60_000
 """Interval between advances while there are sessions or tokens, but no leases. Sessions and tokens usually live for
 minutes. If tokens have a short TTL, a shorter interval is used.
-"""
-LEAD_MAX_MS = 500
-"""How far a leader's own clock can be ahead of the replicated clock. It is added to each deadline, so that no lease
-ends early. It affects the result of log entries, so it must be equal on all nodes and must never change.
 """
 
 

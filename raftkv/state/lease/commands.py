@@ -12,15 +12,10 @@ from itertools import repeat
 
 from raftkv.errors import LEASE_EXISTS, LEASE_NOT_FOUND, FailedPrecondition, NotFound
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.state.lease.clock import LEAD_MAX_MS
-from raftkv.state.mvcc.expiries import PENDING_MS, Expiries, WallClock
+from raftkv.replicated_limits import KEYS_DELETED_MAX, LEAD_MAX_MS, LEASES_ENDED_MAX, PENDING_MS
+from raftkv.state.mvcc.expiries import Expiries, WallClock
 from raftkv.state.mvcc.leases import Lease
 from raftkv.state.mvcc.store import Store
-
-LEASES_ENDED_MAX = 500
-"""Maximum number of leases that one advance of the clock ends. Other expired leases wait for the next advance."""
-KEYS_DELETED_MAX = 5_000
-"""An advance ends no further leases once it has deleted this many keys, which takes about 50 ms."""
 
 
 def grant(store: Store, request: rpc_pb2.LeaseGrantRequest, *, entry_term: int = 0) -> rpc_pb2.LeaseGrantResponse:

@@ -17,11 +17,10 @@ from google.protobuf.message import DecodeError
 from raftkv.errors import TOO_MANY_ALARMS, CorruptionError, ResourceExhausted
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft.types import NodeId
+from raftkv.replicated_limits import UNKNOWN_MEMBER_ALARMS_MAX
 from raftkv.state.mvcc import meta
 from raftkv.state.mvcc.store import Store
 
-UNKNOWN_MEMBER_ALARMS_MAX = 100
-"""Limit for alarms of IDs that belong to no member. As in etcd, clients can raise an alarm for any ID."""
 _KEY = b"alarms"
 
 

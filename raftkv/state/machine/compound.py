@@ -8,17 +8,15 @@ from typing import Final
 from raftkv.errors import LEASE_NOT_FOUND, NotFound
 from raftkv.pb import mvcc_pb2, rpc_pb2, store_pb2
 from raftkv.pb.key_queue_requests import end_of, key_of
+from raftkv.replicated_limits import DIGITS_MAX, OTHER_FIELDS_BYTES_MAX, VALUE_BYTES_MAX
 from raftkv.state.lease import commands as lease_commands
 from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.selection import select_slice
 from raftkv.state.mvcc.store import Store
 
-_NUMBER: Final = re.compile(rb"-?[0-9]{1,20}")
+_NUMBER: Final = re.compile(rb"-?[0-9]{1,%d}" % DIGITS_MAX)
 """`int` accepts more, but its limits depend on the interpreter, and all members must agree."""
-VALUE_BYTES_MAX: Final = 256
-"""A larger value is not a counter. This bounds the work of an increment, and the response that its session stores."""
-_OTHER_FIELDS_BYTES_MAX: Final = 64
 COUNTED_KEYS_MAX: Final = 64
 """A queue with more keys, including deleted ones, is not read while an entry is applied. Its client reads it instead."""
 
@@ -33,7 +31,7 @@ def increment(store: Store, request: store_pb2.IncrementRequest) -> store_pb2.In
     packed = store.latest(request.key)
     if packed is not None:
         stored = store.value(packed)
-        is_large = len(stored) > len(request.key) + VALUE_BYTES_MAX + _OTHER_FIELDS_BYTES_MAX
+        is_large = len(stored) > len(request.key) + VALUE_BYTES_MAX + OTHER_FIELDS_BYTES_MAX
         old = mvcc_pb2.KeyValue.FromString(b"" if is_large else stored)
     elif request.creates:
         old = mvcc_pb2.KeyValue(value=request.head_min + b"0" + request.tail, lease=request.lease_if_new)

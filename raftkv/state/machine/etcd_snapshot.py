@@ -28,7 +28,7 @@ from google.protobuf.message import DecodeError
 from raftkv.lineage import Lineage, Term
 from raftkv.pb import auth_pb2, mvcc_pb2, rpc_pb2, store_pb2
 from raftkv.raft.types import Membership, SnapshotMeta
-from raftkv.state.auth.changes import NAME_BYTES_MAX
+from raftkv.replicated_limits import NAME_BYTES_MAX
 from raftkv.state.auth.users import Permission, Role, User, UserTable
 from raftkv.state.lease.commands import grant
 from raftkv.state.lease.validate import TTL_MAX_S

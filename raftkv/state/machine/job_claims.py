@@ -6,16 +6,12 @@ because only a client can decide whether and when such a job may begin again.
 
 from __future__ import annotations
 
-from typing import Final
-
 from raftkv.errors import LEASE_NOT_FOUND, NotFound
 from raftkv.pb import mvcc_pb2, store_pb2
-from raftkv.pb.job_keys import AHEAD_SHARE, CLAIMED_BYTES, CLAIMS_MAX, DUE, JOBS, NOTES, TAKEN, due_ns_of
+from raftkv.pb.job_keys import DUE, JOBS, NOTES, TAKEN, due_ns_of
+from raftkv.replicated_limits import AHEAD_SHARE, CLAIMED_BYTES, COUNTED_MAX
 from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.store import Put, Store
-
-COUNTED_MAX: Final = 2 * CLAIMS_MAX
-"""A claim counts at most this many free jobs."""
 
 
 def claim(store: Store, request: store_pb2.ClaimRequest) -> store_pb2.ClaimResponse:

@@ -35,26 +35,17 @@ from raftkv.errors import (
     ResourceExhausted,
 )
 from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.replicated_limits import (
+    ALL_ANSWER_BYTES_MAX,
+    ANSWER_BYTES_MAX,
+    ANSWERS_MAX,
+    KEPT_ANSWER_BYTES_MAX,
+    SESSION_TTL_MS,
+    SESSIONS_MAX,
+)
 from raftkv.state.machine.answers import Answer
 from raftkv.state.machine.plain_puts import PlainPuts
 from raftkv.state.mvcc.responses import LargeResponse
-
-SESSION_TTL_MS = 10 * 60 * 1000
-"""Time without use after which a session is deleted. No client waits that long for the result of a write."""
-SESSIONS_MAX = 100_000
-"""Maximum number of sessions. A session without writes in flight takes a few hundred bytes. At the limit, a new session
-replaces one that was never used for a write, so that unused sessions cannot lock out other clients.
-"""
-ANSWERS_MAX = 65_536
-"""Maximum number of results in a session, because a client might never confirm that it has received them."""
-ANSWER_BYTES_MAX = 16 * 1024 * 1024
-"""Maximum total size of the results that one session stores."""
-ALL_ANSWER_BYTES_MAX = 128 * 1024 * 1024
-"""Maximum total size of the results of all sessions. Beyond it, only the revisions of plain puts are stored."""
-KEPT_ANSWER_BYTES_MAX = 256 * 1024
-"""Maximum size of one stored result. A larger result is sent, but not stored. If the write is repeated, the client gets
-an error saying that the write was applied, but its result is lost.
-"""
 
 
 @dataclass(slots=True)

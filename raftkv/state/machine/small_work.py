@@ -18,9 +18,9 @@ from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.job_keys import JOBS, NOTES
 from raftkv.pb.key_queue_requests import key_of
 from raftkv.pb.txns import Txn
+from raftkv.replicated_limits import COUNTED_MAX
 from raftkv.state.lease.commands import ends_no_lease
 from raftkv.state.machine.application import Parsed
-from raftkv.state.machine.job_claims import COUNTED_MAX
 from raftkv.state.machine.plain_puts import MANY_COMMANDS
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, VERSION
 from raftkv.state.mvcc.store import Store

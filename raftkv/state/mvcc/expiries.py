@@ -16,6 +16,7 @@ from typing import Final
 
 import lmdb
 
+from raftkv.replicated_limits import PENDING_MS
 from raftkv.state.mvcc.environment import Environment
 from raftkv.state.mvcc.schema import seal, unseal
 
@@ -26,8 +27,6 @@ _NUMBER: Final = struct.Struct(">q")
 _PAIR: Final = struct.Struct(">qq")
 _READING: Final = struct.Struct(">qQ?")
 _OFFSET: Final = struct.Struct(">Qq")
-PENDING_MS: Final = 1 << 62
-"""A lease that has no expiry time yet is stored as if it were granted at this time, which never comes."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,7 +23,8 @@ from heapq import merge
 from itertools import compress, islice
 from typing import Final
 
-from raftkv.pb.job_keys import DUE, JOBS, QUEUE_PREFIX_BYTES_MAX, TAKEN, queues_in
+from raftkv.pb.job_keys import DUE, JOBS, TAKEN, queues_in
+from raftkv.replicated_limits import QUEUE_PREFIX_BYTES_MAX
 from raftkv.state.mvcc.deferred_deletions import DeferredDeletions
 from raftkv.state.mvcc.long_keys import LongKeys, VersionIndex, digest_of
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, TOMBSTONE, VERSION_COUNT

@@ -9,13 +9,14 @@ from typing import cast
 from raftkv.pb import rpc_pb2
 from raftkv.pb.encode_responses import result_head, txn_start
 from raftkv.pb.txns import Txn
+from raftkv.replicated_limits import COMPARED_BYTES_MAX
 from raftkv.state.mvcc.commands import check_range
 from raftkv.state.mvcc.comparisons import all_hold, holds
 from raftkv.state.mvcc.reading import pinned, read_range_slices, read_short_range
 from raftkv.state.mvcc.responses import PART_BYTES
 from raftkv.state.mvcc.selection import SLICE_KEYS
 from raftkv.state.mvcc.store import Store
-from raftkv.state.mvcc.work_limit import COMPARED_BYTES_MAX, Allowance
+from raftkv.state.mvcc.work_limit import Allowance
 
 
 def read_txn_slices(store: Store, txn: Txn, *, slice_keys: int = SLICE_KEYS) -> Iterator[bytes]:

@@ -6,13 +6,12 @@ from collections.abc import Callable, Iterator
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
+from raftkv.replicated_limits import LONG_KEY_COST
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, REVISION, VERSION
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.validate import FROM_KEY
 
 SLICE_KEYS: Final = 1000
-LONG_KEY_COST: Final = 8
-"""Reading a long key takes about as long as this many short ones, so a slice contains fewer of them."""
 
 _pack_revision = REVISION.pack
 _unpack_version = VERSION.unpack

@@ -20,8 +20,8 @@ from raftkv.errors import (
     InvalidArgument,
 )
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.pb.job_keys import CLAIMS_MAX, QUEUE_PREFIX_BYTES_MAX
 from raftkv.pb.txns import Deletion, Step, Txn
+from raftkv.replicated_limits import CLAIMS_MAX, QUEUE_PREFIX_BYTES_MAX
 
 MAX_TXN_OPS = 128
 """etcd's default of --max-txn-ops."""

@@ -25,22 +25,18 @@ from raftkv.errors import (
 )
 from raftkv.pb import rpc_pb2
 from raftkv.pb.txns import Comparison, Deletion
+from raftkv.replicated_limits import (
+    ANSWER_BYTES_MIN,
+    ANSWER_KEYS_MIN,
+    BYTES_MAX,
+    COMPARED_BYTES_MAX,
+    KEYS_MAX,
+    WORK_SLICE_KEYS,
+)
 from raftkv.state.mvcc.reading import read_range, read_range_slices
-from raftkv.state.mvcc.selection import SLICE_KEYS, Slice, select_slices
+from raftkv.state.mvcc.selection import Slice, select_slices
 from raftkv.state.mvcc.store import Store
 from raftkv.version import EQUAL_WORK
-
-KEYS_MAX = 2_000_000
-"""Maximum number of keys that a log entry may process. Processing this many keys takes a few seconds."""
-BYTES_MAX = 64 * 1024 * 1024
-COMPARED_BYTES_MAX = 2 << 30
-"""Maximum total size of the values that comparisons read. They are not sent, so this is higher than `BYTES_MAX`."""
-
-ANSWER_KEYS_MIN = 1000
-ANSWER_BYTES_MIN = 64 * 1024
-"""Each response may have this many keys and bytes, even if earlier commands of the log entry have used up the limit,
-because those commands might come from other clients.
-"""
 
 STEP_KEYS = 1000
 STEP_BYTES = 1 << 20
@@ -104,7 +100,7 @@ class Allowance:
 
     def read_range(self, store: Store, request: rpc_pb2.RangeRequest) -> Iterator[bytes]:
         """Yield the serialized response to a range request in pieces, and stop as soon as it is too large."""
-        for piece in read_range_slices(store, request, pin=False, looked=self._count):
+        for piece in read_range_slices(store, request, slice_keys=WORK_SLICE_KEYS, pin=False, looked=self._count):
             if not self.has_room(len(piece)):
                 return
             yield piece
@@ -116,7 +112,7 @@ class Allowance:
 
     def select(self, store: Store, key: bytes, range_end: bytes) -> Iterator[Slice]:
         """Yield all keys that exist in a range, even if they exceed the limit."""
-        for piece in select_slices(store, key, range_end, store.read_revision, SLICE_KEYS):
+        for piece in select_slices(store, key, range_end, store.read_revision, WORK_SLICE_KEYS):
             self._count(piece)
             yield piece
 
@@ -139,7 +135,7 @@ class Allowance:
             return
         room = Allowance()
         for one in ranges:
-            for _ in select_slices(store, one.key, one.range_end, store.revision, SLICE_KEYS, room._count):
+            for _ in select_slices(store, one.key, one.range_end, store.revision, WORK_SLICE_KEYS, room._count):
                 if room.is_spent:
                     raise InvalidArgument(DELETIONS_TOO_MUCH.format(keys=KEYS_MAX))
                 if room.is_break_due():
@@ -160,7 +156,7 @@ class Allowance:
         """
         self.check_left()
         is_empty = True
-        for piece in select_slices(store, compare.key, compare.range_end, revision, SLICE_KEYS):
+        for piece in select_slices(store, compare.key, compare.range_end, revision, WORK_SLICE_KEYS):
             for place, (key, packed) in enumerate(piece.found):
                 if not is_match(packed):
                     self._keys -= place + 1 + sum(one < key for one in piece.unseen)
@@ -229,7 +225,7 @@ class FormerAllowance(Allowance):
         self, store: Store, compare: Comparison, is_match: Callable[[bytes], bool], revision: int
     ) -> Generator[bytes, None, bool | None]:
         is_empty = True
-        slices = select_slices(store, compare.key, compare.range_end, revision, SLICE_KEYS, self._count)
+        slices = select_slices(store, compare.key, compare.range_end, revision, WORK_SLICE_KEYS, self._count)
         for piece in slices:
             if self.is_spent:
                 raise InvalidArgument(COMPARES_TOO_MUCH.format(keys=KEYS_MAX))

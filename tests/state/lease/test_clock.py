@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.state.lease.clock import ADVANCE_EVERY_MS, COARSE_EVERY_MS, LEAD_MAX_MS, Advance, ClockView, LeaderClock
+from raftkv.replicated_limits import LEAD_MAX_MS
+from raftkv.state.lease.clock import ADVANCE_EVERY_MS, COARSE_EVERY_MS, Advance, ClockView, LeaderClock
 
 TICK_MS = 10
 TERM = 7

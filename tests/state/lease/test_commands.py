@@ -11,8 +11,7 @@ import pytest
 
 from raftkv.errors import FailedPrecondition, NotFound
 from raftkv.pb import rpc_pb2 as rpc
-from raftkv.state.lease.clock import LEAD_MAX_MS
-from raftkv.state.lease.commands import KEYS_DELETED_MAX, LEASES_ENDED_MAX
+from raftkv.replicated_limits import KEYS_DELETED_MAX, LEAD_MAX_MS, LEASES_ENDED_MAX
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.environment import DATA_FILE
 from tests.state.lease.support import grant, ids, keys, left, one, pass_time, renew, revoke

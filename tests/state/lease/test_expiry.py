@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.pb import store_pb2
-from raftkv.state.lease.clock import LEAD_MAX_MS
-from raftkv.state.lease.commands import LEASES_ENDED_MAX
+from raftkv.replicated_limits import LEAD_MAX_MS, LEASES_ENDED_MAX
 from raftkv.state.machine import StateMachine
 from tests.state.lease.support import (
     HOUR_MS,

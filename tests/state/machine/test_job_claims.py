@@ -11,8 +11,8 @@ import pytest
 
 from raftkv.errors import InvalidArgument, NotFound
 from raftkv.pb import rpc_pb2
-from raftkv.pb.job_keys import CLAIMED_BYTES
 from raftkv.pb.store_pb2 import Command
+from raftkv.replicated_limits import CLAIMED_BYTES
 from raftkv.state.auth import NOBODY
 from raftkv.state.machine import job_claims
 from raftkv.state.machine.replay import replay_entries

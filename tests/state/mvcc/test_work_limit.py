@@ -133,7 +133,7 @@ def test_the_work_limit_does_not_depend_on_the_progress_of_compaction(
     tmp_path: Path, seed: int, slice_keys: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise one member could refuse a txn that another one applies."""
-    monkeypatch.setattr(work_limit, "SLICE_KEYS", slice_keys)
+    monkeypatch.setattr(work_limit, "WORK_SLICE_KEYS", slice_keys)
     members = [Store(tmp_path / name, map_bytes=1 << 20) for name in ("removed", "half", "nothing")]
     counts = []
     for removed, store in zip((10_000, 7, 0), members, strict=True):
@@ -215,7 +215,7 @@ def test_a_long_key_at_the_end_of_a_slice_counts_towards_the_work_limit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Slices do not end at the same key on all members."""
-    monkeypatch.setattr(work_limit, "SLICE_KEYS", 5)
+    monkeypatch.setattr(work_limit, "WORK_SLICE_KEYS", 5)
     counts = []
     for is_removed in (True, False):
         store = Store(tmp_path / str(is_removed), map_bytes=1 << 20)

@@ -1,0 +1,89 @@
+"""Members and backups of all releases must use the same values for whatever decides the result of a log entry."""
+
+from raftkv import errors, replicated_limits, version
+from raftkv.raft.tie_breaker import VOTERS_TIED
+from raftkv.state.mvcc.responses import LARGE_BYTES
+from raftkv.state.mvcc.schema import KEY_BYTES_MAX, NEVER_COMPACTED
+
+ADVICE = "this decides the result of log entries: a change needs a new cluster version (see CONTRIBUTING.md)"
+LIMITS = {
+    "KEYS_MAX": 2_000_000,
+    "BYTES_MAX": 64 * 1024 * 1024,
+    "COMPARED_BYTES_MAX": 2 << 30,
+    "ANSWER_KEYS_MIN": 1000,
+    "ANSWER_BYTES_MIN": 64 * 1024,
+    "WORK_SLICE_KEYS": 1000,
+    "LONG_KEY_COST": 8,
+    "SLICE_BYTES": 1 << 20,
+    "SESSION_TTL_MS": 10 * 60 * 1000,
+    "SESSIONS_MAX": 100_000,
+    "ANSWERS_MAX": 65_536,
+    "ANSWER_BYTES_MAX": 16 * 1024 * 1024,
+    "ALL_ANSWER_BYTES_MAX": 128 * 1024 * 1024,
+    "KEPT_ANSWER_BYTES_MAX": 256 * 1024,
+    "LEAD_MAX_MS": 500,
+    "LEASES_ENDED_MAX": 500,
+    "KEYS_DELETED_MAX": 5_000,
+    "PENDING_MS": 1 << 62,
+    "VALUE_BYTES_MAX": 256,
+    "OTHER_FIELDS_BYTES_MAX": 64,
+    "DIGITS_MAX": 20,
+    "QUEUE_PREFIX_BYTES_MAX": 1024,
+    "CLAIMS_MAX": 64,
+    "CLAIMED_BYTES": 192 * 1024,
+    "AHEAD_SHARE": 4,
+    "COUNTED_MAX": 128,
+    "NAME_BYTES_MAX": 256,
+    "TOKENS_PER_USER_MAX": 10_000,
+    "USES_TOLD_IN_A_TTL": 4,
+    "UNKNOWN_MEMBER_ALARMS_MAX": 100,
+}
+FIRST_VERSIONS = {
+    "LONG_KEYS": 2,
+    "USERS": 3,
+    "EQUAL_WORK": 4,
+    "ETCD_3_7": 5,
+    "SELF_REPAIR": 6,
+    "ONE_HISTORY": 7,
+    "MEMORY_INDEX": 8,
+    "EXPIRY_TIMES": 8,
+    "OWN_ANSWERS": 8,
+    "PROFILES": 9,
+    "COMPOUND_COMMANDS": 9,
+    "JOB_CLAIMS": 10,
+    "WAITING_FOR_TURNS": 10,
+}
+STORED_ERROR_LENGTHS = {
+    "ANSWER_NOT_KEPT": 80,
+    "ANSWER_TOO_LARGE": 97,
+    "COMPACTED": 54,
+    "COMPARES_TOO_LARGE": 70,
+    "COMPARES_TOO_MUCH": 63,
+    "DELETIONS_TOO_MUCH": 73,
+    "FUTURE_REVISION": 56,
+    "KEY_NOT_FOUND": 25,
+    "KEY_NOT_PROVIDED": 31,
+    "KEY_TOO_LONG": 82,
+    "LEASE_NOT_FOUND": 37,
+    "TOO_MANY_REQUESTS": 29,
+}
+
+
+def test_the_limits_of_log_entries_have_their_released_values():
+    assert {name: value for name, value in vars(replicated_limits).items() if name.isupper()} == LIMITS, ADVICE
+
+
+def test_each_rule_begins_at_its_released_cluster_version():
+    assert {name: getattr(version, name) for name in FIRST_VERSIONS} == FIRST_VERSIONS, ADVICE
+
+
+def test_errors_take_their_released_space_in_a_session():
+    assert {name: len(getattr(errors, name)) for name in STORED_ERROR_LENGTHS} == STORED_ERROR_LENGTHS, ADVICE
+
+
+def test_constants_of_the_file_format_and_of_raft_that_entries_use_have_their_released_values():
+    assert (KEY_BYTES_MAX, NEVER_COMPACTED, min(VOTERS_TIED)) == (511, -1, 2), ADVICE
+
+
+def test_a_response_in_parts_is_too_large_for_a_session_anyway():
+    assert LARGE_BYTES > replicated_limits.KEPT_ANSWER_BYTES_MAX, ADVICE
