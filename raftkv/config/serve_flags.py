@@ -59,7 +59,7 @@ class Range:
         if number is None or (self.or_zero and not number):
             return
         if not self.low <= round(number) <= self.high:
-            allowed = f"{self.low} to {self.high} {self.unit}"
+            allowed = f"{self.low} to {self.high} {self.unit}".rstrip()
             raise ConfigError(f"{name}: {round(number)} is out of range; allowed are {allowed}")
 
 
@@ -113,6 +113,12 @@ GENERAL: Final = (
         "ZONE",
         "Failure domain of this member, such as its rack or site. `raftkv doctor` checks whether the failure "
         "of one zone stops the cluster.",
+    ),
+    ServeFlag(
+        "--leader-priority",
+        "N",
+        "Leadership moves to the healthy voter with the highest priority. Any voter can still be elected.",
+        allowed=Range(0, 1000, ""),
     ),
     ServeFlag("--data-dir", "DIR", "Data directory of this member.", shown="NAME.raftkv", default=""),
     ServeFlag("--listen-client-urls", "URLS", "URLs to listen on for client traffic."),

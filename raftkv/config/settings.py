@@ -64,6 +64,7 @@ class ServerConfig:
 
     name: str = "default"
     zone: str = ""
+    leader_priority: int = 0
     data_dir: Path = Path("default.raftkv")
     listen_client_urls: tuple[str, ...] = (DEFAULT_CLIENT_URL,)
     advertise_client_urls: tuple[str, ...] = ()

@@ -104,6 +104,11 @@ class SnapshotSender:
         """Index of the oldest snapshot being sent."""
         return min(self._indexes_in_use(), default=None)
 
+    @property
+    def receivers(self) -> set[NodeId]:
+        """The followers that are receiving a snapshot, or might still need the entries after it."""
+        return {*self._transfers, *self._catching_up}
+
     def _indexes_in_use(self) -> list[int]:
         return [one.index for one in self._transfers.values() if one.index is not None]
 

@@ -573,10 +573,12 @@ class DefragmentResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class MoveLeaderRequest(_message.Message):
-    __slots__ = ("targetID",)
+    __slots__ = ("targetID", "temporary")
     TARGETID_FIELD_NUMBER: _ClassVar[int]
+    TEMPORARY_FIELD_NUMBER: _ClassVar[int]
     targetID: int
-    def __init__(self, targetID: _Optional[int] = ...) -> None: ...
+    temporary: bool
+    def __init__(self, targetID: _Optional[int] = ..., temporary: _Optional[bool] = ...) -> None: ...
 
 class MoveLeaderResponse(_message.Message):
     __slots__ = ("header",)

@@ -12,6 +12,7 @@ from raftkv.node.membership.members import Members
 from raftkv.node.membership.voter_keeper import VoterKeeper
 from raftkv.pb import store_pb2
 from raftkv.server.background.compaction import Growth
+from raftkv.server.background.leader_keeper import LeaderKeeper
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.drill_faults import DrillFaults
@@ -61,6 +62,7 @@ class Parts:
     guard: LineageGuard
     members: Members
     voters: VoterKeeper
+    leader: LeaderKeeper
     versions: ClusterVersion
     profiles: Profiles
     capacity: Capacity

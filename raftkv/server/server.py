@@ -37,6 +37,7 @@ from raftkv.node.snapshots import empty_directory
 from raftkv.pb import paths, peer_pb2, store_pb2
 from raftkv.raft import Raft, RaftConfig
 from raftkv.server.background.corruption import check_data
+from raftkv.server.background.leader_keeper import LeaderKeeper
 from raftkv.server.background.only_voter import STARTING, must_wait
 from raftkv.server.background.settings import wait_for_voters_flag
 from raftkv.server.background.tasks import background_tasks, publish_member
@@ -267,7 +268,7 @@ class Server:
             ],
             verify_snapshot=verify_snapshot,
             tls=self.peer_tls,
-            profile=own_profile,
+            profile=lambda: self._leader.with_candidacy(own_profile()),
             cluster_version=lambda: self._machine.records.cluster_version,
             election_timeout_s=config.election_timeout_ms / 1000,
         )
@@ -289,6 +290,10 @@ class Server:
             profiles=self._transport.profiles,
         )
         self.voters = voters.watch
+        self._leader: LeaderKeeper = LeaderKeeper(
+            self.node, self._transport, priority=config.leader_priority, current=voters.watch.current
+        )
+        self.node.successor = self._leader.successor
         return Parts(
             start=start,
             config=config,
@@ -302,6 +307,7 @@ class Server:
             guard=guard,
             members=self.members,
             voters=voters,
+            leader=self._leader,
             versions=versions,
             profiles=profiles,
             capacity=Capacity(self.node, self._machine, profiles),
@@ -429,6 +435,7 @@ class Server:
         self._is_stopping = True
         self._stopping.set()
         self.node.flight.stopping()
+        self._leader.withdraw()
         loop = asyncio.get_running_loop()
         began = loop.time()
         clients = self._listeners[0]

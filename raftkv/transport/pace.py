@@ -18,7 +18,7 @@ import sys
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftkv.net.tcp_info import tcp_info
 from raftkv.pb import peer_pb2
@@ -42,6 +42,22 @@ SLOW_ROUND_TRIP_S: Final = 0.25
 """Minimum round trip of a slow link, which is about the time in which TCP repeats a lost packet."""
 SLOW_UNSENT_BYTES: Final = 16 << 10
 """On a slow link, the kernel accepts only this much unsent data, because a heartbeat cannot overtake it."""
+LATE_PONG_S: Final = 1.5
+"""A link is no longer *steady* if a ping takes this long."""
+
+
+class Distance(NamedTuple):
+    """The bounds of the round trip to a peer.
+
+    Attributes:
+        round_trip_s_min: TCP's shortest one, which no busy process lengthens. It ends at a proxy, and is 0 if unknown.
+        round_trip_s_max: the shortest of the last pings, which pass proxies and wait for both event loops.
+        steady_s: for how long all pings have been answered in time.
+    """
+
+    round_trip_s_min: float
+    round_trip_s_max: float
+    steady_s: float
 
 
 class Pace:
@@ -71,10 +87,16 @@ class Pace:
         self._slow_until = -math.inf
         self._path_s = tcp_info(stream.socket).round_trip_s
         self.round_trip_s = 0.0
+        self._steady_since = self._steady_until = -math.inf
 
     @property
     def is_slow(self) -> bool:
         return self._loop.time() < self._slow_until
+
+    def distance(self) -> Distance:
+        now, tcp_s = self._loop.time(), tcp_info(self._stream.socket).round_trip_s
+        steady_s = now - self._steady_since if now < self._steady_until else 0.0
+        return Distance(tcp_s, max(tcp_s, min(self._lasting_samples_s)), steady_s)
 
     def start(self) -> None:
         self._publish()
@@ -123,6 +145,10 @@ class Pace:
         self.ping(0, self._measured)
 
     def _measured(self, sample_s: float) -> None:
+        now = self._loop.time()
+        if now >= self._steady_until:
+            self._steady_since = now
+        self._steady_until = now + PING_EVERY_S + LATE_PONG_S
         self._samples_s.append(sample_s)
         self._lasting_samples_s.append(sample_s)
         self._path_s = min(self._samples_s)

@@ -56,7 +56,7 @@ class Cause(Enum):
     SICK = "sick"
     """The old leader was unhealthy, and transferred leadership, resigned or was replaced."""
     MOVED = "moved"
-    """A client requested a leadership transfer."""
+    """A client requested a leadership transfer, or another voter was in a better place."""
     HUNG = "hung"
     """The old leader's process hung and continued later."""
     CUT_OFF = "cut off"
@@ -224,7 +224,7 @@ class _Explanation:
             return Cause.STOPPED, HANDED_OVER if self._was_transferred() else ""
         sickness = self._sickness()
         if self._was_transferred():
-            return (Cause.SICK, sickness) if sickness else (Cause.MOVED, "" if self._old in self._nodes else UNRECORDED)
+            return (Cause.SICK, sickness) if sickness else (Cause.MOVED, self._why_it_moved())
         if self._is_dead() and self._quorum_loss is None:
             return Cause.DIED, ""
         if self._stood_still() is not None:
@@ -239,6 +239,18 @@ class _Explanation:
         if cause is Cause.SILENT:
             return cause, self._refusal()
         return cause, self._direction() if cause is Cause.CUT_OFF else ""
+
+    def _why_it_moved(self) -> str:
+        """Return the reason that the old leader recorded directly before its last transfer; empty after a request."""
+        if self._old not in self._nodes:
+            return UNRECORDED
+        planned = reason = ""
+        for event in self._before:
+            if event.node == self._old and event.kind == "placement":
+                planned = str(event.get("reason", ""))
+            elif event.node == self._old and event.kind == "transfer" and event.get("state") == "begun":
+                reason, planned = planned, ""
+        return reason
 
     def _was_transferred(self) -> bool:
         """Without the new leader's record, the old leader's last transfer to it counts, unless it was given up."""

@@ -110,7 +110,7 @@ def move_leader(target: Target, leader: str) -> str:
         call(
             target.endpoints[leader],
             paths.MOVE_LEADER,
-            rpc_pb2.MoveLeaderRequest(targetID=status.header.member_id),
+            rpc_pb2.MoveLeaderRequest(targetID=status.header.member_id, temporary=True),
             tls=target.tls,
             timeout_s=TRANSFER_DEADLINE_S,
         )

@@ -20,6 +20,7 @@ that they do not know.
     step-down    the node was a leader or candidate and became a follower: role, cause, by, later_term; evidence
     resigned     leader: the leader announced that it steps down
     transfer     begun or given-up: target
+    placement    target, reason: the leader begins a transfer because another voter is in a better place
     tie-break    asked, won, lost, unreachable (reason) or impossible (reason): half, for_term; record: [term, half] if
                  lost. Without half and for_term, `unreachable` means that the record could not be read before an election
     peer         peer: state connected, lost (reason) or dead (reason); heard_ms: since its last message

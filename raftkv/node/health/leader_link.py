@@ -8,8 +8,9 @@ The links between followers are idle, so only a *trial* with padded pings shows 
 leader's. If all links are slow, the trial fails, and the leader stays.
 
 A *distant* leader causes a trial, too, although its messages are not late. TCP must confirm such a short delay, because
-a busy leader answers pings just as slowly, and another one would be as busy. If an operator has chosen the leader, its
-distance at that time does not count.
+a busy leader answers pings just as slowly, and another one would be as busy. This finds a route that has become
+longer, which `raftkv.node.membership.placement` sees only after minutes. The two agree: if an operator has chosen the
+leader, or given it a higher priority, the distance at which it began to lead does not count.
 
 An objection alone has no effect. If a quorum objects, its members ignore the leader, and elect another one (`peers`).
 The leader takes no part, because its messages might wait in a queue for many seconds. For Raft, this is a loss of

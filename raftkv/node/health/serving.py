@@ -52,6 +52,7 @@ class Serving:
         is_defragmenting: set during a defragmentation, for which requests wait until their own deadlines.
         is_data_wrong: set while this member's data differs from that of a quorum. It then serves no keys.
         is_handing_over: set while the server sends its clients to other members, and still serves them.
+        is_leaving: set while this member expects to stop, and therefore declines leadership.
         is_stopping: set when the server begins to stop.
     """
 
@@ -62,7 +63,7 @@ class Serving:
         self._listeners: list[Callable[[], None]] = []
         self.reason = self.refusal = ""
         self.is_leaderless = self.is_defragmenting = self.is_data_wrong = self.is_stopping = False
-        self.is_handing_over = False
+        self.is_handing_over = self.is_leaving = False
 
     @property
     def is_serving(self) -> bool:

@@ -51,7 +51,7 @@ async def step_down(node: Node, *, timeout_s: float) -> bool:
     raft = node.raft
     if raft.role is not RoleName.LEADER or len(raft.membership.voters) < 2 or node.stopped.done():
         return False
-    node.transfer_leadership()
+    node.transfer_leadership(node.successor())
     with suppress(TimeoutError, Unavailable):
         async with asyncio.timeout(timeout_s):
             while raft.leader == raft.node_id:

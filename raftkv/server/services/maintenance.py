@@ -186,7 +186,8 @@ class MaintenanceService:
 
     async def move_leader(self, request: rpc_pb2.MoveLeaderRequest, context: Context) -> rpc_pb2.MoveLeaderResponse:
         """Respond when the requested member has become the leader. The response has no header, as in etcd."""
-        self._node.peers.choose(request.targetID)
+        if not request.temporary:
+            self._node.peers.choose(request.targetID)
         await move_leader(self._node, request.targetID, timeout_s=context.timeout_s)
         return rpc_pb2.MoveLeaderResponse()
 

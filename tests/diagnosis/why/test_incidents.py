@@ -192,6 +192,20 @@ def test_a_missing_record_does_not_lead_to_a_false_cause_of_a_transfer(name, wit
     assert narration.headline(last(timeline(name, without=without))).startswith(text)
 
 
+@pytest.mark.parametrize(("is_given_up", "why"), [(False, "(n2 is nearer)"), (True, "on request")])
+def test_the_reason_of_a_placement_explains_only_its_own_transfer(is_given_up: bool, why: str) -> None:
+    n1, n2, n3 = led_by_n1()
+    n1.say(NOW + 19.0, "placement", 1, target="n2", reason="n2 is nearer")
+    if is_given_up:
+        n1.say(NOW + 19.0, "transfer", 1, state="begun", target="n2")
+        n1.say(NOW + 19.3, "transfer", 1, state="given-up", target="n2")
+    n1.say(NOW + 20.0, "transfer", 1, state="begun", target="n2")
+    n2.say(NOW + 20.001, "campaign", 2, for_term=2, pre_vote=False, cause="transfer", leader="n1")
+    n2.say(NOW + 20.01, "leader", 2, leader="n2", role="leader")
+
+    assert narration.headline(last(merged(n1, n2, n3))).startswith(f"n1 transferred leadership {why};")
+
+
 def test_a_past_health_problem_is_not_the_cause_of_a_failover() -> None:
     n1, n2, n3 = led_by_n1()
     n1.say(NOW + 5.0, "health", 1, severity="slow", reasons="the event loop was stalled 3 times")

@@ -19,6 +19,9 @@ TRIED: dict[str, dict[str, str]] = {
     "cli/diagnosis/test_doctor.py": {"test_doctor_reports_hosts_in_the_same_zone": "--zone"},
     "cli/serve/test_join.py": {"test_two_nodes_join_a_single_one_at_the_same_time_and_become_voters": "--join"},
     "failover/test_crashes.py": {"test_a_restarted_node_catches_up_from_a_snapshot_under_load": "--snapshot-count"},
+    "failover/test_leader_priority.py": {
+        "test_leadership_returns_to_the_preferred_member_after_a_drill_and_no_request_fails": "--leader-priority",
+    },
     "failover/test_spares.py": {"test_doctor_says_which_spare_has_replaced_a_dead_voter": "--voters --replace-after"},
     "history/test_growing.py": {
         "test_without_the_strict_check_voters_that_never_start_do_not_cost_the_quorum": "--strict-reconfig-check",

@@ -1,0 +1,104 @@
+"""Reports this member's candidacy, and on the leader carries out what `raftkv.node.membership.placement` decides."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable
+from typing import Final
+
+from raftkv.node import Node
+from raftkv.node.membership.placement import Move, Placement, Reason
+from raftkv.pb.peer_pb2 import Candidacy, Profile
+from raftkv.raft import RoleName
+from raftkv.raft.types import NodeId
+from raftkv.transport import PeerTransport
+from raftkv.transport.pace import Distance
+
+log = logging.getLogger("raftkv.node")
+
+SILENT_S: Final = 2.5
+"""After this silence, a link counts as broken. With `LASTING_LOOKS`, a transfer follows after at least 5.5 s, whereas a
+cut of two seconds stalls TCP for about 3.3 s.
+"""
+
+
+class LeaderKeeper:
+    """Keeps leadership in its place. It has no task, so that an idle node does not wake up for it.
+
+    `current` returns the followers that are healthy and have caught up.
+    """
+
+    def __init__(
+        self, node: Node, transport: PeerTransport, *, priority: int, current: Callable[[], set[NodeId]]
+    ) -> None:
+        self._current = current
+        self._node = node
+        self._transport = transport
+        self._now = asyncio.get_running_loop().time
+        self._placement = Placement(node.raft, priority=priority)
+
+    def with_candidacy(self, profile: Profile) -> Profile:
+        """Add the candidacy to this member's profile."""
+        serving = self._node.serving
+        profile.candidacy.CopyFrom(self._placement.own)
+        profile.candidacy.declines = bool(self._node.health.severity) or serving.is_leaving or not serving.is_serving
+        return profile
+
+    def withdraw(self) -> None:
+        """Decline leadership from now on. A candidate reports this at once."""
+        self._node.serving.is_leaving = True
+        if self._placement.own.quorum_s_max < math.inf:
+            self._transport.announce()
+
+    def look_and_announce(self) -> None:
+        """Call it once a second."""
+        node, placement = self._node, self._placement
+        links, reports = self._working_links(), self._reports()
+        placement.look(self._now(), links, reports)
+        node.peers.set_preferred({peer for peer, one in reports.items() if one.priority > placement.own.priority})
+        self._transport.announce()
+        if node.raft.role is not RoleName.LEADER:
+            return
+        current = self._current()
+        # Another leader would begin a snapshot anew, and might lack the entries that follow it.
+        is_needed = any(peer in links and peer not in current for peer in node.snapshot_receivers)
+        may_move = not (is_needed or node.raft.status().transfer_target)
+        move = placement.decide(current if may_move else (), is_chosen=node.peers.is_leader_chosen)
+        if move is not None:
+            name, reason = node.name_of(move.target), self._described(move, reports[move.target])
+            log.info("transferring leadership: %s", reason)
+            node.flight.note("placement", target=name, reason=reason)
+            node.transfer_leadership(move.target)
+
+    def successor(self) -> NodeId:
+        """See `Placement.successor`."""
+        willing = {peer for peer, one in self._reports().items() if not one.declines}
+        return self._placement.successor(self._current() & willing & self._working_links().keys())
+
+    def _reports(self) -> dict[NodeId, Candidacy]:
+        return {peer: one.candidacy for peer, one in self._transport.profiles().items() if one.HasField("candidacy")}
+
+    def _working_links(self) -> dict[NodeId, Distance]:
+        """On a full link, pings are late, but messages arrive. Another leader would fill it, too."""
+        table = self._node.load.peer_table
+
+        def is_sending(peer: NodeId) -> bool:
+            silent_s = table[peer].silent_s
+            return silent_s is not None and silent_s < SILENT_S
+
+        return {peer: one for peer, one in self._transport.distances().items() if one.steady_s or is_sending(peer)}
+
+    def _described(self, move: Move, its: Candidacy) -> str:
+        own, name_of = self._placement.own, self._node.name_of
+        target, leader = name_of(move.target), name_of(self._node.raft.node_id)
+        match move.reason:
+            case Reason.PRIORITY:
+                return f"{target} has leader priority {its.priority}, and {leader} has {own.priority}"
+            case Reason.DISTANCE:
+                its_ms, own_ms = 1000 * its.quorum_s_max, 1000 * own.quorum_s_min
+                return f"{target} reaches a quorum in {its_ms:.1f} ms, and {leader} in {own_ms:.1f} ms"
+            case Reason.REACH:
+                missed = sorted(map(name_of, set(its.reached) - set(own.reached)))
+                return f"{target} reaches {', '.join(missed)}, and {leader} does not"
