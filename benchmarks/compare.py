@@ -31,7 +31,7 @@ from benchmarks.soak.report import TITLES
 from benchmarks.work.profiled_node import TOTALS
 
 PAIRS_MAX: Final = 15
-RUN_S_MAX: Final = 1400.0
+RUN_S_MAX: Final = 2.0 * max(part.seconds for part in manual.PARTS.values()) + 100
 RATE: Final = "per second"
 """More is better for the figures whose title ends with this, and less for all others."""
 ERRORS: Final = {"failed": "failed calls", "ended": "ended waiters", "in_flight": "calls in flight"}
@@ -199,7 +199,7 @@ PARTS: Final = {
     "sustained": Part(
         _sustained,
         "soak --operation=put",
-        "--minutes=2.4 --every=3 --compact-every=6",
+        manual.SUSTAINED,
         "--minutes=0.2 --every=2 --compact-every=3 --keys=20000",
         shared=("sustained",),
     ),

@@ -71,7 +71,7 @@ def measure(
 @option("--quick", "is_quick", is_flag=True, help="Try tiny sizes, and write copies of the pages beside the results.")
 @option("--render", "only_renders", is_flag=True, help="Measure nothing, and write the pages from the saved results.")
 @option("--series", "is_series", is_flag=True, help="Resume the runs that are shared with `compare --series`.")
-@option("--minutes", type=FiniteRange(1), help="Time limit, after which parts fail.  [default: 60, none with --series]")
+@option("--minutes", type=FiniteRange(1), help="Limit after which parts fail.  [default: 60 for the default parts]")
 @option("--repeats", type=click.IntRange(1), help=f"Runs of each part.  [default: {REPEATS}, or 1 with --quick]")
 def main(
     names: Sequence[str],
@@ -93,8 +93,8 @@ def main(
     results = RESULTS / ("figures-quick" if is_quick else "figures")
     results.mkdir(parents=True, exist_ok=True)
     repeats = repeats or (1 if is_quick else REPEATS)
+    minutes = minutes or (math.inf if is_series or names else 60)
     names = names or (list(PARTS) if is_series or only_renders else DEFAULT_PARTS)
-    minutes = minutes or (math.inf if is_series else 60)
     failures = {}
     if not only_renders:
         with current_series() if is_series else nullcontext() as series:

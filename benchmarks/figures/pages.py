@@ -14,7 +14,6 @@ from typing import Final
 from benchmarks.figures import tables
 from benchmarks.figures.parts import DISTANCES, PARTS
 from benchmarks.figures.tables import Json
-from benchmarks.harness.release import name_of
 
 PAGES: Final = ("README.md", "docs/benchmarks.md")
 MARKED: Final = re.compile(r"^<!-- figures: (\S+) -->\n.*?^<!-- end -->$", re.MULTILINE | re.DOTALL)
@@ -90,14 +89,21 @@ def _paragraphs(name: str, results: Json, page: Path, chart: Path) -> Iterator[s
         yield f"![{block.draw(results, chart)}]({chart.relative_to(page.parent)})"
     notes = list(dict.fromkeys(map(_setting, results.values())))
     notes += [f"The part `{part}` was not measured." for part in block.parts if part not in results]
-    notes += [f"The part `{part}` failed a check." for part, runs in results.items() if any(r["status"] for r in runs)]
-    if block.shows_commands:
-        releases = (runs[0]["release"] for runs in results.values() if "--column=release" in runs[0]["command"])
-        notes += [f"At this commit, `--column=release` is {name_of(release)}." for release in releases]
+    notes += [_failures(part, runs) for part, runs in results.items() if any(run["status"] for run in runs)]
     yield f"<sub>{' '.join(notes)}</sub>"
     if block.shows_commands:
         commands = (textwrap.wrap(runs[0]["command"], 110, break_on_hyphens=False) for runs in results.values())
         yield "\n".join(["```sh", *(" \\\n    ".join(lines) for lines in commands), "```"])
+
+
+def _failures(part: str, runs: Sequence[Json]) -> str:
+    """Count the runs that have failed a check. Those of `sustained` are named, because its table does not show them."""
+    failed = [run for run in runs if run["status"]]
+    text = f"The part `{part}` failed a check in {len(failed)} of {len(runs)} runs"
+    if part != "sustained":
+        return f"{text}."
+    ours = (load for run in failed for load in run["runs"] if load["system"] == "raftkv")
+    return f"{text}: {'; '.join(complaint for load in ours for complaint in load['complaints'])}."
 
 
 def _setting(runs: Sequence[Json]) -> str:

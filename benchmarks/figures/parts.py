@@ -49,6 +49,8 @@ def each(flag: str, values: str) -> str:
 LATENCY_RATE: Final = 200
 """Requests a second at which latencies count. 1,000 saturate two slow cores, so they would show waits for a core."""
 ZONES: Final = f"ordinary.steady --rates={LATENCY_RATE} --repeats=1 --round-trip-ms"
+SUSTAINED: Final = "--minutes=8 --every=3 --compact-every=6"
+"""The second half must be flat. On two slow cores, the file and the index take over two minutes to level off."""
 _FAULTS: Final = each("--fault", "kill sigstop sigterm disk-stall cut-peers")
 _LASTING: Final = "narrow-link hanging-disk"
 _SHOWN_HICCUPS: Final = "pause-leader pause-two disk-follower disk-leader disk-all gap-all move-leader restart"
@@ -67,11 +69,10 @@ PARTS: Final = {
     ),
     "zones": Part(30, f"{ZONES}=20 --against=etcd", "--seconds=3", "--seconds=0.5"),
     "near-zones": Part(20, f"{ZONES}=2 --against=etcd", "--seconds=3", "--seconds=0.5"),
-    # The second half must be flat, so the first must include the growth of the file and a commit of the index.
     "sustained": Part(
-        350,
+        1020,
         "soak --against=etcd --operation=put --trial=flood",
-        "--minutes=2.4 --every=3 --compact-every=6 --flood-seconds=7 --wait-seconds=15",
+        f"{SUSTAINED} --flood-seconds=7 --wait-seconds=15",
         "--minutes=0.04 --every=0.5 --compact-every=1 --flood-seconds=1 --wait-seconds=1 --keys=1000",
     ),
     "workers": Part(20, "ordinary.workers --against=redis --repeats=1", "--seconds=1", "--seconds=0.1"),

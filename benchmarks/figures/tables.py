@@ -1,6 +1,6 @@
 """The rows and charts of the manual. A table gets one run, and a chart all runs, by the name of their part.
 
-Peak loads show no latencies, because those are waits for a core.
+Peak loads show no latencies, because those are waits for a core. The last release is left to `benchmarks.compare`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from benchmarks.failover.faults import FAULTS
 from benchmarks.failover.minority_cluster import LASTING_FAULTS
 from benchmarks.figures.parts import LATENCY_RATE
 from benchmarks.harness import plots
-from benchmarks.harness.release import name_of
 from benchmarks.hiccups.rows import ROWS
 from benchmarks.mixes.report import mean_ratio
 from benchmarks.mixes.rig import MIXES
@@ -124,11 +123,10 @@ def fleet_summary(results: Json) -> Rows:
 
 def fleet(results: Json) -> Rows:
     (result,) = results.values()
-    columns = FLEET | {"other_cores": "other programs, cores"}
-    yield "", *columns.values()
+    yield "", *FLEET.values()
     for cell in result["cells"]:
-        system = name_of(result["release"]) if cell["system"] == "release" else cell["system"]
-        yield f"{cell['title']}: {system}", *(_fleet_figure(result, cell, name) for name in columns)
+        if cell["system"] in SYSTEMS:
+            yield f"{cell['title']}: {cell['system']}", *(_fleet_figure(result, cell, name) for name in FLEET)
 
 
 def _outage(row: Json) -> Cell:
@@ -154,9 +152,8 @@ def hiccups(results: Json) -> Rows:
         return _FAILED if "failure" in cell else (cell["failed"], cell["ended"])
 
     cells = results["hiccups"]["cells"]
-    titles = {"raftkv": "raftkv", "release": name_of(results["hiccups"]["release"]), "etcd": "etcd"}
-    columns = [_where(cells, system=one) for one in titles]
-    yield "failed calls / ended waiters", *titles.values()
+    columns = [_where(cells, system=one) for one in SYSTEMS]
+    yield "failed calls / ended waiters", *SYSTEMS
     for (name,) in _distinct(cells, "row"):
         yield ROWS[name].title, *(next(map(counts, _where(column, row=name)), None) for column in columns)
     yield "**calls in flight at a stopping member**", *map(_in_flight, columns)
@@ -235,16 +232,15 @@ def _callers(count: int) -> str:
 
 def mixes(results: Json) -> Rows:
     cells, shown = results["mixes"]["cells"], ("per_s", "cpu_us")
-    release = name_of(results["mixes"]["release"])
-    yield "operations per second", *SYSTEMS, "ratio", "ratio of CPU time", f"rate of {release}, to etcd"
+    yield "operations per second", *SYSTEMS, "ratio", "ratio of CPU time"
     for (callers,) in sorted(_distinct(cells, "callers"), reverse=True):
         who = _callers(callers)
-        ours, old, theirs = (_where(cells, callers=callers, system=one) for one in ("raftkv", "release", "etcd"))
-        for our, earlier, their in zip(ours, old, theirs, strict=True):
+        ours, theirs = (_where(cells, callers=callers, system=one) for one in SYSTEMS)
+        for our, their in zip(ours, theirs, strict=True):
             rates = ("errors" if cell["errors"] else cell["per_s"] for cell in (our, their))
-            yield f"{who}: {MIXES[our['mix']]}", *rates, *map(our["ratios"].get, shown), earlier["ratios"]["per_s"]
+            yield f"{who}: {MIXES[our['mix']]}", *rates, *map(our["ratios"].get, shown)
         means = (mean_ratio(ours, name) for name in shown)
-        yield f"**{who}: geometric mean, without the random mixes**", None, None, *means, mean_ratio(old, "per_s")
+        yield f"**{who}: geometric mean of all mixes**", None, None, *means
 
 
 def draw_mixes(results: Json, path: Path) -> str:

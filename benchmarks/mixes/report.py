@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 from typing import Any, Final
 
-from benchmarks.mixes.rig import FIXED_MIXES, Turn
+from benchmarks.mixes.rig import Turn
 
 FIGURES: Final = {"per_s": "operations per second", "p99_ms": "p99 in ms", "cpu_us": "members' CPU time, µs"}
 _ERROR_LENGTH_MAX: Final = 300
@@ -39,8 +39,8 @@ def _median_ratio(name: str, ours: Sequence[Turn], theirs: Sequence[Turn]) -> fl
 
 
 def mean_ratio(cells: Sequence[Cell], name: str) -> float | None:
-    """Return the geometric mean over the mixes with fixed options."""
-    ratios = [cell["ratios"].get(name) for cell in cells if cell["mix"] in FIXED_MIXES]
+    """Return the geometric mean over all mixes."""
+    ratios = [cell["ratios"].get(name) for cell in cells]
     return math.prod(ratios) ** (1 / len(ratios)) if ratios and None not in ratios else None
 
 
@@ -62,7 +62,7 @@ def lines(cells: Sequence[Cell]) -> Iterator[str]:
             )
         rate, p99, cpu = (_ratio_text(mean_ratio(own, name)) for name in FIGURES)
         if rate:
-            yield layout("geometric mean, not random", "", rate, "", p99, "", cpu)
+            yield layout("geometric mean", "", rate, "", p99, "", cpu)
         for cell in own:
             if cell["errors"]:
                 yield f"ERRORS in {cell['mix']}: {cell['errors']}; the first: {cell['first_error'][:_ERROR_LENGTH_MAX]}"

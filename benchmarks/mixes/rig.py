@@ -18,7 +18,7 @@ import click
 from tests.rigs.gauges import cpu_seconds
 from tests.rigs.production import Site
 
-FIXED_MIXES: Final = {
+MIXES: Final = {
     "get": "get",
     "put": "put",
     "half": "half gets, half puts",
@@ -28,8 +28,9 @@ FIXED_MIXES: Final = {
     "create-delete": "create and delete, as Kubernetes does",
     "txn-5": "a comparison and five puts",
     "register": "grant, put, revoke",
+    "random-range": "ranges with random options",
+    "random-txn": "random transactions",
 }
-MIXES: Final = FIXED_MIXES | {"random-range": "ranges with random options", "random-txn": "random transactions"}
 """The title of each mix in load/mixes.go."""
 CALLERS_MAX: Final = 200
 """As in load/folder.go."""

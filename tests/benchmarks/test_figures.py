@@ -2,6 +2,7 @@
 
 import importlib
 import json
+import math
 import re
 
 import pytest
@@ -30,6 +31,18 @@ def test_the_manual_has_one_place_for_each_table_and_shows_each_part():
 
     assert sorted(names) == sorted(pages.BLOCKS)
     assert {part for block in pages.BLOCKS.values() for part in block.parts} == set(parts.PARTS)
+
+
+@pytest.mark.parametrize(("words", "limit_s"), [("", 3600), ("sustained", math.inf), ("sustained --minutes=2", 120)])
+def test_only_the_default_parts_have_a_default_time_limit(tmp_path, monkeypatch, words, limit_s):
+    limits_s = []
+    monkeypatch.setattr(figures, "RESULTS", tmp_path)
+    monkeypatch.setattr(figures, "measure", lambda _names, _results, given_s, *_, **__: limits_s.append(given_s))
+    monkeypatch.setattr(figures.signal, "signal", lambda *_: None)
+
+    CliRunner().invoke(figures.main, words, catch_exceptions=False)
+
+    assert limits_s == [limit_s]
 
 
 @pytest.mark.long
@@ -68,9 +81,9 @@ def test_the_table_of_mixes_has_ratios_to_etcd_and_no_rate_of_a_turn_with_errors
 
     _, page = written(tmp_path, {"mixes": [ABOUT | {"release": "abc", "cells": cells}]})
 
-    assert "| 64 callers: get | 800 | 100 | 8.00 | - | 0.50 |" in page
+    assert "| 64 callers: get | 800 | 100 | 8.00 | - |\n" in page
     assert "| 64 callers: put | 200 | errors |" in page
-    assert "without the random mixes** | - | - | 4.00 | - | 0.50 |" in page
+    assert "of all mixes** | - | - | 4.00 | - |\n" in page
 
 
 def mixes(**rates):
@@ -89,12 +102,11 @@ def labels(directory):
 def test_the_readmes_chart_shows_the_median_of_each_mix_in_the_colour_of_the_faster_system(tmp_path):
     runs = [mixes(get=turns(get), put=turns(put)) for get, put in ((90, 50), (150, 130), (400, 60))]
 
-    readme, page = written(tmp_path, {"mixes": runs})
+    readme, _ = written(tmp_path, {"mixes": runs})
 
     assert COLOURS["raftkv"] in labels(tmp_path)["1.50"]
     assert COLOURS["etcd"] in labels(tmp_path)["0.60"]
     assert "](docs/mix-ratios.svg)\n\n<sub>Median (min-max) of 3 runs: raftkv 0.5.0 at abc1234" in readme
-    assert "`--column=release` is raftkv at abc." in page
 
 
 @pytest.mark.parametrize("failed", [turns(150, error="late"), turns(0)], ids=["error", "no answer"])
@@ -181,17 +193,28 @@ def test_the_harm_and_the_failure_of_single_runs_are_shown(tmp_path):
     _, page = written(tmp_path, {"lasting": [ABOUT | {"lasting": [row], "status": "failure" in row} for row in rows]})
 
     assert "a clone runs: etcd | 1.00 (0.50-1.00); round failed | 1.00 | 0.00 | 0 (0-3) | 0 | no; yes |" in page
-    assert "`lasting` failed a check" in page
+    assert "`lasting` failed a check in 1 of 4 runs." in page
+
+
+def test_the_table_of_the_sustained_load_names_the_checks_that_raftkv_has_failed(tmp_path):
+    good = ABOUT | {"medians": {"put": {}}, "plan": {"wait_s": 15}}
+    loads = [{"system": "raftkv", "complaints": ["lost leases: 1"]}, {"system": "etcd", "complaints": ["elections: 2"]}]
+
+    _, page = written(tmp_path, {"sustained": [good, good | {"status": 1, "runs": loads}]})
+
+    assert "`sustained` failed a check in 1 of 2 runs: lost leases: 1.</sub>" in page
 
 
 def test_the_headline_shows_a_fleet_that_was_not_served_within_the_limit(tmp_path):
-    well = dict.fromkeys([*tables.FLEET, "other_cores"], 0) | {"scenario": "failover", "title": "9 clients"}
+    well = dict.fromkeys(tables.FLEET, 0) | {"scenario": "failover", "title": "9 clients"}
     cells = [well | {"system": "raftkv", "served_s": None}, well | {"system": "etcd", "served_s": 1.5}]
+    cells.append(well | {"system": "release"})
 
     readme, page = written(tmp_path, {"fleet": [ABOUT | {"limit_s": 30.0, "cells": cells}]})
 
     assert "have seen the next put | over 30 | 1.50 |" in readme
     assert "| 9 clients: raftkv | over 30 | 0 |" in page
+    assert re.findall(r"\| 9 clients: (.*?) \|", page) == ["raftkv", "etcd"]
 
 
 @pytest.mark.long
@@ -204,8 +227,8 @@ def test_the_totals_of_the_hiccups_count_only_etcds_clients(tmp_path):
 
     _, page = written(tmp_path, {"hiccups": [ABOUT | {"release": "abc", "cells": cells}]})
 
-    assert "| rolling restart | round failed | - | 3 / 0 |" in page
-    assert "failed calls of etcd's clients** | round failed | - | 2 |" in page
+    assert "| rolling restart | round failed | 3 / 0 |" in page
+    assert "failed calls of etcd's clients** | round failed | 2 |" in page
 
 
 @pytest.mark.long

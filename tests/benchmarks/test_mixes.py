@@ -31,12 +31,12 @@ def test_a_ratio_of_a_mix_is_the_median_of_paired_turns():
     assert (ours["ratios"], theirs["ratios"]) == ({"per_s": 2, "p99_ms": 1, "cpu_us": None}, {})
 
 
-def test_the_mean_of_the_mixes_is_geometric_and_leaves_out_the_random_ones():
-    rates = {"get": 8, "put": 2, "random-txn": 100}
+def test_the_mean_of_the_mixes_is_geometric_and_includes_the_random_ones():
+    rates = {"get": 8, "put": 2, "random-range": 4, "random-txn": 0.25}
 
     cells = [cells_of(mix, 1, {"raftkv": turns(rate), "etcd": turns(1)})[0] for mix, rate in rates.items()]
 
-    assert mean_ratio(cells, "per_s") == 4
+    assert mean_ratio(cells, "per_s") == 2
 
 
 def test_the_report_of_the_mixes_shows_an_error_of_a_single_turn():
