@@ -24,6 +24,7 @@ without another election.
 - `tier_four` runs the same nodes. It gives a minority lasting faults, and checks that the others serve in time.
 - `tier_five` checks that their keys and leases end on time, and `tier_six` that a hiccup causes no error.
 - `tier_seven` runs an application on the Python client, with users, locks, jobs and watches.
+- `tier_eight` runs cores in zones for minutes, and checks that the leader and the voters come to rest.
 
 `python -m tests.sim` runs any number of seeds, repeats one seed with a readable trace, and reduces a failing run to the
 faults that are needed for the failure. `known_bugs` contains patches that plant common bugs in the core and the node.

@@ -35,7 +35,7 @@ from tests.sim.tiers import TIERS, Failure, run_seed, run_with_drawn_limits
 RESULTS = Path(__file__).parent / "results"
 PROGRESS_INTERVAL_S = 5.0
 FAILURES_SHOWN_MAX = 20
-SEEDS_PER_TASK = {1: 20, 2: 2, 3: 2, 4: 2, 5: 2, 6: 2, 7: 1}
+SEEDS_PER_TASK = {1: 20, 2: 2, 3: 2, 4: 2, 5: 2, 6: 2, 7: 1, 8: 10}
 TOTALS = ("events", "terms_led", "committed", "acknowledged", "reads", "changes", "installs", "takeovers")
 
 

@@ -28,6 +28,7 @@ from tests.sim import (
     bugs_minority,
     bugs_nodes,
     bugs_of_ours,
+    bugs_placement,
     bugs_requests,
     bugs_tie_breaker,
 )
@@ -46,6 +47,7 @@ __all__ = [
     "bugs_minority",
     "bugs_nodes",
     "bugs_of_ours",
+    "bugs_placement",
     "bugs_requests",
     "bugs_tie_breaker",
     "planted",
