@@ -27,7 +27,8 @@ _IP_ADDRESS: Final = re.compile(r"[0-9]+(\.[0-9]+){3}|.*:.*")
 
 _lookups: dict[tuple[str, int], _Lookup] = {}
 """The lookups that are in progress or still valid. If two threads add the same one, both lookups run."""
-os.register_at_fork(after_in_child=_lookups.clear)  # Their threads do not exist in the child.
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_lookups.clear)  # Their threads do not exist in the child.
 
 
 def is_ip_address(host: str) -> bool:
