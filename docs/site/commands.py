@@ -1,4 +1,4 @@
-"""Writes the reference of commands and flags in docs/reference, from the program's help texts."""
+"""Writes docs/reference: commands and flags from the program's help texts, and the page of `signatures.py`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import click
+from signatures import python_page
 
 from raftkv.cli.main import cli
 from raftkv.cli.options import GLOBAL_OPTIONS
@@ -105,7 +106,7 @@ def serve_page() -> Iterator[str]:
 @click.command(help=__doc__)
 @click.option("--check", is_flag=True, help="Write nothing, and fail if a page is out of date.")
 def main(check: bool) -> None:
-    for name, parts in (("commands.md", commands_page()), ("serve.md", serve_page())):
+    for name, parts in (("commands.md", commands_page()), ("serve.md", serve_page()), ("python.md", python_page())):
         text = "\n\n".join([NOTICE, *filter(None, parts)]) + "\n"
         if not check:
             (FOLDER / name).write_text(text)

@@ -6,6 +6,7 @@ import inspect
 import pkgutil
 import re
 import shutil
+import sys
 from pathlib import Path
 
 from django.conf import settings
@@ -15,21 +16,10 @@ from sphinx.util.logging import getLogger
 import raftkv
 from raftkv.build_version import RELEASE
 
-DOCS = Path(__file__).parents[1]
-OTHER_SUBJECTS = {
-    "fixtures": ["raftkv.testing"],
-    "adapters": [
-        "raftkv.adapters.django.cache.RaftkvCache",
-        "raftkv.adapters.django.tasks.RaftkvBackend",
-        "raftkv.adapters.rate_limits.RaftkvStorage",
-    ],
-    "Raft core": ["raftkv.raft"],
-    "log storage": ["raftkv.storage"],
-    "linearizability": ["raftkv.lab.linearizability"],
-}
-"""The pages of the API reference that follow those of the table in api.md."""
+sys.path.insert(0, str(Path(__file__).parent))
+from public_api import DOCS, OTHER_SUBJECTS, api_subjects, internal_members
+
 FULLY_DOCUMENTED = tuple(f"raftkv.{name}" for name in (*raftkv.__all__, "testing"))
-INTERNAL_MEMBERS = {"__init__", "__new__", "client", "finish", "inner", "only_user", "write", "write_done"}
 
 project = "raftkv"
 release = RELEASE
@@ -42,6 +32,7 @@ include_patterns = [
     "docs/api/*.rst",
     "benchmarks/README.md",
     "tests/README.md",
+    "docs/examples/README.md",
 ]
 exclude_patterns = [".*", "build"]
 myst_heading_anchors = 4
@@ -60,27 +51,8 @@ html_static_path = ["static"]
 html_css_files = ["manual.css"]
 
 
-def api_subjects() -> dict[str, list[str]]:
-    """Return the full names that each page of the API reference describes."""
-    subjects = {}
-    for line in re.findall(r"(?m)^\| .*", (DOCS / "api.md").read_text())[1:]:
-        subject, *cells = line.split("|")[1:4]
-        subjects[subject.strip()] = [
-            f"{module}.{name}"
-            for module, cell in zip(("raftkv", "raftkv.aio"), cells, strict=True)
-            for name in re.findall(r"`(\w+)`", cell)
-        ]
-    return subjects | OTHER_SUBJECTS
-
-
 def api_page(subject: str) -> str:
     return f"api/{subject.lower().replace(' ', '-')}.rst"
-
-
-def internal_members(cls: type) -> set[str]:
-    """Return the members to hide. Those of an asyncio class are public only if its blocking twin has them."""
-    twin = getattr(raftkv, cls.__name__.removeprefix("Async"), cls)
-    return INTERNAL_MEMBERS | set(dir(cls)) - set(dir(twin))
 
 
 def api_directive(name: str) -> str:

@@ -6,7 +6,8 @@ import re
 
 import pytest
 
-import raftkv
+import raftkv.aio
+import raftkv.testing
 from raftkv.errors import RaftkvError
 from raftkv.server.metrics.names import HELP, OUR_HELP
 from tests.docs.page import ROOT, pages
@@ -40,6 +41,26 @@ def test_the_api_page_lists_exactly_the_public_names():
     listed = set(re.findall(r"`(\w+)`", (ROOT / "docs/api.md").read_text()))
 
     assert listed - {"raftkv"} == {*raftkv.__all__, *raftkv.aio.__all__, *raftkv.testing.__all__} - {"aio", "errors"}
+
+
+def signatures():
+    return dict(part.split("\n", 1) for part in (ROOT / "docs/reference/python.md").read_text().split("\n### ")[1:])
+
+
+@pytest.mark.parametrize("module", [raftkv, raftkv.aio, raftkv.testing], ids=lambda module: module.__name__)
+def test_the_page_of_signatures_has_every_public_name(module):
+    shown = {title.rpartition(".")[2] for title in signatures()}
+
+    assert not set(module.__all__) - shown - {"aio", "errors"}
+
+
+def test_the_signatures_of_the_blocking_client_are_complete_and_not_those_of_asyncio():
+    blocking = signatures()["raftkv.Client"]
+    public = {name for name in dir(raftkv.Client) if not name.startswith("_")}
+
+    assert not public - set(re.findall(r"(?m)^(?:def )?(\w+)", blocking))
+    assert not re.findall(r"async def|-> Async|-> object", blocking)
+    assert "async def put(" in signatures()["raftkv.aio.AsyncClient"]
 
 
 @pytest.mark.long

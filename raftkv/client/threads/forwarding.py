@@ -42,12 +42,13 @@ def on_loop(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Ca
 
 
 def converted(method: Callable[Concatenate[Any, P], S], convert: Callable[[S], T]) -> Callable[Concatenate[Any, P], T]:
-    """Call a plain method, and pass its result to `convert`."""
+    """Call a plain method, and pass its result to the class `convert`."""
 
     def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return convert(method(self, *args, **kwargs))
 
     update_wrapper(call, method)
+    vars(call)["__signature__"] = inspect.signature(method).replace(return_annotation=convert.__name__)
     return described_by(method)(call)
 
 
