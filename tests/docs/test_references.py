@@ -16,7 +16,7 @@ MODULE = re.compile(rf"python -m ((?:{TOP})[\w.]*)")
 TARGET = re.compile(r"^(?:\$ )?make ([a-z][a-z-]+)")
 
 MADE_BY_RUNNING = ("benchmarks/results", "tests/sim/results")
-GUIDES = tuple(Page(ROOT / name) for name in ("tests/README.md", "benchmarks/README.md"))
+GUIDES = tuple(Page(ROOT / name) for name in ("tests/README.md", "benchmarks/README.md", "docs/examples/README.md"))
 """Pages outside the manual that it links to."""
 
 
