@@ -92,7 +92,7 @@ ROOMS_OF_THE_LAB: dict[str, set[str]] = {
     "bench": set(),
     "cluster": set(),
     "linearizability": set(),
-    "drill": {"cluster", "linearizability"},
+    "drill": {"bench", "cluster", "linearizability"},
 }
 """The packages of the lab, with the others that each may import."""
 

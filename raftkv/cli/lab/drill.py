@@ -19,7 +19,7 @@ from raftkv.cli.lab.drill_schedule import Every, SignIn, Windows, keep_drilling
 from raftkv.cli.lazy import command
 from raftkv.cli.options import Duration, Settings, flag, settings_of
 from raftkv.errors import RaftkvError
-from raftkv.lab.drill.options import DEFAULT_PREFIX, FAULTS, HALF, IDLE, Options
+from raftkv.lab.drill.options import DEFAULT_PREFIX, FAULTS, HALF, IDLE, ZONE_FAULTS, Options
 from raftkv.lab.drill.schedule import EXPECTED, Window
 
 if TYPE_CHECKING:
@@ -36,6 +36,8 @@ raftkv cluster up && raftkv drill                                 kill the leade
 raftkv drill --fault crash --fault hang --rounds 3 --max-outage 1s
 raftkv cluster up -- --enable-drills
 raftkv drill --fault all --load half --report drill.html          inject all faults under load, and write a report
+raftkv cluster up --nodes 6 --zones a,b,c -- --voters 3
+raftkv drill --each-zone --fault all                              crash, hang and cut off each zone in turn
 raftkv --endpoints 10.0.0.1:2379,10.0.0.2:2379 drill --fault transfer --json
     test a cluster on other hosts; crash, hang, partition and disk faults need nodes that run with --enable-drills
 raftkv --endpoints 10.0.0.1:2379,10.0.0.2:2379 drill --every 30d --window 'Sat,Sun 02:00-04:00'
@@ -80,8 +82,16 @@ class Prefix(click.ParamType):  # type: ignore[type-arg]
     "faults",
     multiple=True,
     type=click.Choice([*FAULTS, ALL]),
-    help="Fault to inject into the leader; repeatable.  [default: crash; with --every: transfer]",
+    help="Fault to inject into the leader or the zone; repeatable.  [default: crash; with --every: transfer, or partition of a zone]",
 )
+@click.option(
+    "--zone",
+    "zones",
+    multiple=True,
+    metavar="NAME",
+    help=f"Hit all members of this zone at once, instead of the leader; repeatable, for one zone after another. Faults: {', '.join(ZONE_FAULTS)}.",
+)
+@flag("--each-zone", help="Hit each zone of the cluster, one after another.")
 @click.option(
     "--rounds",
     type=click.IntRange(1, 1000),
@@ -133,6 +143,8 @@ class Prefix(click.ParamType):  # type: ignore[type-arg]
 def drill(
     ctx: click.Context,
     faults: tuple[str, ...],
+    zones: tuple[str, ...],
+    each_zone: bool,
     rounds: int,
     max_outage: float,
     load: str | float,
@@ -143,18 +155,23 @@ def drill(
     as_json: bool,
     report: Path | None,
 ) -> None:
-    """Inject faults into the leader, and check how the cluster recovers.
+    """Inject faults into the leader or a whole zone, and check how the cluster recovers.
 
     In each round, the command injects a fault into the leader and then ends the fault, while test clients read and
     write keys with a separate prefix. The result shows how long clients could not read or write, how long a watch was
     silent that resumed from the oldest kept revision, whether a lease survived, whether acknowledged writes were lost,
     whether the history of the clients is linearizable, and whether all nodes have the same data. The exit code is
     0 only if every round passed all checks, and no outage was longer than --max-outage.
+
+    A zone is hit only if the other members keep a quorum, and have caught up. Otherwise the drill fails without a fault.
     """
     if report is not None and not report.absolute().parent.is_dir():
         raise Failure(f"--report: there is no directory {report.absolute().parent}", Exit.USAGE)
     if window is not None and every is None:
         raise Failure("--window requires --every", Exit.USAGE)
+    if zones and each_zone:
+        raise Failure("--zone and --each-zone exclude each other", Exit.USAGE)
+    faults = _requested(faults, hits_zones=bool(zones) or each_zone, is_scheduled=every is not None)
     settings = settings_of(ctx)
     as_json |= settings.write_out == "json"
     cluster = _local_cluster(ctx, directory)
@@ -163,8 +180,10 @@ def drill(
     def once() -> int:
         with sign_in():
             target, breaker = _target(ctx, cluster)  # The members might have changed since the last drill.
+            hit = _zones(target, zones, each_zone=each_zone)
             options = Options(
-                faults=_chosen(faults or (("crash",) if every is None else ("transfer",)), breaker),
+                faults=_chosen(faults, target, hit, breaker),
+                zones=hit,
                 rounds=rounds,
                 max_outage_s=max_outage,
                 load=load,
@@ -175,6 +194,7 @@ def drill(
     if every is not None:
         with sign_in():
             target, _ = _target(ctx, cluster)
+            _zones(target, zones, each_zone=each_zone)  # Refuse an unknown zone now, and not when a drill is due.
         keep_drilling(target, once, sign_in, every_s=every, window=window)
     if status := once():
         ctx.exit(status)
@@ -226,17 +246,38 @@ def _target(ctx: click.Context, cluster: LocalCluster | None) -> tuple[Target, B
     return target, RemoteBreaker(target)
 
 
-def _chosen(faults: Sequence[str], breaker: Breaker) -> tuple[str, ...]:
+def _zones(target: Target, names: Sequence[str], *, each_zone: bool) -> tuple[str, ...]:
+    from raftkv.lab.drill.target import require_state
+    from raftkv.lab.drill.zone_check import chosen_zones
+
+    return chosen_zones(require_state(target), names) if names or each_zone else ()
+
+
+def _requested(faults: tuple[str, ...], *, hits_zones: bool, is_scheduled: bool) -> tuple[str, ...]:
+    """Check the values of --fault, or return the default. That of a scheduled drill needs no restart of a member."""
+    for fault in faults:
+        if hits_zones and fault not in (*ZONE_FAULTS, ALL):
+            raise Failure(f"--fault {fault} cannot hit a zone; allowed: {', '.join(ZONE_FAULTS)}, {ALL}", Exit.USAGE)
+    mildest = "partition" if hits_zones else "transfer"
+    return faults or (mildest if is_scheduled else "crash",)
+
+
+def _chosen(faults: Sequence[str], target: Target, zones: Sequence[str], breaker: Breaker) -> tuple[str, ...]:
     """Return the faults to inject. For `all`, skip those that this cluster does not support, and print why."""
+    from raftkv.lab.drill.run import possible_victims
+
     if ALL not in faults:
         return tuple(dict.fromkeys(faults))
     found = []
-    for fault in FAULTS:
-        obstacle = breaker.obstacle(fault)
+    names = possible_victims(target, zones)
+    for fault in ZONE_FAULTS if zones else FAULTS:
+        obstacle = breaker.obstacle(fault, names)
         if obstacle is None:
             found.append(fault)
         else:
             click.echo(f"skipping {fault}: {obstacle}", err=True)
+    if not found:
+        raise Failure("no fault can be injected", Exit.FAILED)
     return tuple(found)
 
 
@@ -274,11 +315,13 @@ def _run(
         if guard is not None:
             guard.dismiss()
     if as_json:
-        click.echo(json.dumps(pages.as_json(options, target, drill.rounds, drill.planned), indent=1))
+        click.echo(json.dumps(pages.as_json(options, target, drill.rounds, drill.planned, drill.warnings), indent=1))
     elif drill.rounds:
         Console(width=None if sys.stdout.isatty() else 180).print(table(drill.rounds))
     if report is not None and drill.rounds:
-        report.write_text(pages.as_html(options, target, drill.rounds, drill.planned), encoding="utf-8")
+        report.write_text(pages.as_html(options, target, drill.rounds, drill.planned, drill.warnings), encoding="utf-8")
+    for warning in drill.warnings:
+        click.echo(f"Warning: {warning}", err=True)
     for left in drill.left_behind:
         click.echo(left, err=True)
     if signalled.is_set():

@@ -8,7 +8,17 @@ from importlib.resources import files
 from string import Template
 
 from raftkv.lab.bench import summary
-from raftkv.lab.bench.charts import PERCENT_AXIS, Line, Mark, Point, chart, heights, linear_axis, logarithmic_axis
+from raftkv.lab.bench.charts import (
+    PERCENT_AXIS,
+    Line,
+    Mark,
+    Point,
+    chart,
+    heights,
+    linear_axis,
+    logarithmic_axis,
+    style_sheet,
+)
 from raftkv.lab.bench.result import Figures, Result
 from raftkv.lab.bench.summary import Runs, latency_text
 
@@ -16,6 +26,7 @@ from raftkv.lab.bench.summary import Runs, latency_text
 def page(runs: Runs) -> str:
     template = Template(files(__package__).joinpath("report.html").read_text(encoding="utf-8"))
     return template.substitute(
+        style=style_sheet(),
         runs="".join(_card(*run) for run in _styled(runs)),
         warnings="".join(f'<p class="warning">{escape(text)}</p>' for text in summary.warnings(runs)),
         table=_table(runs),

@@ -6,8 +6,8 @@ context variable, so that functions that send requests need no parameter for the
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
@@ -140,16 +140,27 @@ def call_all(
     endpoints: Mapping[str, str], path: str, request: Message, *, tls: ClientTls | None, timeout_s: float
 ) -> dict[str, Any]:
     """Send a request to all nodes in parallel. Returns each node's response, or the `reason` for its failure."""
+    with connections(endpoints, tls=tls, timeout_s=timeout_s) as call_each:
+        return call_each(path, request)
 
-    def ask(caller: Caller) -> Any:
-        with caller:
-            return caller.call_at(caller.endpoints[0], path, request, timeout_s)
 
-    # The callers are created in this thread, because only its context has the login.
-    found = ask_all([_caller(endpoint, tls, timeout_s) for endpoint in endpoints.values()], ask)
-    return {
-        name: reason(one) if isinstance(one, RequestError) else one for name, one in zip(endpoints, found, strict=True)
-    }
+@contextmanager
+def connections(
+    endpoints: Mapping[str, str], *, tls: ClientTls | None, timeout_s: float
+) -> Iterator[Callable[[str, Message], dict[str, Any]]]:
+    """Yield a function like `call_all` that keeps its connections, so that later requests need no handshake."""
+
+    def call_each(path: str, request: Message) -> dict[str, Any]:
+        found = ask_all(callers, lambda caller: caller.call_at(caller.endpoints[0], path, request, timeout_s))
+        return {
+            name: reason(one) if isinstance(one, RequestError) else one
+            for name, one in zip(endpoints, found, strict=True)
+        }
+
+    with ExitStack() as stack:
+        # The callers are created in this thread, because only its context has the login.
+        callers = [stack.enter_context(_caller(endpoint, tls, timeout_s)) for endpoint in endpoints.values()]
+        yield call_each
 
 
 def _caller(endpoint: str, tls: ClientTls | None, timeout_s: float) -> Caller:

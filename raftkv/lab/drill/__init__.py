@@ -4,10 +4,11 @@
                   │
                lock.py     one drill at a time
                   │ each round
+               zone_check.py  can the others continue without the zone?
                canary.py   clients that record every operation ──┐
                lasting.py  a lease, and a watch that resumes ────┤
-               faults.py   break the leader, then heal ──────────┼─► measuring.py ─► verdict.py ─► table, JSON
-               leader_tracker.py  leader and term over time ─────┘                  └─► report.py, chart.py: HTML
+               faults.py   break the leader or a zone, and heal ─┼─► measuring.py ─► verdict.py ─► table, JSON
+               leader_tracker.py  leader and term over time ─────┘                  └─► report.py: HTML
 
 ``run.py`` runs these steps. Whatever the result, it heals the cluster, deletes the drill's keys and releases the lock.
 
@@ -18,6 +19,6 @@ which end after a time limit even if nobody heals them.
 ``demo.py`` and ``traffic.py`` are the demo, which kills a leader and shows the outage. ``rolling.py`` restarts or
 upgrades all nodes under load. They share ``writer.py`` for their load, and the demo and drills share ``view.py``.
 
-Not implemented: faults on followers, several faults at once, clock faults, and members that serve no clients. The keys
-of a drill that dies remain in the cluster, and the next drill refuses to start because of them.
+Not implemented: faults on one follower, several faults at once, clock faults, and members that serve no clients. The
+keys of a drill that dies remain in the cluster, and the next drill refuses to start because of them.
 """

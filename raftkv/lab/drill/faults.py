@@ -1,4 +1,4 @@
-"""Injects faults into the leader and heals them.
+"""Injects faults into the leader or into all members of a zone, and heals them.
 
 In a local cluster, most faults come from outside the node. On other hosts, the node's drill service injects them. All
 functions block, so the drill calls them in a thread.
@@ -7,14 +7,13 @@ functions block, so the drill calls them in a thread.
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import ClassVar, Protocol
 
 from raftkv.errors import RequestError, Unimplemented
 from raftkv.lab.cluster import LocalCluster
-from raftkv.lab.cluster.access import call, reason
-from raftkv.lab.cluster.links import partition_rules
-from raftkv.lab.drill.options import FAULTS, DrillError
+from raftkv.lab.cluster.access import CALL_TIMEOUT_S, call, call_all, connections, reason
+from raftkv.lab.drill.options import FAULTS, ZONE_FAULTS, DrillError
 from raftkv.lab.drill.target import Target
 from raftkv.lab.errors import LabError
 from raftkv.pb import drill_pb2, paths, rpc_pb2
@@ -30,11 +29,14 @@ TRANSFER_DEADLINE_S = 10.0
 class Breaker(Protocol):
     """Injects faults into a cluster, and heals them."""
 
-    def obstacle(self, fault: str) -> str | None:
-        """Return why a fault is not possible on this cluster, or None if it is possible."""
+    def obstacle(self, fault: str, names: Sequence[str]) -> str | None:
+        """Return why a fault is not possible on one of these members, or None if it is possible."""
 
     def make(self, fault: str, leader: str, number: int) -> str:
         """Inject a fault, and return its description when the fault is in effect. Raises LabError."""
+
+    def make_in_zone(self, fault: str, names: Sequence[str]) -> str:
+        """Like `make`, but inject one of `ZONE_FAULTS` into all these members at once."""
 
     def restore(self) -> None:
         """Heal all faults. Raises LabError if a node does not recover."""
@@ -47,36 +49,30 @@ class DrillServices:
         self._target = target
         self._enabled: dict[str, bool] = {}
 
-    def missing(self) -> list[str]:
-        """Return the names of the nodes that were started without --enable-drills."""
-        for name in self._target.names:
-            if name not in self._enabled:
-                self._enabled[name] = self._is_enabled(name)
-        return [name for name in self._target.names if not self._enabled[name]]
-
-    def obstacle(self) -> str | None:
-        """Return why the drill service cannot be used, or None. Every node needs it, because any might become leader."""
-        missing = self.missing()
+    def obstacle(self, names: Sequence[str]) -> str | None:
+        """Return why the drill service of one of these nodes cannot be used, or None."""
+        self._enabled |= {name: self._is_enabled(name) for name in names if name not in self._enabled}
+        missing = [name for name in names if not self._enabled[name]]
         verb = "was" if len(missing) == 1 else "were"
         return f"{', '.join(missing)} {verb} not started with --enable-drills" if missing else None
 
-    def make(self, leader: str, fault: Fault, duration_s: float) -> None:
-        """Inject a fault into the leader. Raises DrillError if it rejects the request or does not respond."""
-        request = drill_pb2.BreakRequest(fault=fault, duration_ms=round(duration_s * 1000))
-        try:
-            call(self._target.endpoints[leader], paths.BREAK, request, tls=self._target.tls)
-        except RequestError as error:
-            raise DrillError(f"{leader} {reason(error)} when asked for {Fault.Name(fault)}") from None
+    def make(self, names: Sequence[str], fault: Fault, duration_s: float) -> None:
+        """Inject a fault into these nodes at once. Raises DrillError if one rejects the request or does not respond."""
+        endpoints = {name: self._target.endpoints[name] for name in names}
+        with connections(endpoints, tls=self._target.tls, timeout_s=CALL_TIMEOUT_S) as call_each:
+            # The first request injects nothing. It opens the connections, and shows that all nodes still allow drills.
+            for kind in (Fault.NONE, fault):
+                answers = call_each(
+                    paths.BREAK, drill_pb2.BreakRequest(fault=kind, duration_ms=round(duration_s * 1000))
+                )
+                if refusals := [f"{name} {why}" for name, why in answers.items() if isinstance(why, str)]:
+                    raise DrillError(f"{'; '.join(refusals)} when asked for {Fault.Name(fault)}")
 
     def heal(self) -> None:
         """Heal the faults on all nodes that respond. On other nodes, a fault ends when its time limit expires."""
-        for name, enabled in self._enabled.items():
-            if enabled:
-                try:
-                    endpoint = self._target.endpoints[name]
-                    call(endpoint, paths.HEAL, drill_pb2.HealRequest(), tls=self._target.tls)
-                except RequestError:
-                    continue  # If the node is dead or hangs, `target.wait_until_healthy` reports this later.
+        endpoints = {name: self._target.endpoints[name] for name, is_enabled in self._enabled.items() if is_enabled}
+        # If a node is dead or hangs, `target.wait_until_healthy` reports this later.
+        call_all(endpoints, paths.HEAL, drill_pb2.HealRequest(), tls=self._target.tls, timeout_s=CALL_TIMEOUT_S)
 
     def _is_enabled(self, name: str) -> bool:
         try:
@@ -135,23 +131,28 @@ class RemoteBreaker:
         self._target = target
         self._services = DrillServices(target)
 
-    def obstacle(self, fault: str) -> str | None:
+    def obstacle(self, fault: str, names: Sequence[str]) -> str | None:
         if fault == "transfer":
             return None
         if fault in ("stop", "restart-all"):
             return "only nodes of a local cluster can be stopped and started (--local)"
-        return self._services.obstacle()
+        return self._services.obstacle(names)
 
     def make(self, fault: str, leader: str, number: int) -> str:
         if fault == "transfer":
             return f"{leader} transferred leadership to {move_leader(self._target, leader)}"
         if fault == "partition-oneway":
             kind = Fault.MUTE if number % 2 == 0 else Fault.DEAF
-            self._services.make(leader, kind, SERVICE_FAULT_S)
+            self._services.make([leader], kind, SERVICE_FAULT_S)
             return f"cut the messages {'from' if kind == Fault.MUTE else 'to'} {leader}"
         kind, duration_s = self._SERVICE[fault]
-        self._services.make(leader, kind, duration_s)
+        self._services.make([leader], kind, duration_s)
         return f"{leader}: {FAULTS[fault]}"
+
+    def make_in_zone(self, fault: str, names: Sequence[str]) -> str:
+        description = f"{', '.join(names)}: {ZONE_FAULTS[fault]}"
+        self._services.make(names, *self._SERVICE[fault])
+        return description
 
     def restore(self) -> None:
         self._services.heal()
@@ -165,10 +166,10 @@ class LocalBreaker:
         self._target = target
         self._services = DrillServices(target)
 
-    def obstacle(self, fault: str) -> str | None:
+    def obstacle(self, fault: str, names: Sequence[str]) -> str | None:
         if fault.startswith("partition") and self._cluster.state.proxy is None:
             return "the cluster was started without a proxy between its nodes"
-        return self._services.obstacle() if fault.startswith("disk-") else None
+        return self._services.obstacle(names) if fault.startswith("disk-") else None
 
     def make(self, fault: str, leader: str, number: int) -> str:
         made: dict[str, Callable[[], str]] = {
@@ -185,32 +186,37 @@ class LocalBreaker:
         }
         return made[fault]()
 
+    def make_in_zone(self, fault: str, names: Sequence[str]) -> str:
+        return {"crash": self._crash, "hang": self._hang, "partition": self._partition}[fault](*names)
+
     def restore(self) -> None:
         restore_local(self._cluster)
         self._services.heal()
 
-    def _crash(self, leader: str) -> str:
-        pid = self._cluster.pid(leader)
-        self._cluster.kill(leader)
-        return f"killed {leader} (SIGKILL to {pid})"
+    def _crash(self, *names: str) -> str:
+        pids = self._pids(names)
+        self._cluster.kill(*names)
+        return f"killed {', '.join(names)} (SIGKILL to {pids})"
 
     def _lose_disk(self, leader: str) -> str:
         self._cluster.kill(leader)
         shutil.rmtree(self._cluster.data_path(leader))
         return f"killed {leader}, and deleted its data directory"
 
-    def _hang(self, leader: str) -> str:
-        self._cluster.pause(leader)
-        return f"paused {leader} (SIGSTOP to {self._cluster.pid(leader)})"
+    def _hang(self, *names: str) -> str:
+        self._cluster.pause(*names)
+        return f"paused {', '.join(names)} (SIGSTOP to {self._pids(names)})"
+
+    def _pids(self, names: Sequence[str]) -> str:
+        return ", ".join(str(self._cluster.pid(name)) for name in names)
 
     def _stop(self, leader: str) -> str:
         self._cluster.stop(leader)
         return f"stopped {leader} (SIGTERM)"
 
-    def _partition(self, leader: str) -> str:
-        others = [name for name in self._cluster.names if name != leader]
-        self._cluster.set_rules(partition_rules([[leader], others]))
-        return f"cut {leader} off from its peers"
+    def _partition(self, *names: str) -> str:
+        self._cluster.partition([names])
+        return f"cut {', '.join(names)} off from {'its' if len(names) == 1 else 'their'} peers"
 
     def _one_way(self, leader: str, number: int) -> str:
         others = [name for name in self._cluster.names if name != leader]
@@ -221,7 +227,7 @@ class LocalBreaker:
         return f"cut the messages to {leader}"
 
     def _disk(self, leader: str, fault: Fault, words: str) -> str:
-        self._services.make(leader, fault, SERVICE_FAULT_S)
+        self._services.make([leader], fault, SERVICE_FAULT_S)
         return f"{leader}: {words}"
 
     def _kill_all(self) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 
 from raftkv.errors import Compacted, RequestError
@@ -19,10 +19,10 @@ PAUSE_S = 0.02
 
 
 class LeaseHolder:
-    """A client that keeps a key alive with a lease, as a registration or a lock does. It starts at the leader."""
+    """A client that keeps a key alive with a lease, as a registration or a lock does."""
 
-    def __init__(self, endpoints: Mapping[str, str], leader: str, prefix: str, tls: ClientTls | None) -> None:
-        self._client = client_of(_leader_first(endpoints, leader), tls)
+    def __init__(self, endpoints: Iterable[str], prefix: str, tls: ClientTls | None) -> None:
+        self._client = client_of(endpoints, tls)
         self._key = f"{prefix}lease"
         self._lease = self._client.lease(LEASE_TTL_S)
 
@@ -55,8 +55,8 @@ class ResumedWatch:
     can send a new event.
     """
 
-    def __init__(self, endpoints: Mapping[str, str], leader: str, prefix: str, tls: ClientTls | None) -> None:
-        self._client = client_of(reversed(_leader_first(endpoints, leader)), tls)
+    def __init__(self, endpoints: Iterable[str], prefix: str, tls: ClientTls | None) -> None:
+        self._client = client_of(endpoints, tls)
         self._key = f"{prefix}watched/{secrets.token_hex(8)}"  # The history can have the keys of earlier drills.
         self._measuring: asyncio.Task[float] | None = None
 
@@ -94,7 +94,3 @@ class ResumedWatch:
                 revision = max(revision + 1, error.compact_revision)
             except RequestError:  # The fault causes errors, and they count as silence.
                 await asyncio.sleep(PAUSE_S)
-
-
-def _leader_first(endpoints: Mapping[str, str], leader: str) -> list[str]:
-    return [endpoints[name] for name in sorted(endpoints, key=lambda name: name != leader)]

@@ -19,6 +19,12 @@ FAULTS: dict[str, str] = {
     "restart-all": "all processes are killed at once, then started",
 }
 """Descriptions of all faults, in the order in which a drill with the fault ``all`` injects them."""
+ZONE_FAULTS: dict[str, str] = {
+    "crash": "the zone's processes are killed",
+    "hang": "the zone's processes are paused with their sockets open",
+    "partition": "the zone is cut off from the other members, but not from clients",
+}
+"""The faults that can hit a whole zone. None touches a disk, so none can destroy several copies of a write."""
 
 DEFAULT_PREFIX = "raftkv-drill/"
 IDLE, HALF = "idle", "half"
@@ -40,6 +46,7 @@ class Options:
         load: number of writes per second in the background; ``idle`` for no writes, or ``half`` for half of what the
             cluster accepts.
         prefix: prefix of all keys that the drill writes, except its lock.
+        zones: zones, in canonical form, that each fault hits one after another. Without any, it hits the leader.
     """
 
     faults: tuple[str, ...]
@@ -47,3 +54,4 @@ class Options:
     max_outage_s: float = 2.0
     load: str | float = IDLE
     prefix: str = DEFAULT_PREFIX
+    zones: tuple[str, ...] = ()

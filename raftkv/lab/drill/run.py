@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from functools import partial
+from itertools import product
 from typing import Any, Protocol, TypeVar
 
 from raftkv import aio
+from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.errors import RequestError
 from raftkv.lab.cluster.access import client_of
 from raftkv.lab.cluster.probe import KvHash
@@ -19,9 +22,19 @@ from raftkv.lab.drill.leader_tracker import LeaderTracker
 from raftkv.lab.drill.lock import KEY, DrillLock
 from raftkv.lab.drill.options import HALF, IDLE, DrillError, Options
 from raftkv.lab.drill.report import keep_result
-from raftkv.lab.drill.target import Target, common_hash, require_healthy, wait_until_healthy, wait_until_redundant
+from raftkv.lab.drill.target import (
+    Target,
+    common_hash,
+    reported_state,
+    require_healthy,
+    require_state,
+    wait_until_healthy,
+    wait_until_redundant,
+)
 from raftkv.lab.drill.verdict import Mark, Round, hashes_in_words, judge
 from raftkv.lab.drill.writer import Writer, background_load
+from raftkv.lab.drill.zone_check import members_in, obstacle_to, zone_warnings
+from raftkv.lab.errors import LabError
 from raftkv.lab.linearizability import CheckLimits, check
 from raftkv.raft.tie_breaker import VOTERS_TIED
 from raftkv.system.shield import shielded
@@ -36,6 +49,7 @@ HEALTHY_DEADLINE_S = 30.0
 HASH_DEADLINE_S = 20.0
 CHECK_LIMITS = CheckLimits(seconds=30.0)
 POLL_INTERVAL_S = 0.1
+REPORT_INTERVAL_S = 0.5
 LOAD_TIMEOUT_S = 3.0
 FULL_LOAD_S = 2.0
 CLEAN_TIMEOUT_S = 20.0
@@ -70,10 +84,12 @@ class Drill:
         self.rounds: list[Round] = []
         self.left_behind: list[str] = []
         """Descriptions of everything that the drill could not clean up."""
+        self.warnings: list[str] = []
+        """Weaknesses of the cluster that this drill does not test. They do not change its verdict."""
 
     @property
     def planned(self) -> int:
-        return len(self._options.faults) * self._options.rounds
+        return len(self._options.faults) * self._options.rounds * max(1, len(self._options.zones))
 
     async def run(self) -> None:
         """Run the drill. Before any exception, all faults are healed on the nodes that respond.
@@ -85,6 +101,10 @@ class Drill:
         await in_thread(self._require_faults)
         self._observer.phase("checking the cluster")
         await in_thread(require_healthy, self._target)
+        if self._options.zones:
+            await self._until_safe(self._options.zones)
+        elif cluster := await in_thread(reported_state, self._target):
+            self.warnings = zone_warnings(cluster)
         async with client_of(self._endpoints, self._target.tls) as client:
             await self._require_empty(client)
             self._observer.phase("taking the lock")
@@ -98,10 +118,32 @@ class Drill:
                 await finish(self._clean(client, lock))
 
     def _require_faults(self) -> None:
-        obstacles = {fault: self._breaker.obstacle(fault) for fault in self._options.faults}
+        names = possible_victims(self._target, self._options.zones)
+        obstacles = {fault: self._breaker.obstacle(fault, names) for fault in self._options.faults}
         found = [f"{fault}: {why}" for fault, why in obstacles.items() if why is not None]
         if found:
             raise DrillError(f"cannot inject this fault: {'; '.join(found)}")
+
+    async def _until_safe(
+        self,
+        zones: Sequence[str],
+        *,
+        voters_min: int = 0,
+        failure: str = "the fault could stop the cluster, and was not injected",
+    ) -> Cluster:
+        """Wait until each of these zones may fail, and return the cluster's state. Raises DrillError with `failure`."""
+        began, patience_s = time.monotonic(), 0.0
+        while True:
+            cluster = await in_thread(require_state, self._target)
+            obstacle = obstacle_to(cluster, zones, voters_min=voters_min)
+            if obstacle is None:
+                return cluster
+            if obstacle.patience_s > patience_s:
+                patience_s = obstacle.patience_s
+                self._observer.phase(f"waiting up to {patience_s:g} s: {obstacle.why}")
+            elif time.monotonic() - began > patience_s:
+                raise DrillError(f"{failure}: {obstacle.why}")
+            await asyncio.sleep(REPORT_INTERVAL_S)
 
     async def _require_empty(self, client: aio.AsyncClient) -> None:
         there = await client.count(prefix=self._options.prefix)
@@ -134,12 +176,11 @@ class Drill:
             if rate:
                 load.start(rate)
             for number in range(self._options.rounds):
-                for fault in self._options.faults:
+                for fault, zone in product(self._options.faults, self._options.zones or [""]):
                     lock.check()
-                    found = Round(fault=fault, number=number + 1)
+                    found = Round(fault=fault, number=number + 1, zone=zone)
                     self.rounds.append(found)
-                    await self._round(found)
-                    self._observer.finished(found)
+                    await self._judged_round(found)
                     await client.delete(prefix=self._prefix_of(found), timeout=CLEAN_TIMEOUT_S)
         finally:
             await load.stop()
@@ -155,18 +196,39 @@ class Drill:
                 return float(rate)
 
     def _prefix_of(self, found: Round) -> str:
-        return f"{self._options.prefix}{found.fault}/{found.number}/"
+        return f"{self._options.prefix}{found.fault}/{found.number}/" + (f"{found.zone}/" if found.zone else "")
 
     # One round
 
-    async def _round(self, found: Round) -> None:
+    async def _judged_round(self, found: Round) -> None:
         """Run one round, and add its problems to `found`. A cluster that does not recover ends the drill."""
-        leader = await in_thread(self._healthy)
+        try:
+            leader = await in_thread(self._healthy)
+            await (self._zone_round(found) if found.zone else self._round(found, [leader]))
+        except LabError as error:
+            found.problems.append(str(error))
+            self._observer.finished(found)
+            raise
+        self._observer.finished(found)
+
+    async def _zone_round(self, found: Round) -> None:
+        before = await self._until_safe([found.zone])
+        await self._round(found, members_in(before, found.zone))
+        # A tie-break or a short --replace-after has taken the zone's votes. The round ends when they are back.
+        await self._until_safe(
+            self._options.zones,
+            voters_min=len(before.membership.voters),
+            failure="the cluster has not regained its redundancy",
+        )
+
+    async def _round(self, found: Round, victims: Sequence[str]) -> None:
+        """Measure one fault. The lease begins at a member that it will hit, and the watch resumes at another one."""
         target, prefix = self._target, self._prefix_of(found)
-        canary = Canary(self._endpoints, prefix, tls=target.tls)
+        victims_first = [target.endpoints[name] for name in dict.fromkeys([*victims, *target.names])]
+        canary = Canary(victims_first, prefix, tls=target.tls)
         tracker = LeaderTracker(target.endpoints, target.tls)
-        holder = LeaseHolder(target.endpoints, leader, prefix, target.tls)
-        watch = ResumedWatch(target.endpoints, leader, prefix, target.tls)
+        holder = LeaseHolder(victims_first, prefix, target.tls)
+        watch = ResumedWatch(victims_first[::-1], prefix, target.tls)
         showing = asyncio.create_task(self._show_rates(canary))
         try:
             canary.start()
@@ -185,25 +247,31 @@ class Drill:
             self._measure(found, canary, fault_at)
             found.hashes = hashes_in_words(await in_thread(self._hashes))
             found.problems += judge(found, max_outage_s=self._options.max_outage_s)
-        except DrillError as error:
-            found.problems.append(str(error))
-            self._observer.finished(found)
-            raise
         except RequestError as error:
             found.problems.append(f"the cluster did not answer: {error}")
         finally:
             showing.cancel()
             await finish(_close(canary, tracker, holder, watch))
 
+    async def _aim(self, found: Round) -> Callable[[], str]:
+        """Return a function that injects the fault. Leadership and votes might have moved during the warm-up."""
+        found.leader_before = await in_thread(require_healthy, self._target, HEALTHY_DEADLINE_S)
+        if not found.zone:
+            self._say(found, f"breaking {found.leader_before}")
+            return partial(self._breaker.make, found.fault, found.leader_before, found.number)
+        cluster = await self._until_safe([found.zone])
+        # The leader is hit last, so that no member of its zone can succeed it for a moment.
+        names = sorted(members_in(cluster, found.zone), key=lambda name: name == found.leader_before)
+        self._say(found, f"breaking {', '.join(names)}")
+        return partial(self._breaker.make_in_zone, found.fault, names)
+
     async def _break_and_heal(self, found: Round, canary: Canary, tracker: LeaderTracker, watch: ResumedWatch) -> float:
         """Inject a fault, heal it even after an exception, and return the time at which it began."""
-        # Find the current leader again, because leadership might have moved during the warm-up.
-        found.leader_before = await in_thread(require_healthy, self._target, HEALTHY_DEADLINE_S)
+        inject = await self._aim(found)
         term = tracker.term
-        self._say(found, f"breaking {found.leader_before}")
         fault_at = time.monotonic()
         try:
-            found.did = await in_thread(self._breaker.make, found.fault, found.leader_before, found.number)
+            found.did = await in_thread(inject)
             found.marks.append(Mark(at_s=0.0, kind="fault", text=found.did))
             self._say(found, found.did)
             # During ``restart-all`` every node is down, so no operation can succeed.
@@ -225,7 +293,7 @@ class Drill:
             )
         found.leader_after = await in_thread(self._healthy)
         # With a tie-breaker, half of the voters can continue alone. The other voters then return as learners.
-        if self._target.voters in VOTERS_TIED:
+        if self._target.voters in VOTERS_TIED and not found.zone:
             await in_thread(self._redundant)
         await asyncio.sleep(CALM_S)
         canary.check()
@@ -286,7 +354,15 @@ class Drill:
         wait_until_redundant(self._target, deadline_s=HEALTHY_DEADLINE_S)
 
     def _say(self, found: Round, text: str) -> None:
-        self._observer.phase(f"{found.fault} {found.number}/{self._options.rounds}: {text}")
+        self._observer.phase(f"{found.title} {found.number}/{self._options.rounds}: {text}")
+
+
+def possible_victims(target: Target, zones: Sequence[str]) -> list[str]:
+    """Return the members of these zones. Without zones, return all members, because each might become the leader."""
+    if not zones:
+        return target.names
+    cluster = require_state(target)
+    return [name for zone in zones for name in members_in(cluster, zone)]
 
 
 async def sweep(client: aio.AsyncClient, prefix: str) -> None:

@@ -96,7 +96,7 @@ def discover(endpoints: Sequence[str], tls: ClientTls | None = None) -> Target:
 
 def _has_tie_breaker(target: Target) -> bool:
     """Return whether every voter can reach the tie-breaker record, which lets half of the voters continue."""
-    cluster = _cluster(target)
+    cluster = reported_state(target)
     return cluster is not None and cluster.successors == cluster.membership.voters
 
 
@@ -172,7 +172,7 @@ def look(target: Target) -> tuple[str, str]:
 
 def _trailing(target: Target, statuses: Mapping[str, probe.NodeAnswer]) -> list[str]:
     """Describe the members that have not caught up. For releases before 0.5, count the unapplied entries."""
-    cluster, newest = _cluster(target), max(status.applied_index for status in statuses.values())
+    cluster, newest = reported_state(target), max(status.applied_index for status in statuses.values())
     lags = {name: Lag(entries=newest - status.applied_index) for name, status in statuses.items()}
     lags |= {one.name: one.lag for one in (cluster.members if cluster else ()) if one.is_timed and one.name in lags}
     return [f"{name} is {lag_of(lag)}" for name, lag in lags.items() if not has_caught_up(lag)]
@@ -209,7 +209,7 @@ def require_may_stop(target: Target, name: str, *, deadline_s: float) -> None:
 
 
 def _obstacle_to_stopping(target: Target, name: str) -> str:
-    cluster = _cluster(target)
+    cluster = reported_state(target)
     # All members have older versions, which send no reports. The health of the members was already checked.
     if cluster is None:
         return ""
@@ -219,7 +219,17 @@ def _obstacle_to_stopping(target: Target, name: str) -> str:
     return "" if verdict.may_stop else verdict.why
 
 
-def _cluster(target: Target) -> Cluster | None:
+def require_state(target: Target) -> Cluster:
+    """Like `reported_state`, but raises DrillError if there is no report, or a member is new."""
+    cluster = reported_state(target)
+    if cluster is None:
+        raise DrillError("no member reports its zone: `raftkv doctor` says why")
+    if added := [one.name for one in cluster.members if one.name not in target.names]:
+        raise DrillError(f"the members have changed during the drill; new: {', '.join(added)}")
+    return cluster
+
+
+def reported_state(target: Target) -> Cluster | None:
     """Return the state of the cluster from the reports of its members, or None if no member has sent a report."""
     answers, troubles = [], {}
     for member in target.members:

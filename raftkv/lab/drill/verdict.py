@@ -25,6 +25,7 @@ class Round:
     """One round of a drill: a fault and its measurements.
 
     Attributes:
+        zone: the zone that the fault hits; empty if it hits the leader.
         did: description of the injected fault.
         leader_before, leader_after: names of the leaders before the fault and after the recovery.
         terms: number by which the Raft term has increased.
@@ -48,6 +49,7 @@ class Round:
 
     fault: str
     number: int
+    zone: str = ""
     did: str = ""
     leader_before: str = ""
     leader_after: str = ""
@@ -74,6 +76,11 @@ class Round:
     @property
     def ok(self) -> bool:
         return not self.problems
+
+    @property
+    def title(self) -> str:
+        """Such as `crash`, or `crash (zone a)`."""
+        return f"{self.fault} (zone {self.zone})" if self.zone else self.fault
 
     def to_json(self) -> dict[str, Any]:
         """Return the round as a JSON object, with durations in milliseconds."""

@@ -108,13 +108,15 @@ class Progress:
 def in_one_line(found: Round) -> str:
     """Describe a completed round in one line: its outages if it has passed, otherwise its problems."""
     what = figures_in_words(found) if found.ok else "; ".join(found.problems)
-    return f"{found.fault} {found.number}: {what}"
+    return f"{found.title} {found.number}: {what}"
 
 
 def table(rounds: Sequence[Round]) -> Table:
     """Return the table with the results of all rounds."""
     shown = Table(box=None, pad_edge=False, header_style="bold")
     shown.add_column("FAULT")
+    if any(found.zone for found in rounds):
+        shown.add_column("ZONE")
     for title in ("ROUND", "NO WRITE", "NO READ", "NO EVENT", "LEASE", "LEADER KNOWN", "TERMS", "LOST"):
         shown.add_column(title, justify="right")
     for title in ("HISTORY", "HASHES", "ERRORS", "VERDICT"):
@@ -122,6 +124,7 @@ def table(rounds: Sequence[Round]) -> Table:
     for found in rounds:
         shown.add_row(
             found.fault,
+            *([Text(found.zone)] if found.zone else []),
             str(found.number),
             milliseconds(found.write_outage_s),
             milliseconds(found.read_outage_s),

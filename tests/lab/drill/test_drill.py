@@ -94,7 +94,7 @@ def test_a_drill_of_a_remote_cluster_passes(run: Run, cluster: LocalCluster, tmp
 
     assert done.returncode == 0, (done.stdout, done.stderr)
     assert done.stdout.count("passed") == 3
-    assert page.read_text().count("<svg") == 3
+    assert page.read_text().count("<figure") == 3 * 2
     everything_is_good(cluster)
 
 

@@ -37,21 +37,21 @@ async def test_the_watch_of_a_drill_resumes_after_a_compaction(node, kv):
     kv.put("old", "1")
     kv.compact(kv.put("old", "2").revision)
 
-    assert await silence_of(ResumedWatch(node.endpoints, "n1", "drill/", None)) < lasting.SILENCE_MAX_S
+    assert await silence_of(ResumedWatch(node.endpoints.values(), "drill/", None)) < lasting.SILENCE_MAX_S
 
 
 async def test_a_drill_does_not_wait_forever_for_its_watch(node, monkeypatch):
     monkeypatch.setattr(lasting, "SILENCE_MAX_S", 0.3)
     node.pause("n1")
     try:
-        assert await silence_of(ResumedWatch(node.endpoints, "n1", "drill/", None)) > 0.29
+        assert await silence_of(ResumedWatch(node.endpoints.values(), "drill/", None)) > 0.29
     finally:
         node.resume("n1")
 
 
 @pytest.mark.parametrize("is_key_gone", [False, True])
 async def test_a_drill_notices_whether_its_lease_has_survived(node, kv, is_key_gone):
-    holder = LeaseHolder(node.endpoints, "n1", "drill/", None)
+    holder = LeaseHolder(node.endpoints.values(), "drill/", None)
     await holder.start()
     if is_key_gone:
         kv.delete("drill/lease")

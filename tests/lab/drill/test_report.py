@@ -6,13 +6,11 @@ import json
 import re
 from xml.etree import ElementTree
 
-from raftkv.lab.drill.chart import picture
 from raftkv.lab.drill.options import Options
 from raftkv.lab.drill.report import as_html, as_json
 from tests.lab.drill.rounds import TARGET, good_round
 
 OPTIONS = Options(faults=("crash",), rounds=2)
-SVG = "{http://www.w3.org/2000/svg}"
 
 
 def test_the_drill_report_loads_no_external_resource() -> None:
@@ -20,7 +18,7 @@ def test_the_drill_report_loads_no_external_resource() -> None:
 
     assert not re.findall(r'(?:src|href|@import|url\()\s*=?\s*["\']?', page)
     assert "<script" not in page
-    assert set(re.findall(r"https?://[^\"' ]+", page)) == {"http://www.w3.org/2000/svg"}
+    assert "://" not in page
 
 
 def test_the_drill_report_shows_the_result_of_each_round() -> None:
@@ -29,30 +27,34 @@ def test_the_drill_report_shows_the_result_of_each_round() -> None:
     page = as_html(OPTIONS, TARGET, [good_round(), bad], 2)
 
     assert "not every round passed" in page
-    assert page.count("<svg") == 2
+    assert page.count("<figure") == 2 * 2
     assert "3 acknowledged writes are lost" in page
     assert "#7 put k=v" in page
 
 
 def test_the_drill_report_escapes_names_of_nodes_and_faults() -> None:
-    page = as_html(OPTIONS, TARGET, [good_round(did="killed <b>n1</b>", problems=["<script>"])], 2)
+    page = as_html(
+        OPTIONS, TARGET, [good_round(did="killed <b>n1</b>", zone="<script>", problems=["<script>"])], 2, ["<script>"]
+    )
 
     assert "<b>n1" not in page
     assert "<script" not in page
 
 
 def test_the_chart_of_a_drill_marks_the_fault_and_the_new_leader() -> None:
-    drawn = ElementTree.fromstring(picture(good_round()))
+    page = as_html(OPTIONS, TARGET, [good_round()], 1)
+    rates, latencies = map(ElementTree.fromstring, re.findall("<figure>.*?</figure>", page))
 
-    texts = [text.text for text in drawn.iter(f"{SVG}text")]
+    texts = [text.text for text in rates.iter("text")]
     assert "killed n1" in texts
     assert "n2 is the leader of term 3 (+20 ms)" in texts
-    assert len(list(drawn.iter(f"{SVG}polyline"))) == 2
-    assert len(list(drawn.iter(f"{SVG}circle"))) == 4
+    assert len(list(rates.iter("path"))) == 2
+    assert len(list(latencies.iter("circle"))) == 4
+    assert rates.findtext(".//rect/title") == "no write succeeded for 40 ms"
 
 
 def test_a_drill_round_without_requests_has_no_chart() -> None:
-    assert picture(good_round(bins=[])) == ""
+    assert "<figure" not in as_html(OPTIONS, TARGET, [good_round(bins=[])], 1)
     assert "No fault" in as_html(OPTIONS, TARGET, [good_round(bins=[], did="", problems=["unreachable"])], 2)
 
 

@@ -1,0 +1,75 @@
+"""Decides from the members' reports whether a drill may hit a zone, so that it never causes an outage itself."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from raftkv.diagnosis.doctor.cluster import Cluster
+from raftkv.diagnosis.doctor.quorum import may_stop
+from raftkv.diagnosis.doctor.spares import next_change
+from raftkv.diagnosis.why.explanation import listed
+from raftkv.lab.cluster.zone_layout import nodes_in
+from raftkv.lab.drill.options import DrillError
+from raftkv.zones import canonical_zone, survives_zone
+
+SETTLED_S = 2.0
+"""Time in which the leader plans a change of the voters, if one would help."""
+CATCH_UP_S = 15.0
+"""Time for a member to catch up, or to read the tie-breaker record again."""
+VOTES_MOVED_S = 90.0
+"""Time for a change of the voters, which can wait for a minute after the previous one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Obstacle:
+    """Why a zone must not be hit now, and how long it is worth waiting for that to end."""
+
+    why: str
+    patience_s: float
+
+
+def chosen_zones(cluster: Cluster, names: Sequence[str]) -> tuple[str, ...]:
+    """Return these zones in canonical form, or without names all zones. Raises LabError for an unknown one."""
+    if not cluster.zones:
+        raise DrillError("this cluster has no zones: use `raftkv serve --zone`, or `raftkv cluster up --zones a,b,c`")
+    for name in names:
+        members_in(cluster, name)
+    return tuple(dict.fromkeys(map(canonical_zone, names or cluster.zones)))
+
+
+def members_in(cluster: Cluster, zone: str) -> list[str]:
+    """Return the names of a zone's members. Raises LabError for an unknown zone."""
+    return nodes_in(zone, {one.name: one.zone for one in cluster.members})
+
+
+def obstacle_to(cluster: Cluster, zones: Sequence[str], *, voters_min: int = 0) -> Obstacle | None:
+    """Return why one of these zones must not fail now; None if the cluster would survive the loss of each."""
+    if silent := [f"{one.name} sends no report: {one.trouble}" for one in cluster.members if one.report is None]:
+        return Obstacle("; ".join(silent), CATCH_UP_S)
+    # A change could take effect between this check and the fault. The tie-breaker is also off during a change.
+    if cluster.membership.is_joint or next_change(cluster):
+        return Obstacle(next_change(cluster) or "the voters are changing", VOTES_MOVED_S)
+    if len(cluster.membership.voters) < voters_min:
+        return Obstacle(f"only {len(cluster.membership.voters)} of {voters_min} voters are back", VOTES_MOVED_S)
+    for zone in zones:
+        verdict = may_stop(cluster, *(one for one in cluster.members if one.zone in (zone, "")))
+        if not verdict.may_stop:
+            why = f"without zone {zone}, {verdict.why}{_of_missing_zones(cluster)}"
+            return Obstacle(why, SETTLED_S if verdict.is_final else CATCH_UP_S)
+    return None
+
+
+def zone_warnings(cluster: Cluster) -> list[str]:
+    """Describe each zone whose loss would stop this healthy cluster. A drill of the leader cannot find those."""
+    voting = [one.zone for one in cluster.members if one.is_voter]
+    return [
+        f"the cluster would stop if it lost zone {zone}{_of_missing_zones(cluster)}; `raftkv doctor` says what to do"
+        for zone in cluster.zones
+        if not survives_zone(zone, voting, len(voting), has_tie_breaker=bool(cluster.successors))
+    ]
+
+
+def _of_missing_zones(cluster: Cluster) -> str:
+    names = [one.name for one in cluster.members if one.is_voter and not one.zone]
+    return f" ({listed(names)}, without --zone, might be in it)" if names else ""
