@@ -307,3 +307,8 @@ def test_held_back_spares_vote_only_when_an_absent_voter_is_lost(zones):
 
 def test_a_leader_that_has_removed_itself_plans_nothing():
     assert planned(members({2, 3}, {4})) is None
+
+
+def test_a_leader_that_has_just_lost_the_other_site_begins_no_change():
+    """It could not commit the change, and the tie-breaker does not decide while one is open."""
+    assert planned(members({1, 2, 3, 4}, {5}), in_zones("aabba", 3, 4), voters=4, has_tie_breaker=True) is None

@@ -136,7 +136,6 @@ def test_a_spare_takes_the_vote_of_a_crowded_zone_only_when_it_is_steady():
     assert not leader.promoted_after(STEADY_S - 1)
     assert not leader.promoted_after_an_interruption(4, STEADY_S - 1)
     assert leader.promoted_after(2) == {4}
-    assert not leader.watch.survives_any_zone()
 
 
 @pytest.mark.parametrize(("zones", "held", "certain"), [("abcaa", [4, 5], 3), ("abcab", [], 3), ("aaaaa", [], 5)])
@@ -163,6 +162,17 @@ def test_two_sites_get_a_third_voter_only_if_the_tie_breaker_stays_away():
 
     assert not leader.promoted_after(STEADY_S - 1)
     assert leader.promoted_after(2) == {3}
+
+
+@pytest.mark.parametrize("lacks", [False, True])
+def test_a_voter_steps_back_for_two_sites_only_if_the_other_site_reads_the_tie_breaker(lacks):
+    leader = Watched(cluster(3), wanted=3, zones="aba", profiles={2: Profile(lacks_tie_breaker=lacks)})
+    leader.group[1].tie_breaker_read(TieBreakerRecord(term=1, half=frozenset()))
+
+    leader.promoted_after(1)
+
+    assert (leader.watch.planned() is None) == lacks
+    assert not leader.watch.survives_any_zone()
 
 
 @pytest.mark.parametrize("lacks", [False, True])
