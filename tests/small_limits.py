@@ -20,7 +20,7 @@ from unittest.mock import patch
 
 from raftkv.cli import main
 
-SIZES, SEGMENTS, START_CACHE = "sizes", "segments", "start-cache"
+SIZES, SEGMENTS, START_CACHE, VOTES = "sizes", "segments", "start-cache", "votes"
 CACHE_RECORDS_MIN = 500
 
 TABLE: dict[str, dict[str, dict[str, float]]] = {
@@ -65,6 +65,7 @@ TABLE: dict[str, dict[str, dict[str, float]]] = {
         "state.watch.hub": {"AT_ONCE_MAX": 2},
         "state.watch.limits:WatchLimits": {"slice_records": 8, "deliveries_per_step": 4, "events_gathered": 4},
     },
+    VOTES: {"node.membership.spares": {"SETTLE_S": 0.4}},
     SEGMENTS: {"storage:WalOptions": {"segment_bytes": 128 << 10}},
     # A child process writes the cache, so the simulator cannot use this section.
     START_CACHE: {

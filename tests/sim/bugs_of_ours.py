@@ -9,6 +9,7 @@ from raftkv.node.recovery import recover_raft
 from raftkv.raft import Membership, Raft, Save, SavedMark, SnapshotMeta
 from tests.sim.planting import Planter, bug
 from tests.sim.tier_one import member
+from tests.sim.zones import FIRST_ZONED_SEED
 
 
 @bug(0, seed=55)
@@ -32,3 +33,9 @@ def voters_that_answer_are_replaced(plant: Planter) -> None:
         return spares.Exchange(promoted=frozenset(ready[:1]), demoted=oldest) if ready else None
 
     plant(voter_watch, "next_exchange", replaced)
+
+
+@bug(0, seed=FIRST_ZONED_SEED)
+def votes_gather_in_one_zone(plant: Planter) -> None:
+    """The rule up to release 0.9: zones only choose among the spares that are ready when a voter is needed."""
+    plant(spares, "survives_any_zone", lambda *_, **__: False)

@@ -12,6 +12,7 @@ from typing import TextIO
 
 from tests.sim.known_bugs import BUGS, KnownBug, planted
 from tests.sim.tiers import EVERYTHING, SMALL, Failure, run_seed
+from tests.sim.zones import FIRST_ZONED_SEED
 
 SEEDS_MAX = 400
 NO_FIT = ("AttributeError", "TypeError", "NameError")
@@ -31,8 +32,9 @@ def hunt(known: KnownBug, *, seeds_max: int = SEEDS_MAX) -> Caught | None:
     none does.
     """
     started = time.monotonic()
+    first = FIRST_ZONED_SEED if known.seed >= FIRST_ZONED_SEED else 0  # Some bugs need zones.
     with planted(known):
-        for count, seed in enumerate([known.seed, *range(seeds_max - 1)], start=1):
+        for count, seed in enumerate([known.seed, *range(first, first + seeds_max - 1)], start=1):
             result = run_seed(known.tier, seed, schedule=SMALL if known.tier == 7 else EVERYTHING)
             if isinstance(result, Failure):
                 assert not any(kind in result.what for kind in NO_FIT), f"{known.name} fits no more: {result.where}"

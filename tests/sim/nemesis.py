@@ -143,6 +143,31 @@ class Nemesis:
         self._say("all links heal")
         self._world.cut.clear()
 
+    # Zones
+
+    def crash_zone(self) -> None:
+        """Crash all nodes of a zone, and start them again together."""
+        duration = self._world.seldom(4 * ELECTION_TIMEOUT)
+        for node in sorted(self._some_zone()):
+            if self._members[node].is_up:
+                self._members[node].crash()
+                self._world.after(duration, self._restart, self._members[node])
+
+    def cut_off_zone(self) -> None:
+        nodes = self._some_zone()
+        self.cut_off(nodes)
+        self._world.after(self._world.seldom(4 * ELECTION_TIMEOUT), self._connect_zone, nodes)
+
+    def _connect_zone(self, nodes: set[int]) -> None:
+        if self.is_active:
+            self._say(f"the links of {sorted(nodes)} heal")
+            self._world.cut -= {link for link in self._world.cut if nodes.intersection(link)}
+
+    def _some_zone(self) -> set[int]:
+        zones = self._swarm.zones
+        zone = self._world.rng.choice(sorted(set(zones.values())))
+        return {node for node in zones if zones[node] == zone}
+
     # The tie-breaker
 
     def lose_half(self) -> None:

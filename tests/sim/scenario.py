@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import random
 from abc import ABC, abstractmethod
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -17,6 +18,8 @@ from tests.sim.record import Record
 from tests.sim.schedule import Schedule
 from tests.sim.swarm import ELECTION_TIMEOUT, SAFETY_TIME, TICK, Swarm, draw, draw_settings, draw_tie_breaking
 from tests.sim.world import TooManyEvents, World
+from tests.sim.zones import FIRST_ZONED_SEED, lose_each_zone, with_zones
+from tests.small_limits import VOTES, small_limits
 
 QUORUM_TIME = 40 * ELECTION_TIMEOUT
 """Time in which a healed quorum must elect a leader and commit an entry."""
@@ -62,6 +65,8 @@ class Scenario(ABC):
             faults = self.swarm.faults + breaking.faults
             self.swarm = replace(self.swarm, voters=breaking.voters, faults=faults)
         self.settings = draw_settings(seed, self.swarm, has_tie_breaker=breaking is not None)
+        if seed >= FIRST_ZONED_SEED:
+            self.swarm, self.settings = with_zones(seed, self.swarm, has_tie_breaker=breaking is not None)
         self.world = World(self.rng, self.swarm, self.deliver, events_max=self.events_max)
         self.record = None if breaking is None else Record(self.world, breaking)
         self.nemesis: Nemesis | None = None
@@ -115,6 +120,10 @@ class Scenario(ABC):
 
     def run(self) -> Result:
         """Run all phases. Raises Violation, or any assertion of a core."""
+        with small_limits(VOTES) if self.swarm.zones else nullcontext():
+            return self._run_phases()
+
+    def _run_phases(self) -> Result:
         try:
             self.world.run_until(SAFETY_TIME)
             assert self.nemesis is not None, "nobody lives here"
@@ -122,6 +131,8 @@ class Scenario(ABC):
             self.clients_end()
             quorum_ticks = self._heal_a_quorum()
             catch_up_ticks = self._heal_everything()
+            if self.swarm.zones:
+                lose_each_zone(self)
             self._stay_quiet()
             self.judge()
         except TooManyEvents as error:
@@ -156,7 +167,7 @@ class Scenario(ABC):
         """Heal a quorum while the other nodes are dead, cut off or connected in one direction. The quorum must commit
         an entry.
         """
-        world, rng = self.world, self.world.rng
+        world = self.world
         if self.record is not None:
             self.record.is_gone = (
                 True  # Otherwise, half of the voters could take over together with a node that is lost.
@@ -172,17 +183,25 @@ class Scenario(ABC):
         if world.trace is not None:
             world.say("==", f"HEALED: {sorted(core)}; cut: {sorted(world.cut)}")
         start, before = world.now, self.checkers.last_committed
+        if self.commits_among(set(self.members)):
+            return (world.now - start) // TICK
+        raise Violation("a healed quorum commits", f"{sorted(core)}: nothing in {QUORUM_TIME // TICK} ticks, {before}")
+
+    def commits_among(self, nodes: set[int]) -> bool:
+        """Write through the leaders among these nodes, and return whether one acknowledges within `QUORUM_TIME`."""
+        world, start = self.world, self.world.now
+        members = [member for node, member in self.members.items() if node in nodes]
         calls: list[Call] = []
 
         def has_committed() -> bool:
             return any(call.is_done and isinstance(call.outcome, list) for call in calls)
 
         while world.now < start + QUORUM_TIME:
-            leaders = [m for m in self.members.values() if m.is_up and m.raft.role is RoleName.LEADER]
-            calls += [self.put(rng.choice(leaders))] if leaders else []
+            leaders = [m for m in members if m.is_up and m.raft.role is RoleName.LEADER]
+            calls += [self.put(world.rng.choice(leaders))] if leaders else []
             if world.run_until(world.now + TICK, has_committed):
-                return (world.now - start) // TICK
-        raise Violation("a healed quorum commits", f"{sorted(core)}: nothing in {QUORUM_TIME // TICK} ticks, {before}")
+                return True
+        return False
 
     def _pick_core(self) -> set[int]:
         """Choose few nodes that are a quorum in every configuration that may still take effect."""
@@ -251,7 +270,7 @@ class Scenario(ABC):
         start = world.now
         while world.now < start + CATCH_UP_TIME:
             world.run_until(world.now + TICK)
-            if self._is_level():
+            if self.is_level():
                 return (world.now - start) // TICK
         states = ", ".join(
             f"{m}: {m.raft.role.value} {m.raft.term} {m.raft.applied_index}" if m.is_up else f"{m}: down"
@@ -275,7 +294,7 @@ class Scenario(ABC):
         leaders = [member for member in self._all() if member.is_up and member.raft.role is RoleName.LEADER]
         return max(leaders, key=lambda member: member.raft.term) if leaders else None
 
-    def _is_level(self) -> bool:
+    def is_level(self) -> bool:
         leader = self._leader()
         if leader is None or leader.raft.membership.is_joint:
             return False
@@ -307,6 +326,6 @@ class Scenario(ABC):
         if leader.raft.last_index > before + 2 * len(calls):
             raise Violation("quiet after healing", f"{len(calls)} writes, {leader.raft.last_index - before} entries")
         # A client might have repeated an earlier write at the last moment.
-        self.world.run_until(self.world.now + self.settling_time, self._is_level)
-        if not all(call.is_done_for for call in calls) or not self._is_level():
+        self.world.run_until(self.world.now + self.settling_time, self.is_level)
+        if not all(call.is_done_for for call in calls) or not self.is_level():
             raise Violation("writes succeed after healing", f"in term {term} under {leader}")

@@ -7,7 +7,7 @@ Times are microseconds of virtual time.
 from __future__ import annotations
 
 import random
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from raftkv.pb.settings_pb2 import ClusterSettings
 
@@ -47,6 +47,8 @@ class Swarm:
     committed_bytes_max: int
     uncommitted_bytes_max: int
     repropose_ticks: int
+    zones: dict[int, str] = field(default_factory=dict)
+    """The zone of each node; see `tests.sim.zones`."""
 
 
 FAULTS = {

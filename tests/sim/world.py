@@ -30,6 +30,8 @@ class World:
         """Whether messages are lost, repeated or late and disks are slow. Off while the cluster has to make
         progress.
         """
+        self.moves_votes = False
+        """Whether the nodes of tier two may change the members again after the hostile phase."""
         self.cut: set[tuple[int, int]] = set()
         self.events = 0
         self.events_max = events_max

@@ -43,7 +43,8 @@ def watch_core(member: Member) -> None:
             checkers.voted(member, message)
 
     def watched_change(change: MembershipChange, data: bytes) -> None:
-        if not world.is_hostile:  # The input of a paused node does not count: the healed quorum was chosen without it.
+        # The input of a paused node does not count: the healed quorum was chosen without it.
+        if not (world.is_hostile or world.moves_votes):
             raise MembershipChangeRefused("the time for changes is over")
         member.proposed_membership = True
         propose_membership(change, data)
