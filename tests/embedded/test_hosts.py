@@ -34,11 +34,11 @@ except raftkv.MemberStartError as error:
 
 
 class Hosts:
-    """Three hosts with the same application."""
+    """Hosts with the same application."""
 
-    def __init__(self, directory: Path, applications: Applications, cluster: str = "app") -> None:
+    def __init__(self, directory: Path, applications: Applications, cluster: str = "app", count: int = 3) -> None:
         self.port = free_port()
-        self.addresses = [f"127.0.0.{number}:{self.port}" for number in (2, 3, 4)]
+        self.addresses = [f"127.0.0.{number}:{self.port}" for number in range(2, 2 + count)]
         self._directory = directory
         self._applications = applications
         self._cluster = cluster
@@ -76,6 +76,17 @@ def test_three_hosts_that_start_and_are_listed_in_any_order_are_one_cluster(thre
 
     assert [one.ask("kv.get('mode').text") for one in running] == ["blue"] * 3
     assert running[0].ask("len(kv.members())") == "3"
+
+
+def test_six_hosts_with_three_voters_start_and_restart(tmp_path, applications):
+    six = Hosts(tmp_path, applications, count=6)
+    running = [six.start(number, "--voters=3") for number in range(6)]
+    assert [one.line() for one in running] == ["ready"] * 6
+    assert running[0].ask("sum(not one.is_learner for one in kv.members())") == "3"
+
+    for number in (0, 5):
+        running[number].end()
+        assert six.start(number, "--voters=3").line() == "ready"
 
 
 def test_a_cluster_continues_when_all_hosts_were_killed(three: Hosts) -> None:

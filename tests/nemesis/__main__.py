@@ -4,6 +4,7 @@
     make nemesis ROUNDS=120 ARGS="--scenario members"    one fault a round, of one scenario
     make nemesis ROUNDS=120 ARGS="--scenario all"        so many rounds of each of the thirteen scenarios
     make nemesis ROUNDS=100 ARGS="--nodes 2"             two nodes with a tie-breaker; 4 is possible, too
+    make nemesis ARGS="--zones aabbcc --voters 3"        six nodes, whose zones fail as a whole
 
 Clusters and the files of failed rounds are below ``.raftkv/nemesis/``, on the disk of the checkout: a tmpfs would hide
 the effects of a real disk. A round without enough traffic before its first fault does not count. A new cluster is
@@ -28,12 +29,14 @@ from pathlib import Path
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.local import TIE_BREAKER
 from raftkv.lab.linearizability.history import Operation, dump
-from tests.nemesis.faults import FAULTS, SCENARIOS
+from tests.nemesis.faults import FAULTS, SCENARIOS, ZONE_FAULTS
 from tests.nemesis.rounds import Round, play
+from tests.nemesis.zones import zoned_options
 from tests.support import wait_for
 
 HOME = Path(".raftkv/nemesis")
 ROUNDS_PER_CLUSTER = 10
+FAULTS_WITH_ZONES = [*ZONE_FAULTS, "kill-one", "kill-and-start", "stop-leader"]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,6 +45,7 @@ class Plan:
 
     Attributes:
         nodes: number of nodes. An even number has a tie-breaker.
+        zones, voters: the zone of each node as a letter, in place of `nodes`, and the number of voters among them.
         scenarios: name to faults; if empty, each round draws one to three faults from `faults`, or from all.
     """
 
@@ -49,6 +53,8 @@ class Plan:
     first: int
     rounds: int
     nodes: int
+    zones: str
+    voters: int
     scenarios: dict[str, list[str]]
     faults: list[str] | None
 
@@ -61,6 +67,8 @@ class Plan:
         if self.scenarios:
             chosen = f" --scenario {self.scenario(number)}"
         size = "" if self.nodes == 3 else f" --nodes {self.nodes}"
+        if self.zones:
+            size = f" --zones {self.zones} --voters {self.voters}"
         return f".venv/bin/python -m tests.nemesis --seed {self.seed} --first {number} --rounds 1{size}{chosen}"
 
 
@@ -72,7 +80,7 @@ def main() -> int:
     rounds: list[Round] = []
     number, last = plan.first, plan.first + plan.rounds
     while number < last:
-        with new_cluster(plan.seed, number, nodes=plan.nodes) as cluster:
+        with new_cluster(plan, number) as cluster:
             carried: list[Operation] = []
             while number < last:
                 result = play_one(cluster, plan, number, carried)
@@ -112,6 +120,10 @@ def parse_arguments() -> Plan:
     parser.add_argument("--seed", default="1", help="of everything that is drawn")
     parser.add_argument("--first", type=int, default=1, help="number of the first round")
     parser.add_argument("--nodes", type=int, choices=(2, 3, 4), default=3, help="2 and 4 nodes have a tie-breaker")
+    parser.add_argument(
+        "--zones", default="", help="a letter for each node, such as aabbcc; two zones have a tie-breaker"
+    )
+    parser.add_argument("--voters", type=int, default=3, help="among the nodes of --zones")
     parser.add_argument("--faults", type=lambda text: text.split(","), help=f"draw from: {', '.join(FAULTS)}")
     parser.add_argument("--scenario", default="", help=f"'all', or some of: {', '.join(SCENARIOS)}")
     options = parser.parse_args()
@@ -119,30 +131,35 @@ def parse_arguments() -> Plan:
     for name in names:
         if name not in SCENARIOS:
             parser.error(f"no scenario {name!r}; there are {', '.join(SCENARIOS)}")
+    known = FAULTS | ZONE_FAULTS if options.zones else FAULTS
     for name in options.faults or ():
-        if name not in FAULTS:
-            parser.error(f"no fault {name!r}; there are {', '.join(FAULTS)}")
+        if name not in known:
+            parser.error(f"no fault {name!r}; there are {', '.join(known)}")
     return Plan(
         seed=options.seed,
         first=options.first,
         rounds=options.rounds * max(1, len(names)),
         nodes=options.nodes,
+        zones=options.zones,
+        voters=options.voters,
         scenarios={name: SCENARIOS[name] for name in names},
-        faults=options.faults,
+        faults=options.faults or (FAULTS_WITH_ZONES if options.zones else None),
     )
 
 
 @contextmanager
-def new_cluster(seed: str, number: int, *, nodes: int) -> Iterator[LocalCluster]:
+def new_cluster(plan: Plan, number: int) -> Iterator[LocalCluster]:
     """Nodes with a proxy. About every other cluster keeps so short a log that a node that was away needs a
     snapshot.
     """
-    rng = random.Random(f"{seed}/{number // ROUNDS_PER_CLUSTER}/cluster")
+    rng = random.Random(f"{plan.seed}/{number // ROUNDS_PER_CLUSTER}/cluster")
     flags = ["--snapshot-count", "100"] if rng.random() < 0.5 else []
-    tie_breaker = None if nodes % 2 else ""
-    with LocalCluster.temporary(nodes=nodes, tie_breaker=tie_breaker, parent=HOME, flags=flags) as cluster:
+    options = {"nodes": plan.nodes, "tie_breaker": None if plan.nodes % 2 else "", "flags": flags}
+    if plan.zones:
+        options = zoned_options(plan.zones, voters=plan.voters, flags=flags)
+    with LocalCluster.temporary(parent=HOME, **options) as cluster:
         cluster.up()
-        if tie_breaker is not None:
+        if options["tie_breaker"] is not None:
             wait_for(lambda: any((cluster.directory / TIE_BREAKER).iterdir()), "record of the tie-breaker")
         yield cluster
 

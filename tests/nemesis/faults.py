@@ -56,7 +56,7 @@ class Nemesis:
 
     def do(self, fault: str) -> str:
         """Raises LabError."""
-        return FAULTS[fault](self)
+        return (FAULTS | ZONE_FAULTS)[fault](self)
 
     def restore(self) -> None:
         """Repair everything, and replace removed members."""
@@ -194,6 +194,29 @@ class Nemesis:
             self.cluster.heal()
         return f"cut off {name} six times for a moment"
 
+    # Zones
+
+    def kill_zone(self) -> str:
+        return self._kill(self._some_zone())
+
+    def pause_zone(self) -> str:
+        return self._pause(self._some_zone())
+
+    def cut_off_zone(self) -> str:
+        names = self._some_zone()
+        self.cluster.partition([names])
+        return f"cut off {', '.join(names)}"
+
+    def long_zone_outage(self) -> str:
+        """Kill a zone for long enough that spares of the others take its votes."""
+        said = self.kill_zone()
+        threading.Event().wait(2 * OUTAGE_S)
+        return f"{said} for {2 * OUTAGE_S:g} s"
+
+    def _some_zone(self) -> list[str]:
+        name = self._leader() if self.rng.random() < 0.5 else self._some(1)[0]
+        return self.cluster.in_zone(self.cluster.zones[name])
+
     # Disks
 
     def slow_disk(self) -> str:
@@ -324,6 +347,14 @@ FAULTS: dict[str, Callable[[Nemesis], str]] = {
     "remove-one": Nemesis.remove_one,
     "move-leader": Nemesis.move_leader,
 }
+
+ZONE_FAULTS: dict[str, Callable[[Nemesis], str]] = {
+    "kill-zone": Nemesis.kill_zone,
+    "pause-zone": Nemesis.pause_zone,
+    "cut-off-zone": Nemesis.cut_off_zone,
+    "long-zone-outage": Nemesis.long_zone_outage,
+}
+"""Only for clusters with zones."""
 
 SCENARIOS: dict[str, list[str]] = {
     "kill": ["kill-one", "kill-leader", "kill-and-start"],

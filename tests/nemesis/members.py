@@ -100,7 +100,7 @@ class Slots:
             self._cluster.start([name])
         elif self._cluster.pid(name) is None:
             self._cluster.start([name])
-        if member.is_learner:
+        if member.is_learner and not self._cluster.state.flag("--voters"):
             return self._promote(name)
         return bool(member.name)
 

@@ -7,7 +7,8 @@ every node accepts a write at the end. Then these checks follow:
 - every acknowledged put is in the store's history at its revision, unless that was compacted;
 - all nodes have the same hash at the same revision;
 - no TTL has ended early or late (`tests.lifetimes`);
-- no node has exited by itself.
+- no node has exited by itself;
+- each zone can fail, if the members allow that.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from raftkv.lab.linearizability.history import HistoryError, Operation
 from tests.nemesis.clients import Clients
 from tests.nemesis.faults import Nemesis, Step, draw_plan
 from tests.nemesis.ttls import watched_ttls
+from tests.nemesis.zones import lose_each_zone
 from tests.support import wait_for
 
 SUCCESSES_BEFORE, BEFORE_S = 100, 5.0
@@ -105,6 +107,7 @@ def play(
             _judge(cluster, clients, result, carried)
             if lifetimes.early or lifetimes.late:
                 raise Failed(f"TTLs ended early: {lifetimes.early[:3]}; late: {lifetimes.late[:3]}")
+            lose_each_zone(cluster)
         except (
             Failed,
             LabError,

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import closing, suppress
+from http.client import HTTPConnection
 from typing import Any, Final
 
 from google.protobuf.message import Message
@@ -51,6 +52,12 @@ def identities(cluster: LocalCluster) -> dict[str, tuple[int, int]]:
 def voters(cluster: LocalCluster) -> set[str]:
     with connect(cluster) as kv:
         return {member.name for member in kv.members() if not member.is_learner}
+
+
+def is_ready(cluster: LocalCluster, name: str) -> bool:
+    with closing(HTTPConnection(cluster.endpoint(name), timeout=DEADLINE_S)) as connection:
+        connection.request("GET", "/readyz")
+        return connection.getresponse().status == 200
 
 
 def cluster_versions(endpoints: Iterable[str]) -> set[int]:

@@ -161,3 +161,18 @@ def test_the_first_node_finds_the_others_again_after_it_has_lost_its_data(server
             assert again.get("k").text == "v"
         wait_for(lambda: [member.is_learner for member in kv.members()] == [False] * 3)
         assert urls.id not in {member.id for member in kv.members()}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("voters", [1, 2])
+def test_nodes_that_start_together_with_the_first_one_respect_its_number_of_voters(servers, voters):
+    (port,) = servers.ports(1)
+    url = f"http://127.0.0.1:{port}"
+    joining = [start(servers, name, "--join", url) for name in ("n2", "n3")]
+
+    start(servers, "n1", "--voters", str(voters), "--listen-client-urls", url).ready()
+
+    for node in joining:
+        node.wait_for("the cluster decides whether this member votes")
+    with raftkv.connect(url) as kv:
+        wait_for(lambda: sum(not member.is_learner for member in kv.members()) == voters, timeout_s=30)
