@@ -13,7 +13,7 @@ from typing import ClassVar, Protocol
 from raftkv.errors import RequestError, Unimplemented
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.access import CALL_TIMEOUT_S, call, call_all, connections, reason
-from raftkv.lab.drill.options import FAULTS, ZONE_FAULTS, DrillError
+from raftkv.lab.drill.options import FAULTS, DrillError
 from raftkv.lab.drill.target import Target
 from raftkv.lab.errors import LabError
 from raftkv.pb import drill_pb2, paths, rpc_pb2
@@ -150,9 +150,9 @@ class RemoteBreaker:
         return f"{leader}: {FAULTS[fault]}"
 
     def make_in_zone(self, fault: str, names: Sequence[str]) -> str:
-        description = f"{', '.join(names)}: {ZONE_FAULTS[fault]}"
+        verb = {"crash": "killed", "hang": "paused", "partition": "cut off"}[fault]
         self._services.make(names, *self._SERVICE[fault])
-        return description
+        return f"{verb} {', '.join(names)}"
 
     def restore(self) -> None:
         self._services.heal()

@@ -236,6 +236,7 @@ class Drill:
             await self._warm_up(canary)
             await holder.start()
             fault_at = await self._break_and_heal(found, canary, tracker, watch)
+            stopped_at = time.monotonic()
             self._say(found, "waiting for the watch and the lease")
             found.watch_silence_s = await watch.silence_s()
             found.has_lease_survived = await holder.has_survived(fault_at)
@@ -244,7 +245,7 @@ class Drill:
             found.lost = await canary.lost_writes()
             verdict = await in_thread(lambda: check(canary.operations, limits=CHECK_LIMITS))
             found.linearizable, found.explanation = verdict.judgement.value, verdict.explanation
-            self._measure(found, canary, fault_at)
+            self._measure(found, canary, fault_at, stopped_at)
             found.hashes = hashes_in_words(await in_thread(self._hashes))
             found.problems += judge(found, max_outage_s=self._options.max_outage_s)
         except RequestError as error:
@@ -332,10 +333,10 @@ class Drill:
             await asyncio.sleep(period_s)
             self._observer.rates(*((canary.succeeded[op] - before[op]) / period_s for op in ("get", "put")))
 
-    def _measure(self, found: Round, canary: Canary, fault_at: float) -> None:
-        operations = canary.operations
-        returns = [operation.returned for operation in operations if not operation.unknown]
-        start, end = min(operation.call for operation in operations), max(returns)
+    def _measure(self, found: Round, canary: Canary, fault_at: float, end: float) -> None:
+        """Measure until `end`, when the clients stopped. The pause before their final reads is no outage."""
+        operations = [operation for operation in canary.operations if operation.call < end]
+        start = min(operation.call for operation in operations)
         found.operations, found.unknown = len(operations), sum(operation.unknown for operation in operations)
         found.errors = dict(canary.errors)
         writes, reads = (measuring.outage(operations, op, since=fault_at, until=end) for op in ("put", "get"))

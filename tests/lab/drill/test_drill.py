@@ -6,6 +6,7 @@ import asyncio
 import json
 import signal
 import subprocess
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,7 @@ import raftkv
 from raftkv.lab.cluster import LocalCluster, probe
 from raftkv.lab.drill.demo import Reviver
 from raftkv.lab.drill.faults import move_leader
+from raftkv.lab.drill.lasting import LeaseHolder
 from raftkv.lab.drill.lock import KEY
 from raftkv.lab.drill.options import DrillError, Options
 from raftkv.lab.drill.run import Drill
@@ -155,6 +157,33 @@ async def test_a_drill_breaks_the_leader_at_the_time_of_the_fault(cluster: Local
     # On a busy host, leadership can move once more by itself.
     assert mover.victim == mover.moved_to or mover.broken_in_term > mover.moved_in_term
     await asyncio.to_thread(everything_is_good, cluster)
+
+
+class Bystander:
+    """An observer that notes when each phase begins, and a breaker that breaks nothing."""
+
+    def __init__(self) -> None:
+        self.began_at: dict[str, float] = {}
+
+    def phase(self, text: str) -> None:
+        self.began_at[text.rpartition(": ")[2].split()[0]] = time.monotonic()
+
+    def make(self, *_: object) -> str:
+        return "nothing"
+
+    rates = finished = obstacle = restore = lambda *_: None
+
+
+async def test_the_wait_for_the_lease_after_the_clients_have_stopped_is_no_outage(cluster, monkeypatch) -> None:
+    monkeypatch.setattr(LeaseHolder, "has_survived", lambda *_: asyncio.sleep(1, True))
+    bystander = Bystander()
+    drill = Drill(Options(faults=("crash",)), discover(list(cluster.endpoints.values())), bystander, bystander)
+
+    await drill.run()
+
+    (found,) = drill.rounds
+    stopped_s = bystander.began_at["waiting"] - bystander.began_at["breaking"]
+    assert max(found.write_gap[1], found.read_gap[1], found.bins[-1].at_s) <= stopped_s
 
 
 def test_an_outage_beyond_the_limit_fails_the_drill(run: Run, cluster: LocalCluster) -> None:
