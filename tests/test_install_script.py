@@ -67,6 +67,13 @@ def test_all_dependencies_of_a_node_are_installed_in_their_locked_versions(host)
     assert {re.match(r"[\w-]+", one)[0].lower() for one in needed} <= {one.split("==")[0] for one in constraints}
 
 
+@pytest.mark.parametrize(("zone", "settings"), [("R&D | hall 2", ["RAFTKV_ZONE=R&D | hall 2"]), ("", [])])
+def test_a_member_is_installed_with_its_zone_if_it_has_one(host, zone, settings):
+    host.install("member", "n1", "n1=https://n1:2380", zone)
+
+    assert re.findall("RAFTKV_ZONE.*", (host.root / "etc/raftkv/raftkv.env").read_text()) == settings
+
+
 def test_a_running_member_keeps_its_files_through_any_number_of_upgrades(host):
     first = host.install()
     with subprocess.Popen([host.command, "serve"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as member:

@@ -9,7 +9,7 @@ umask 022
 cd "$(dirname "$0")"
 
 case "$# ${1-}" in
-"3 member")
+"3 member" | "4 member")
   service=raftkv
   drop_ins="tls.conf hardened.conf"
   edits="s|http://|https://|g; s|^\(RAFTKV_NAME=\).*|\1$2|; s|^\(RAFTKV_INITIAL_CLUSTER=\).*|\1$3|"
@@ -20,7 +20,7 @@ case "$# ${1-}" in
   edits="s|^\(RAFTKV_ENDPOINTS=\).*|\1$2|"
   ;;
 *)
-  echo "usage: $0 member NAME NAME=https://HOST:2380,..." >&2
+  echo "usage: $0 member NAME NAME=https://HOST:2380,... [ZONE]" >&2
   echo "       $0 backup https://HOST:2379,..." >&2
   exit 2
   ;;
@@ -61,6 +61,7 @@ id raftkv >/dev/null 2>&1 || useradd --system --user-group --no-create-home --sh
 # Only root can read settings and keys. systemd passes them to the service.
 settings=/etc/raftkv/$service.env
 text=$(sed "$edits" $service.env)
+[ -z "${4-}" ] || text=$(printf '%s\n\n# The data centre or rack of this host.\nRAFTKV_ZONE=%s' "$text" "$4")
 umask 077
 mkdir -p /etc/raftkv/certs
 [ -e $settings ] || printf '%s\n' "$text" >$settings
