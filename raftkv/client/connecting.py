@@ -69,8 +69,9 @@ def connect(
             credentials. Pass one channel, or one per member as a list or as a dict by name. The names take the place of
             endpoints; those of a list are "channel 1", "channel 2" and so on. The caller closes the channels, after the
             client. Such a client works only in the process that created it.
-        prefer_leader: after some dozen writes, move to the leader of a raftkv cluster, if it is among the endpoints and
-            no farther away. With False, the client keeps each endpoint until it fails, in the order of the list.
+        prefer_leader: leave a distant member of a raftkv cluster for a much nearer endpoint, and after some dozen writes,
+            move to the leader if it is no farther away. With False, the client keeps each endpoint until it fails, in
+            the order of the list.
         namespace: a prefix that ends with a slash, such as "shop/". The client puts it before every key, also those of
             locks, queues and schedules, and returns keys without it. No environment variable sets it.
 

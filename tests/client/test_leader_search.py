@@ -12,6 +12,7 @@ import raftkv
 import raftkv.testing
 from raftkv.client.transport import engine, leader_search
 from raftkv.lab.cluster.ports import port_of
+from tests.client.bad_network import network_to
 from tests.rigs import delay
 from tests.support import WAIT_S, free_port, wait_for
 
@@ -101,6 +102,24 @@ def test_a_client_does_not_move_to_a_distant_leader(endpoints, caplog, monkeypat
         wait_for(lambda: kv.put("k", "v") and len(verdicts) > 1, "two searches")
 
     assert not moves(caplog)
+
+
+@pytest.mark.long
+def test_a_search_without_a_result_does_not_delay_the_search_after_a_failover(endpoints, caplog, monkeypatch):
+    verdicts = []
+
+    async def only_the_second_time(*_):
+        verdicts.append(bool(verdicts))
+        return verdicts[-1]
+
+    monkeypatch.setattr(leader_search, "_is_as_near", only_the_second_time)
+    monkeypatch.setattr(leader_search, "PAUSE_S", leader_search.PAUSE_MAX_S)
+    with network_to(endpoints[:1]) as first, raftkv.connect(first.endpoints + endpoints[1:], **PATIENT) as kv:
+        wait_for(lambda: kv.put("k", "v") and verdicts, "the first search")
+        first.break_connections()
+        wait_for(lambda: kv.put("k", "v") and moves(caplog), "the client moves")
+
+    assert moves(caplog) == endpoints[2:]
 
 
 @pytest.mark.parametrize("prefers", [False, True])

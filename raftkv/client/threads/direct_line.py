@@ -78,7 +78,8 @@ class DirectLine:
         try:
             if self._user.setdefault(None, operation) is not operation:
                 return None
-            is_ready = not connection.retired and self._prepare(operation, connection)
+            # A move holds the connection, waits until the line is not busy, retires the connection, and ends the hold.
+            is_ready = not (connection.is_held or connection.retired) and self._prepare(operation, connection)
             response = self._perform(operation, connection, hand_over) if is_ready else None
             self._end_turn(operation, connection)  # Not in `finally`, where an interrupt would keep the turn forever.
         except BaseException:

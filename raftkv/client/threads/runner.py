@@ -436,7 +436,8 @@ class Runner:
 
     async def _serve(self, loop: ClientLoop, beginning: LoopStart) -> None:
         stop = asyncio.Event()
-        engine = Engine(self._access, self._limits)
+        line = self._line
+        engine = Engine(self._access, self._limits, lambda: line.is_busy)
         beginning.tell(loop, engine, stop)
         await stop.wait()
         if not beginning.is_given_up:

@@ -32,6 +32,7 @@ from raftkv.net.grpc_status import (
 from raftkv.net.http2 import Connection, ErrorCode, Http2Error, Limits, NotHttp2, Stream, StreamError
 from raftkv.net.http2.hpack import Fields
 from raftkv.net.lookup import is_ip_address
+from raftkv.net.tcp_info import tcp_info
 
 LIMITS: Final = Limits()
 MESSAGE_BYTES_MAX: Final = 2**32
@@ -237,6 +238,10 @@ class Channel(asyncio.Protocol):
     @property
     def is_open(self) -> bool:
         return self._is_open and not self._carrier.is_going_away
+
+    @property
+    def round_trip_s(self) -> float:
+        return tcp_info(self._transport.get_extra_info("socket")).round_trip_s if self._is_open else 0.0
 
     @property
     def is_gone(self) -> bool:

@@ -57,6 +57,7 @@ class Connection:
         batches_in_flight: number of batches without an answer.
         unary_calls_in_flight: number of calls without a response.
         write_count: number of answered batches with writes since the last search for the leader.
+        is_held: whether new calls must wait, because the client is about to move to another connection.
         retired: whether the connection accepts no new calls and is closed after the last response.
     """
 
@@ -73,6 +74,7 @@ class Connection:
         self.batches_in_flight = 0
         self.unary_calls_in_flight = 0
         self.write_count = 0
+        self.is_held = False
         self.retired = False
         self._is_closed = False
         self.access = access
@@ -135,6 +137,11 @@ class Connection:
     def answered_at(self) -> float:
         """`time.monotonic()` at which data last arrived. Partial responses count, since large ones take long."""
         return max((channel.answered_at for channel in self._channels), default=0.0)
+
+    @property
+    def round_trip_s(self) -> float:
+        """See `GrpcChannel.round_trip_s`."""
+        return self._channels[0].round_trip_s if self._channels else 0.0
 
     async def connect(self) -> bool:
         """Connect. Returns False if the server refused the connection. The caller must limit the time to connect."""

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -27,9 +27,11 @@ from raftkv.client.cancelling import is_cancelled
 from raftkv.client.limits import Limits
 from raftkv.client.operation import MEMBERS, OPEN_SESSION, Operation, batch_request
 from raftkv.client.transport.access import Access
+from raftkv.client.transport.candidates import LINEARIZABLE
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.interface import NO_SIGN_OF_LIFE
 from raftkv.client.transport.leader_search import LeaderSearch
+from raftkv.client.transport.near_search import NearSearch
 from raftkv.client.transport.operation_queue import NEVER, InFlightCall, OperationQueue
 from raftkv.client.transport.outcomes import CallFailed, Failure, failure_in_answer, is_unserved, too_late
 from raftkv.client.transport.pool import Pool, ask_one
@@ -49,7 +51,7 @@ from raftkv.errors import (
     Unreachable,
     Unserved,
 )
-from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb import store_pb2
 from raftkv.version import COMPOUND_COMMANDS
 
 T = TypeVar("T")
@@ -64,8 +66,9 @@ _FIRST_S: Final = 1.0
 LAST_S: Final = 0.5
 """Maximum time for which `close` waits for the responses to the final operations."""
 MOVE_S: Final = 0.25
-"""Maximum time for which new operations wait for a move to the leader. After it, the client stays."""
-_LINEARIZABLE: Final = rpc_pb2.MemberListRequest(linearizable=True).SerializeToString()
+"""Maximum time for which new operations wait for a move. After it, the client stays."""
+MOVE_ROUND_TRIPS: Final = 4
+"""Further time for a move from a distant member, whose last calls take that long."""
 _SESSION_OPEN_S: Final = 5.0
 """Time limit of an attempt to open a session. If an attempt fails, the client makes another attempt."""
 
@@ -73,14 +76,17 @@ _SESSION_OPEN_S: Final = 5.0
 class Engine:
     """Sends the operations of one client. An engine belongs to the event loop on which it was created."""
 
-    def __init__(self, access: Access, limits: Limits) -> None:
+    def __init__(self, access: Access, limits: Limits, is_line_busy: Callable[[], bool] = lambda: False) -> None:
+        """`is_line_busy` returns whether a thread is making a call on the direct line."""
+        self._is_line_busy = is_line_busy
         self._limits = limits
         self._loop = asyncio.get_running_loop()
         self._pool = Pool(access, limits)
         self._pool.on_change, self._pool.on_replaced = self._flush_soon, self._leave
-        self._search = LeaderSearch(self._pool, is_wanted=access.prefer_leader)
+        self._search = LeaderSearch(self._pool)
+        self._near_search = NearSearch(self._pool)
         self._moving: asyncio.Timeout | None = None
-        """The time limit of a move to the leader, during which nothing is sent."""
+        """The time limit of a move to another member, during which nothing is sent."""
         self._queue = OperationQueue(operations_max=limits.queue_operations_max, bytes_max=limits.queue_bytes_max)
         self._watch_pool: WatchPool | None = None
         self._session: Session | None = None
@@ -133,8 +139,8 @@ class Engine:
         current = self._pool.current
         if current is None or self._in_flight or self._queue or self._closed:
             return None
-        if self._moving or self._search.is_due(current):  # `_flush` begins the search.
-            return None
+        if self._moving or self._search.is_due(current) or self._near_search.is_due(current):
+            return None  # `_flush` begins the search.
         return current if current.batches and current.is_ready and current.token is not None else None
 
     # For callers.
@@ -306,9 +312,8 @@ class Engine:
                 if not self._can_drain(connection, head):
                     waiting.append(queue.pop())
                     continue
-            elif self._search.is_due(connection):
-                self._search.begin(connection)
-                self.spawn(self._search.run(connection, self._move))
+            else:
+                self._search_if_due(connection)
             if connection.batches is False and ((head.in_doubt and not head.kind.is_idempotent) or not head.kind.path):
                 queue.pop().fail(
                     Unavailable(f"{connection.address} does not support sessions", outcome=head.outcome_unsent)
@@ -344,19 +349,33 @@ class Engine:
         is_repeatable = operation.is_repeatable or self._session_for(connection) is not None
         return is_repeatable and connection.has_stream_for(operation)
 
-    async def _move(self, current: Connection, leader: Connection) -> None:
+    def _search_if_due(self, current: Connection) -> None:
+        if self._near_search.begins(current):
+            self.spawn(self._near_search.run(current, partial(self._move, is_leader=False)))
+        if self._search.is_due(current):
+            self._search.begin(current)
+            self.spawn(self._search.run(current, partial(self._move, is_leader=True)))
+
+    async def _move(self, current: Connection, better: Connection, distance_s: float = 0.0, *, is_leader: bool) -> None:
         """Change the connection between calls, so that none overtakes an earlier one, or is repeated."""
+        if self._moving or self._pool.current is not current:
+            return
+        limit_s = MOVE_S + MOVE_ROUND_TRIPS * distance_s
+        current.is_held = True
         try:
-            async with asyncio.timeout(MOVE_S) as self._moving:
+            async with asyncio.timeout(limit_s) as self._moving:
                 for operation in self._queue:
                     _hurry(self._moving, operation)
-                while current.batches_in_flight or current.unary_calls_in_flight:  # noqa: ASYNC110 - rare
+                while current.batches_in_flight or current.unary_calls_in_flight or self._is_line_busy():  # noqa: ASYNC110 - rare
                     await asyncio.sleep(_TIMER_GRAIN_S)
-                # The leader might apply entries later than a follower, and serializable reads should not go back.
-                await leader.call_unary(MEMBERS, _LINEARIZABLE, MOVE_S)
+                # The new member might apply entries later than the old one, and serializable reads must not go back.
+                await better.call_unary(MEMBERS, LINEARIZABLE, limit_s)
             if self._pool.current is current:
-                self._pool.move_to(leader)
+                self._pool.move_to(better, is_leader=is_leader)
+                if self._has_leases:
+                    self.expect_renewals()
         finally:
+            current.is_held = False
             self._moving = None
             self._flush_soon()
 

@@ -92,6 +92,10 @@ class GrpcioChannel:
         self._channel = channel
 
     @property
+    def round_trip_s(self) -> float:
+        return 0.0  # grpcio hides its sockets.
+
+    @property
     def is_gone(self) -> bool:
         return not self.is_open and not self.calls
 

@@ -13,7 +13,7 @@ from raftkv.pb import paths
 Metadata = Sequence[tuple[str, str]]
 
 HEALTH_CHECK: Final = "/grpc.health.v1.Health/Check"
-NO_SIGN_OF_LIFE: Final = frozenset({paths.LEASE_KEEP_ALIVE})
+NO_SIGN_OF_LIFE: Final = frozenset({paths.LEASE_KEEP_ALIVE, HEALTH_CHECK})
 """Responses to these RPCs do not end a silence, because a member whose disk hangs still sends them."""
 
 
@@ -58,6 +58,10 @@ class GrpcChannel(Protocol):
     @property
     def is_open(self) -> bool:
         """Whether the server accepts new calls."""
+
+    @property
+    def round_trip_s(self) -> float:
+        """The shortest round trip that the kernel has measured; 0: unknown."""
 
     @property
     def is_gone(self) -> bool:

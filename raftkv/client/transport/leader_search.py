@@ -11,7 +11,6 @@ its writes' latency on long links, but makes gets ten times slower if the follow
 
 from __future__ import annotations
 
-import asyncio
 import math
 import time
 from collections.abc import Awaitable, Callable
@@ -19,6 +18,7 @@ from contextlib import suppress
 from typing import Final
 
 from raftkv.client.operation import STATUS
+from raftkv.client.transport.candidates import STEP_S, open_batches, status_of, time_of, trying
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.outcomes import CallFailed
 from raftkv.client.transport.pool import Pool
@@ -30,8 +30,6 @@ PAUSE_MAX_S: Final = 300.0
 """The pause doubles with each search among the other endpoints, and halves whenever the client is still at the leader.
 A leader that is distant, unreliable or often replaced is therefore tried less and less often.
 """
-STEP_S: Final = 1.0
-"""Time limit for each connection and request."""
 BUSY_S: Final = 0.05
 """If the current member's status takes longer, the search is put off. Under such load, it would measure queues instead of
 distances, and the searches of many clients would add to them.
@@ -45,22 +43,27 @@ NEAR_S: Final = 0.0005
 class LeaderSearch:
     """The searches of one client."""
 
-    def __init__(self, pool: Pool, *, is_wanted: bool) -> None:
+    def __init__(self, pool: Pool) -> None:
         self._pool = pool
         self._pause_s = PAUSE_S
-        self._next_at = 0.0 if is_wanted and len(pool.addresses) > 1 else math.inf
+        self._next_at = 0.0 if pool.may_move else math.inf
+        self._kept: Connection | None = None
+        """The connection for which the last search found no leader as near. That says nothing about the next one."""
 
     def is_due(self, current: Connection) -> bool:
         """Can be called on any thread."""
-        return current.write_count >= WRITES_BEFORE and time.monotonic() >= self._next_at
+        if current.write_count < WRITES_BEFORE:
+            return False
+        return time.monotonic() >= self._next_at or self._kept not in (None, current)
 
     def begin(self, current: Connection) -> None:
         """Allow no further search until `run` has ended."""
-        current.write_count, self._next_at = 0, math.inf
+        if self._kept not in (None, current):
+            self._pause_s = PAUSE_S
+        current.write_count, self._next_at, self._kept = 0, math.inf, None
 
     async def run(self, current: Connection, move: Callable[[Connection, Connection], Awaitable[None]]) -> None:
         """Call `move` with the current connection and one to the leader, if that is another endpoint and as near."""
-        others: list[Connection] = []
         try:
             with suppress(CallFailed, TimeoutError):
                 began = time.monotonic()
@@ -71,38 +74,28 @@ class LeaderSearch:
                     self._pause_s = max(self._pause_s / 2, PAUSE_S)
                     return
                 self._pause_s = min(2 * self._pause_s, PAUSE_MAX_S)
-                for address in self._pool.addresses:
-                    if address == current.address:
-                        continue
-                    others.append(other := self._pool.open(address))
-                    if await _leads(other, status.header.cluster_id) and await _is_as_near(other, current):
-                        await move(current, other)
-                        return
+                with trying(self._pool, current) as others:
+                    for other in others:
+                        if await _leads(other, status.header.cluster_id) and await _is_as_near(other, current):
+                            await move(current, other)
+                            return
+                self._kept = current
         finally:
             self._next_at = time.monotonic() + self._pause_s
-            for other in others:
-                if other is not self._pool.current:
-                    self._pool.retire(other)
 
 
 async def _leads(connection: Connection, cluster_id: int) -> bool:
-    """Connect, and return whether the server is the cluster's leader and accepts batches, which a proxy might not."""
-    with suppress(CallFailed, TimeoutError):
-        async with asyncio.timeout(STEP_S):
-            is_connected = await connection.connect()
-        if is_connected:
-            status = await connection.call_unary(STATUS, b"", STEP_S)
-            if (status.header.cluster_id, status.header.member_id) == (cluster_id, status.leader):
-                response = await connection.call_batch(b"", STEP_S)
-                connection.batches, connection.cluster_version = True, response.cluster_version
-                return True
+    """Connect, and return whether the server is the cluster's leader and accepts batches."""
+    status = await status_of(connection, cluster_id)
+    if status is not None and status.leader == status.header.member_id:
+        with suppress(CallFailed):
+            await open_batches(connection)
+            return True
     return False
 
 
 async def _is_as_near(leader: Connection, current: Connection) -> bool:
     fastest_s = {leader: math.inf, current: math.inf}
     for connection in [leader, current] * SAMPLES:
-        began = time.monotonic()
-        await connection.call_unary(STATUS, b"", STEP_S)
-        fastest_s[connection] = min(fastest_s[connection], time.monotonic() - began)
+        fastest_s[connection] = min(fastest_s[connection], await time_of(connection, STATUS))
     return fastest_s[leader] <= NEAR_RATIO * fastest_s[current] + NEAR_S

@@ -27,6 +27,10 @@ class NamespacedChannel:
         return self._channel.is_open
 
     @property
+    def round_trip_s(self) -> float:
+        return self._channel.round_trip_s
+
+    @property
     def is_gone(self) -> bool:
         return self._channel.is_gone
 

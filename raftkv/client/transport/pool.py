@@ -57,6 +57,7 @@ class Pool:
 
     Attributes:
         addresses: "HOST:PORT" or "https://HOST:PORT", in order of preference.
+        may_move: whether a working connection may be left for a better one.
         current: the connection in use; None before the first one, and after it has broken.
         draining: the previous connection while there is no current one, if it had open streams when it was left.
         is_reachable: whether there is a connection, or no attempt has failed since the last one.
@@ -66,6 +67,7 @@ class Pool:
 
     def __init__(self, access: Access, limits: Limits, endpoints: Mapping[str, Endpoint] | None = None) -> None:
         self.addresses = access.endpoints
+        self.may_move = access.prefer_leader and len(self.addresses) > 1
         self.current: Connection | None = None
         self.draining: Connection | None = None
         self.is_reachable = False
@@ -156,13 +158,16 @@ class Pool:
         else:
             self._lose(connection)
 
-    def move_to(self, leader: Connection) -> None:
-        """Replace the current connection, which has not failed."""
+    def move_to(self, better: Connection, *, is_leader: bool) -> None:
+        """Replace the current connection, which has not failed, by one to the leader or to a nearer member."""
         if self.current is not None:
             self.retire(self.current)
-        self._use(leader)
-        self.silence.moved_to_leader()
-        log.info("moved to the leader at %s", leader.address)
+        self._use(better)
+        if is_leader:
+            self.silence.moved_to_leader()
+        else:
+            self.silence.moved_nearer()
+        log.info("moved to %s at %s", "the leader" if is_leader else "a nearer member", better.address)
 
     def open(self, address: str) -> Connection:
         """Create a connection for the caller to connect. It is closed with the pool, or when retired and idle.

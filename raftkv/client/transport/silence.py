@@ -109,6 +109,9 @@ class Silence:
     def moved_to_leader(self) -> None:
         self._share = LEADER_SHARE
 
+    def moved_nearer(self) -> None:
+        self._share = 1.0
+
     def left(self) -> None:
         """Record that the client has given up its connection."""
         self._waited_s, self._share = 0.0, 1.0

@@ -2,9 +2,11 @@
 change endpoints without disturbing those calls.
 
 If a server sends nothing to its watches for a second, the client requests its status. If it stays silent, the pool looks
-for another connection, as for any call. The watches move only when that one has answered.
+for another connection, as for any call. The watches move only when that one has answered. They also leave a distant
+member for a near one (`near_search.py`).
 
-A quiet watch whose position was compacted cannot continue elsewhere. Its stream therefore stays until `LIFE_S`.
+A quiet watch whose position was compacted cannot continue elsewhere. Its stream therefore stays until the position has
+advanced, or its server is silent for `LIFE_S`.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from typing import Any, Final, Protocol
 
 from raftkv.client.operation import RANGE, STATUS, Kind
 from raftkv.client.transport.connection import Connection
+from raftkv.client.transport.near_search import NearSearch
 from raftkv.client.transport.outcomes import CallFailed, Failure
 from raftkv.client.transport.pool import Pool
 from raftkv.client.transport.silence import RECHECK_S
@@ -58,6 +61,8 @@ class WatchPool:
         self._shared: dict[Sharing, WatchStream] = {}
         """The streams to which the client adds new watches."""
         self._looking: asyncio.Task[None] | None = None
+        self._near_search = NearSearch(pool)
+        self._searches: set[asyncio.Task[None]] = set()
         self._moving: dict[WatchStream, asyncio.Task[None]] = {}
         self._waits: dict[asyncio.Timeout, Connection] = {}
         self._was_used = False
@@ -166,17 +171,20 @@ class WatchPool:
                 self._moving[stream].add_done_callback(partial(self._moving.pop, stream))
 
     async def _move(self, stream: WatchStream) -> None:
-        """Abandon a stream if the next server has the history that its watches need."""
+        """Abandon a stream as soon as the next server has the history that its watches need."""
+        compacted = 0
         while (cursor := stream.oldest) is not None:
-            request = rpc_pb2.RangeRequest(
-                key=cursor.key, revision=cursor.resumes_at, serializable=True, count_only=True
-            )
+            if (position := cursor.resumes_at) == compacted:
+                await asyncio.sleep(QUIET_S)
+                continue
+            request = rpc_pb2.RangeRequest(key=cursor.key, revision=position, serializable=True, count_only=True)
             connection = await self.connection()
             try:
                 await connection.call_unary(RANGE, request.SerializeToString(), LIFE_S)
             except CallFailed as failed:
                 if failed.failure.message == COMPACTED:
-                    return
+                    compacted = position
+                    continue
                 if failed.failure.is_silence:
                     self._pool.reject(connection)
                     await asyncio.sleep(RETRY_S)
@@ -207,11 +215,24 @@ class WatchPool:
             followed = {stream.connection for stream in self._streams} | {*self._waits.values()}
             if (current := self._pool.current) is not None and current.is_ready:
                 followed.add(current)
+                self._search_if_due(current)
             quiet_in_s = {one: one.answered_at + QUIET_S - time.monotonic() for one in followed}
             pause_s = min((left_s for left_s in quiet_in_s.values() if left_s > 0), default=QUIET_S)
             if quiet := [one for one, left_s in quiet_in_s.items() if left_s <= 0]:
                 await asyncio.gather(*(self._ask(connection) for connection in quiet))
         self._looking = None
+
+    def _search_if_due(self, current: Connection) -> None:
+        if self._near_search.begins(current):
+            search = asyncio.create_task(self._near_search.run(current, self._move_nearer))
+            self._searches.add(search)
+            search.add_done_callback(self._searches.discard)
+
+    async def _move_nearer(self, current: Connection, nearer: Connection, _distance_s: float) -> None:
+        if self._pool.current is current:
+            nearer.end_batches()
+            self._pool.move_to(nearer, is_leader=False)
+            self._leave(current)
 
     async def _ask(self, connection: Connection) -> None:
         """Check that a server responds, by asking for its status. An error also counts as a response."""
@@ -248,7 +269,7 @@ class WatchPool:
     async def close(self) -> None:
         """End all watches, and close the connections. This method can be called several times."""
         self.is_closed = True
-        tasks = [*self._moving.values(), *([self._looking] if self._looking else [])]
+        tasks = [*self._moving.values(), *self._searches, *([self._looking] if self._looking else [])]
         self._looking = None
         for task in tasks:
             task.cancel()
