@@ -67,6 +67,9 @@ class Zones:
             finally:
                 _enter(former)
 
+    def client_host(self, zone: str) -> Host:
+        return Host(address_of(f"{zone}0"), self._pids[zone])
+
     def endpoints(self, names: str = "") -> list[str]:
         """Return the client addresses of members such as "c1 a1", or of all."""
         return [self.members[name].endpoint for name in names.split() or self.members]
