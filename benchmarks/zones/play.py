@@ -55,6 +55,7 @@ def play(trial: Trial) -> dict[str, Any]:
             flags += ["--tie-breaker", _start_tie_breaker(zones, directory, stack)]
         for member in zones.members.values():
             member.flags += flags
+            member.has_own_session = True
         zones.start()
         zones.elect("a1")
         if trial.kind == "outage":
