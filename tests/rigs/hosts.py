@@ -49,7 +49,8 @@ def hosts(count: int) -> Iterator[Sequence[Host]]:
 
 def namespace(stack: ExitStack) -> int:
     """Create a network namespace that ends with `stack`. Returns the ID of a process in it."""
-    holder = stack.enter_context(subprocess.Popen(["unshare", "--net", "sleep", "infinity"]))
+    # The holder ends with this process. It gets no Ctrl-C, because nodes still use the network until they are stopped.
+    holder = stack.enter_context(subprocess.Popen(["unshare", "--net", "cat"], stdin=subprocess.PIPE, process_group=0))
     stack.callback(holder.kill)
     ours = os.readlink("/proc/self/ns/net")
     link = Path(f"/proc/{holder.pid}/ns/net")
