@@ -48,7 +48,7 @@ TABLE: dict[str, dict[str, dict[str, float]]] = {
         "state.mvcc.change_search": {"CHANGED_KEYS_MAX": 10},
         "state.mvcc.commands": {"SLICES_PER_STEP": 1},
         "state.mvcc.compaction.rounds": {"ROUND_RECORDS": 20, "RUN_KEYS": 4},
-        "state.mvcc.creation_order": {"RANGE_KEYS_MIN": 1, "RANGES_MAX": 2, "DELETIONS_MAX": 2},
+        "state.mvcc.creation_order": {"RANGE_KEYS_MIN": 1, "RANGES_MAX": 2, "PREFIXES_MAX": 4, "DELETIONS_MAX": 2},
         "state.mvcc.free_jobs": {"SLICE_KEYS": 2, "RANGE_KEYS_MIN": 2},
         "state.mvcc.hashing": {"SLICE_ENTRIES": 50},
         "state.mvcc.history": {"SAMPLE_RECORDS": 2},

@@ -13,6 +13,7 @@ from raftkv.state.machine.compound import increment, lock
 from raftkv.state.machine.job_claims import claim
 from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.reading import read_range
+from raftkv.state.mvcc.response_limit import AnswerLimit
 from raftkv.state.mvcc.responses import LargeResponse
 from raftkv.state.mvcc.steps import Steps
 from raftkv.state.mvcc.store import Store
@@ -61,7 +62,7 @@ def apply_command(
     entry_term: int,
     *,
     work: Allowance,
-    answers: Allowance,
+    answers: AnswerLimit,
 ) -> Steps[Answer | None]:
     """Apply a command that changes only the store, in steps (`Store.in_steps`). Returns None if no response is needed.
 

@@ -47,6 +47,8 @@ uncommitted ones.
     disk_waits      limits the event loop's waits for the disk
     memory_maps     advice to the kernel about the maps, such as for core dumps
     work_limit      limits the work of one log entry
+    response_limit  a reserve for the responses to its writes
+    live_keys       reads that use and fill `creation_order`
     long_keys       keys that are too long for LMDB
     change_search   finds the changes of some keys in the index
     history_share   estimates the share of old versions

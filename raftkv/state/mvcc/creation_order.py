@@ -9,8 +9,8 @@ The first such search in a long range caches the keys of this range, and later w
 `key_blocks`, it is computed from the index, never stored, and emptied when the state is loaded again. It can differ
 between nodes, so the result of a log entry must not depend on it.
 
-A free lock needs only the number of *children* of its prefix: the keys below it without a further slash. A write finds
-this number with one lookup, so it is cached for many more queues.
+A free lock needs only the number of *children* of its prefix: the keys below it without a further slash. This number is
+cached for short queues, too.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ UNREAD_CHANGES_MAX: Final = 10_000
 KEYS_MAX: Final = 50_000
 """Maximum number of keys in all cached ranges: about 10 MB. Beyond it, the least recently read ranges are dropped."""
 RANGES_MAX: Final = 16
-"""Maximum number of cached ranges. It is low, because every write must check each of them."""
+"""Maximum number of cached ranges that are no prefixes. It is low, because every write must check each of them."""
 PREFIXES_MAX: Final = 4096
-"""Maximum number of prefixes whose children are counted. Beyond it, the least recently read one is dropped."""
+"""Maximum number of cached ranges, and of prefixes whose children are counted. The least recently read one is dropped."""
 DELETIONS_MAX: Final = 100
 """After a deletion of more keys, the affected ranges are dropped, because reading them again is faster."""
 
@@ -59,12 +59,20 @@ class SearchResult(NamedTuple):
 
 
 class CreationOrder:
-    """The keys of one range, by create revision. A read adds the existing keys in steps, and writes between those steps
+    """The keys of one range, by create revision. Reads add the existing keys in steps, and writes between those steps
     are recorded, too.
+
+    Attributes:
+        is_too_long: whether keys were left out, so that the range cannot become complete.
+        deleted_count: estimated number of deleted keys that the range has in the index.
+        candidates: `complete` fills this list with every key that has existed since the first read began, and leaves it
+            to the reads that are still in progress.
     """
 
     def __init__(self) -> None:
-        self.is_complete = False
+        self.is_complete = self.is_too_long = False
+        self.deleted_count = 0
+        self.candidates: list[bytes] = []
         self._revisions: dict[bytes, int] = {}
         self._ordered: list[Created] = []
         """The keys in the order of their creation; empty until all existing keys of the range were added."""
@@ -79,13 +87,19 @@ class CreationOrder:
 
     def add(self, keys: Iterable[Created]) -> None:
         """Add existing keys, which a read of this range has found in the index."""
+        self.is_too_long |= len(self) > KEYS_MAX
+        if self.is_too_long:
+            return
         for revision, key in keys:
             if key not in self._gone:
                 self._revisions.setdefault(key, revision)
 
-    def complete(self) -> None:
+    def complete(self, deleted_count: int) -> None:
         """Mark the range as complete, because all its existing keys were added."""
         self._ordered = sorted((revision, key) for key, revision in self._revisions.items())
+        self.candidates.extend([*self._revisions, *self._gone.difference(self._revisions)])
+        self.candidates = []
+        self.deleted_count = deleted_count
         self._gone.clear()
         self.is_complete = True
 
@@ -99,6 +113,7 @@ class CreationOrder:
         if not self.is_complete:
             self._gone.add(key)
         elif revision is not None:
+            self.deleted_count += 1
             del self._ordered[bisect_left(self._ordered, (revision, key))]
 
     def oldest(self, count: int) -> list[bytes]:
@@ -124,6 +139,11 @@ class CreationOrders:
         self._child_counts: dict[bytes, int] = {}
         self._complete: dict[Range, CreationOrder] = {}
         """Ranges whose keys are all in the cache, with the most recently read one last."""
+        self._key_count = 0
+        """Number of keys in these ranges."""
+        self._prefixes: dict[int, dict[bytes, CreationOrder]] = {}
+        """Those of them that are prefixes, by length. A write needs one lookup for each length."""
+        self._others: dict[Range, CreationOrder] = {}
         self._incomplete: dict[Range, weakref.ref[CreationOrder]] = {}
         """Ranges that are still being read. The references are weak, so that an abandoned read leaves nothing behind.
         """
@@ -132,7 +152,8 @@ class CreationOrders:
         return len(self._complete) + len(self._incomplete) + len(self._child_counts)
 
     def clear(self) -> None:
-        self._complete.clear()
+        for range_ in list(self._complete):
+            self._drop(range_)
         self._incomplete.clear()
         self._child_counts.clear()
 
@@ -162,13 +183,12 @@ class CreationOrders:
             self._complete[range_] = order
         return order
 
-    def begin(self, range_: Range) -> CreationOrder | None:
-        """Begin to cache the keys of a range. Returns None if another read is already doing so."""
+    def begin(self, range_: Range) -> CreationOrder:
+        """Begin to cache the keys of a range, or join the reads that are doing so. Each must read the whole range."""
         known = self._incomplete.get(range_)
-        if known is not None and known() is not None:
-            return None
-        # Remove the entries of abandoned reads, because every write looks at all entries.
-        self._incomplete = {one: known for one, known in self._incomplete.items() if known() is not None}
+        if known is not None and (order := known()) is not None:
+            return order
+        self._drop_abandoned()
         order = CreationOrder()
         self._incomplete[range_] = weakref.ref(order)
         return order
@@ -179,33 +199,49 @@ class CreationOrders:
         if known is None or known() is not order:
             return  # During this read, the cache was emptied, or many keys of the range were deleted.
         del self._incomplete[range_]
+        if order.is_too_long or len(order) > KEYS_MAX:
+            return
         start, end = range_
-        if start.endswith(b"/") and end == end_of(start) and len(order) <= KEYS_MAX:
+        if start.endswith(b"/") and end == end_of(start):
             self.count_children(start, order)
-        if RANGE_KEYS_MIN - deleted_count <= len(order) <= KEYS_MAX:
-            order.complete()
-            self._complete[range_] = order
+        if len(order) + deleted_count >= RANGE_KEYS_MIN:
+            order.complete(deleted_count)
+            self._add(range_, order)
             self._make_room()
 
     def change(self, key: bytes, created: int) -> None:
         """Update the cached ranges after a key was created at revision `created`, or deleted (0)."""
         self._unread_changes += 1
         if self._unread_changes == UNREAD_CHANGES_MAX:
-            self._complete = {one: order for one, order in self._complete.items() if len(order) >= RANGE_KEYS_MIN}
+            for range_ in [one for one, order in self._complete.items() if len(order) < RANGE_KEYS_MIN]:
+                self._drop(range_)
+            self._drop_abandoned()
             self._child_counts.clear()
         if (parent := key[: key.rfind(b"/") + 1]) in self._child_counts:
             self._child_counts[parent] += 1 if created else -1
         if not (self._complete or self._incomplete):
             return
-        incomplete = ((range_, order) for range_, known in self._incomplete.items() if (order := known()) is not None)
-        for (start, end), order in (*self._complete.items(), *incomplete):
-            if start <= key < end:
-                if created:
-                    order.create(key, created)
-                else:
-                    order.delete(key)
-        if created:
+        for order in self._around(key):
+            if created:
+                order.create(key, created)
+            else:
+                order.delete(key)
+            if order.is_complete:
+                self._key_count += 1 if created else -1
+        if self._key_count > KEYS_MAX:
             self._make_room()
+
+    def _around(self, key: bytes) -> Iterator[CreationOrder]:
+        """Yield the ranges that contain a key."""
+        for length, prefixes in self._prefixes.items():
+            if (order := prefixes.get(key[:length])) is not None:
+                yield order
+        for (start, end), order in self._others.items():
+            if start <= key < end:
+                yield order
+        for (start, end), known in self._incomplete.items():
+            if start <= key < end and (order := known()) is not None:
+                yield order
 
     def delete_all(self, keys: Sequence[bytes]) -> None:
         """Record the deletion of keys, given in ascending order. If they are many, the affected ranges are dropped."""
@@ -216,13 +252,41 @@ class CreationOrders:
         first, last = keys[0], keys[-1]
         for prefix in [one for one in self._child_counts if first[: len(one)] <= one <= last]:
             del self._child_counts[prefix]
-        for ranges in (self._complete, self._incomplete):
-            for start, end in [one for one in ranges if one[0] <= last and first < one[1]]:
-                del ranges[start, end]
+        for range_ in [one for one in (*self._complete, *self._incomplete) if one[0] <= last and first < one[1]]:
+            if self._incomplete.pop(range_, None) is None:
+                self._drop(range_)
+
+    def _add(self, range_: Range, order: CreationOrder) -> None:
+        start, end = range_
+        self._complete[range_] = order
+        self._key_count += len(order)
+        if _is_prefix(start, end):
+            self._prefixes.setdefault(len(start), {})[start] = order
+        else:
+            self._others[range_] = order
+
+    def _drop(self, range_: Range) -> None:
+        start, _ = range_
+        self._key_count -= len(self._complete.pop(range_))
+        if self._others.pop(range_, None) is None:
+            prefixes = self._prefixes[len(start)]
+            del prefixes[start]
+            if not prefixes:
+                del self._prefixes[len(start)]
+
+    def _drop_abandoned(self) -> None:
+        """Remove the entries of reads that have ended early, because every write looks at all entries."""
+        self._incomplete = {one: known for one, known in self._incomplete.items() if known() is not None}
 
     def _make_room(self) -> None:
-        while len(self._complete) > RANGES_MAX or sum(map(len, self._complete.values())) > KEYS_MAX:
-            del self._complete[next(iter(self._complete))]
+        if len(self._others) > RANGES_MAX:
+            self._drop(next(filter(self._others.__contains__, self._complete)))
+        while len(self._complete) > PREFIXES_MAX or self._key_count > KEYS_MAX:
+            self._drop(next(iter(self._complete)))
+
+
+def _is_prefix(start: bytes, end: bytes) -> bool:
+    return 0 < len(start) == len(end) <= KEY_BYTES_MAX and start[:-1] == end[:-1] and start[-1] + 1 == end[-1]
 
 
 def _revision_of(created: Created) -> int:

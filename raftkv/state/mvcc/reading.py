@@ -23,6 +23,7 @@ from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.pb.encode_responses import kvs_fields, range_of_one, revision_header
 from raftkv.replicated_limits import SLICE_BYTES
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX, Block
+from raftkv.state.mvcc.live_keys import live_slices
 from raftkv.state.mvcc.range_options import (
     RANK_OF_VERSION,
     VALUE,
@@ -32,7 +33,6 @@ from raftkv.state.mvcc.range_options import (
     summary,
     without_values,
 )
-from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.selection import (
     SLICE_KEYS,
     Found,
@@ -59,7 +59,6 @@ VALUES_MERGED: Final = 10
 COUNTED_KEYS: Final = 500
 """Number of keys per slice, if the keys are only counted."""
 
-_unpack_version = VERSION.unpack
 _rank_of = itemgetter(0)
 
 RangeRequest = rpc_pb2.RangeRequest
@@ -107,6 +106,7 @@ def read_range_slices(
     joined_bytes_max: int = ANSWER_BYTES_MAX,
     pin: bool = True,
     looked: Looked = None,
+    may_cache: bool = True,
     present: int | None = None,
 ) -> Iterator[bytes]:
     """Yield the response of `read_range` in pieces, some of them empty. Each takes about as long as reading
@@ -114,8 +114,9 @@ def read_range_slices(
 
     Between two pieces, the caller may write, commit, or compact. The revision is fixed by this call, and compaction
     keeps its records until the iterator ends or is closed. `looked` is called with each slice of keys, so that the
-    caller can limit the work. Cached parts are joined up to `joined_bytes_max` bytes. `present` is an earlier revision
-    to treat as the current one; the caller must pin it (`Store.pinned`).
+    caller can limit the work. These slices differ between members, unless `may_cache` is False. Cached parts are
+    joined up to `joined_bytes_max` bytes. `present` is an earlier revision to treat as the current one; the caller must
+    pin it (`Store.pinned`).
 
     Raises:
         Compacted, FutureRevision: raised by the call. The iterator only raises Compacted, if a snapshot has replaced
@@ -130,15 +131,18 @@ def read_range_slices(
         return iter((_found(store, store.version_at(request.key, revision), present),))
 
     def short_or_long() -> Iterator[bytes]:
-        if short := _short_pieces(store, request, revision, present, slice_keys, looked):
+        if short := _short_pieces(store, request, revision, present, slice_keys, looked, may_cache=may_cache):
             yield from short
             return
-        if looked is None and request.range_end and not is_sorted(request) and filter_of(request) is None:
-            pieces = _plain_pieces(store, request, revision, present, slice_keys, joined_bytes_max)
-        elif looked is None and is_search_by_creation(request):
-            pieces = _created_pieces(store, request, revision, present, slice_keys)
+        if may_cache and request.range_end and not is_sorted(request) and filter_of(request) is None:
+            pieces = _plain_pieces(store, request, revision, present, slice_keys, joined_bytes_max, looked)
+        elif may_cache and is_search_by_creation(request):
+            pieces = _created_pieces(store, request, revision, present, slice_keys, looked)
         else:
-            slices = select_slices(store, request.key, request.range_end, revision, slice_keys, looked)
+            if may_cache and looked is not None:  # All writes wait for a range in a log entry.
+                slices = live_slices(store, request, revision, slice_keys, looked)
+            else:
+                slices = select_slices(store, request.key, request.range_end, revision, slice_keys, looked)
             pieces = _range_pieces(store, request, slices, present, slice_keys)
         yield from pinned(store, revision, pieces) if pin else pieces
 
@@ -146,21 +150,30 @@ def read_range_slices(
 
 
 def _short_pieces(
-    store: Store, request: RangeRequest, revision: int, present: int, slice_keys: int, looked: Looked
+    store: Store,
+    request: RangeRequest,
+    revision: int,
+    present: int,
+    slice_keys: int,
+    looked: Looked,
+    *,
+    may_cache: bool,
 ) -> tuple[bytes, ...] | None:
     """Return all pieces of a range that is not much longer than a slice; otherwise None."""
-    if looked is None:
+    if may_cache:
         whole = select_short(store, request, revision, min(SHORT_KEYS, slice_keys + slice_keys // 3))
-        return None if whole is None else short_response(store, request, whole, present, values_together)
-    if not request.range_end:
+    elif request.range_end:
+        end = None if request.range_end == FROM_KEY else request.range_end
+        whole = select_whole(store, request.key, end, revision, min(SHORT_KEYS, slice_keys))
+    else:
         return None
-    # All members must count the same work. So no cache is used, and the first piece is that of `_range_pieces`: its
-    # size counts even if the keys have exceeded the limit.
-    end = None if request.range_end == FROM_KEY else request.range_end
-    whole = select_whole(store, request.key, end, revision, min(SHORT_KEYS, slice_keys))
     if whole is None or (parts := short_response(store, request, whole, present, values_together)) is None:
         return None
+    if looked is None:
+        return parts
     looked(whole)
+    # All members must count the same work. So the first piece is that of `_range_pieces`: its size counts even if the
+    # keys have exceeded the limit.
     return (b"", *parts) if is_sorted(request) else parts
 
 
@@ -214,7 +227,13 @@ def pinned(store: Store, revision: int, pieces: Iterator[bytes]) -> Iterator[byt
 
 
 def _plain_pieces(
-    store: Store, request: RangeRequest, revision: int, present: int, slice_keys: int, joined_bytes_max: int
+    store: Store,
+    request: RangeRequest,
+    revision: int,
+    present: int,
+    slice_keys: int,
+    joined_bytes_max: int,
+    looked: Looked,
 ) -> Iterator[bytes]:
     """Like `_range_pieces`, but with the cached blocks, for requests without sorting and filters."""
     limit = max(request.limit, 0)
@@ -241,6 +260,8 @@ def _plain_pieces(
                 continue
         border = blocks.next_border(start, end)
         piece, next_start = select_slice(store, start, border, revision, slice_keys if left else COUNTED_KEYS)
+        if looked is not None:
+            looked(piece)
         found = len(piece.keys)
         count += found
         slice_end, known_block, block_count = next_start or border, None, len(blocks)
@@ -320,16 +341,15 @@ def _range_pieces(
 
 
 def _created_pieces(
-    store: Store, request: RangeRequest, revision: int, present: int, slice_keys: int
+    store: Store, request: RangeRequest, revision: int, present: int, slice_keys: int, looked: Looked
 ) -> Iterator[bytes]:
     """Like `_range_pieces`, for the key that was created first or last. The first search caches the range."""
     start, end = request.key, request.range_end
     is_present = store.read_revision == revision  # The read is at the current revision.
     order = store.creation_orders.find((start, end)) if is_present else None
     if order is None:
-        slices = select_slices(store, start, end, revision, slice_keys)
-        noted = _remembered(store, start, end, slices) if is_present else slices
-        yield from _range_pieces(store, request, noted, present, slice_keys)
+        slices = live_slices(store, request, revision, slice_keys, looked)
+        yield from _range_pieces(store, request, slices, present, slice_keys)
         return
     is_last = request.sort_order == RangeRequest.DESCEND
     key, matched, total = order.place(is_last=is_last, revision_max=request.max_create_revision)
@@ -339,18 +359,6 @@ def _created_pieces(
         assert len(versions) == len(keys), f"one of {keys!r} is gone, and still cached from {start!r} to {end!r}"
         yield from _value_pieces(store, keys, versions, keys_only=request.keys_only)
     yield summary(present, total, more=matched > request.limit)
-
-
-def _remembered(store: Store, start: bytes, end: bytes, slices: Iterator[Slice]) -> Iterator[Slice]:
-    order = store.creation_orders.begin((start, end))
-    deleted_count = 0
-    for piece in slices:
-        deleted_count += len(piece.unseen)
-        if order is not None:
-            order.add((_unpack_version(packed)[2], key) for key, packed in piece.found)
-        yield piece
-    if order is not None:
-        store.creation_orders.end((start, end), order, deleted_count)
 
 
 def _found_pieces(store: Store, found: list[Found], *, keys_only: bool) -> Iterator[bytes]:

@@ -52,6 +52,11 @@ class Slice(NamedTuple):
         return list(zip(self.keys, self.versions, strict=True))
 
     @property
+    def counted(self) -> int:
+        """The number of keys that count as work."""
+        return len(self.keys) + len(self.unseen)
+
+    @property
     def has_leases(self) -> bool:
         """Whether any of the keys is attached to a lease."""
         words = memoryview(b"".join(self.versions)).cast("I")

@@ -63,6 +63,10 @@ class Allowance:
         return self._keys, self._bytes
 
     @property
+    def limits(self) -> tuple[int, int]:
+        return self._keys_max, self._bytes_max
+
+    @property
     def is_spent(self) -> bool:
         return self._keys < 0 or self._bytes < 0
 
@@ -92,6 +96,9 @@ class Allowance:
         self._bytes -= size
         return not self.is_spent
 
+    def count_key(self) -> None:
+        self._keys -= 1
+
     def read_key(self, store: Store, request: rpc_pb2.RangeRequest) -> bytes:
         """Return the serialized response to a request for a single key; empty if it is too large."""
         self._keys -= 1
@@ -100,7 +107,9 @@ class Allowance:
 
     def read_range(self, store: Store, request: rpc_pb2.RangeRequest) -> Iterator[bytes]:
         """Yield the serialized response to a range request in pieces, and stop as soon as it is too large."""
-        for piece in read_range_slices(store, request, slice_keys=WORK_SLICE_KEYS, pin=False, looked=self._count):
+        for piece in read_range_slices(
+            store, request, slice_keys=WORK_SLICE_KEYS, pin=False, looked=self.count_slice, may_cache=False
+        ):
             if not self.has_room(len(piece)):
                 return
             yield piece
@@ -113,7 +122,7 @@ class Allowance:
     def select(self, store: Store, key: bytes, range_end: bytes) -> Iterator[Slice]:
         """Yield all keys that exist in a range, even if they exceed the limit."""
         for piece in select_slices(store, key, range_end, store.read_revision, WORK_SLICE_KEYS):
-            self._count(piece)
+            self.count_slice(piece)
             yield piece
 
     def count_deletion(self) -> None:
@@ -135,7 +144,7 @@ class Allowance:
             return
         room = Allowance()
         for one in ranges:
-            for _ in select_slices(store, one.key, one.range_end, store.revision, WORK_SLICE_KEYS, room._count):
+            for _ in select_slices(store, one.key, one.range_end, store.revision, WORK_SLICE_KEYS, room.count_slice):
                 if room.is_spent:
                     raise InvalidArgument(DELETIONS_TOO_MUCH.format(keys=KEYS_MAX))
                 if room.is_break_due():
@@ -164,7 +173,7 @@ class Allowance:
                     return False
                 if self.is_break_due():
                     yield b""
-            self._count(piece)
+            self.count_slice(piece)
             self._check_compares()
             is_empty = is_empty and not piece.keys
             if self.is_break_due():
@@ -188,7 +197,7 @@ class Allowance:
     def check_answer(self) -> None:
         """Raises ResourceExhausted if the response is too large, although the command was applied."""
         if self.is_spent:
-            raise ResourceExhausted(ANSWER_TOO_LARGE.format(size=BYTES_MAX >> 20), outcome=Outcome.UNKNOWN)
+            raise too_large()
 
     def _check_compares(self) -> None:
         if not self.is_spent:
@@ -200,8 +209,8 @@ class Allowance:
             raise InvalidArgument(COMPARES_TOO_LARGE.format(size=COMPARED_BYTES_MAX >> 30))
         raise _come_again()
 
-    def _count(self, piece: Slice) -> None:
-        self._keys -= len(piece.keys) + len(piece.unseen)
+    def count_slice(self, piece: Slice) -> None:
+        self._keys -= piece.counted
 
 
 class FormerAllowance(Allowance):
@@ -225,7 +234,7 @@ class FormerAllowance(Allowance):
         self, store: Store, compare: Comparison, is_match: Callable[[bytes], bool], revision: int
     ) -> Generator[bytes, None, bool | None]:
         is_empty = True
-        slices = select_slices(store, compare.key, compare.range_end, revision, WORK_SLICE_KEYS, self._count)
+        slices = select_slices(store, compare.key, compare.range_end, revision, WORK_SLICE_KEYS, self.count_slice)
         for piece in slices:
             if self.is_spent:
                 raise InvalidArgument(COMPARES_TOO_MUCH.format(keys=KEYS_MAX))
@@ -242,8 +251,12 @@ class FormerAllowance(Allowance):
     def compared(self, size: int) -> None:
         pass
 
-    def _count(self, piece: Slice) -> None:
+    def count_slice(self, piece: Slice) -> None:
         self._keys -= piece.looked_at
+
+
+def too_large() -> ResourceExhausted:
+    return ResourceExhausted(ANSWER_TOO_LARGE.format(size=BYTES_MAX >> 20), outcome=Outcome.UNKNOWN)
 
 
 def _come_again() -> ResourceExhausted:

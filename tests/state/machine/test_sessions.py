@@ -26,7 +26,7 @@ from raftkv.pb import store_pb2
 from raftkv.replicated_limits import SESSION_TTL_MS
 from raftkv.state.machine import StateMachine, records, sessions
 from raftkv.state.machine.sessions import Session, Sessions
-from raftkv.state.mvcc import work_limit
+from raftkv.state.mvcc import response_limit, work_limit
 from raftkv.version import OWN_ANSWERS
 from tests.state.machine.support import (
     CLUSTER,
@@ -419,6 +419,7 @@ def test_stored_responses_are_equal_on_all_nodes(tmp_path: Path, monkeypatch: py
     """
     monkeypatch.setattr(work_limit, "BYTES_MAX", 3_000)
     monkeypatch.setattr(work_limit, "ANSWER_BYTES_MIN", 100)
+    monkeypatch.setattr(response_limit, "SMALL_BYTES_MAX", 1_000)
     answering, other = open_machine(tmp_path / "answering"), open_machine(tmp_path / "other")
     for machine in (answering, other):
         session = opened(machine)
@@ -442,6 +443,7 @@ def test_stored_responses_are_equal_on_all_nodes(tmp_path: Path, monkeypatch: py
 def test_large_responses_of_one_session_leave_room_for_another_in_the_same_entry(version, tmp_path, monkeypatch):
     monkeypatch.setattr(work_limit, "BYTES_MAX", 3_000)
     monkeypatch.setattr(work_limit, "ANSWER_BYTES_MIN", 100)
+    monkeypatch.setattr(response_limit, "SMALL_BYTES_MAX", 1_000)
     machine = open_machine(tmp_path)
     apply(machine, store_pb2.Command(raise_version=version), put(b"large", b"x" * 4_000), put(b"small"))
     one, two = opened(machine), opened(machine)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -151,3 +152,25 @@ def test_earlier_holders_do_not_slow_the_search_for_the_owners(store: Store, slo
     for _ in range(creation_order.UNREAD_CHANGES_MAX):
         store.creation_orders.change(b"elsewhere", 1)
     assert not store.creation_orders
+
+
+def test_searches_that_began_together_share_one_scan_and_keep_their_revisions(store: Store) -> None:
+    for number in range(1000):
+        enter(store, number)
+    apply_delete(store, rpc.DeleteRangeRequest(key=b"q/%06d" % 3, range_end=QUEUE[1]), wanted=False)
+    rng, request, searches = random.Random(0), oldest(QUEUE[0], 50), []
+    for _ in range(40):
+        search = read_range_slices(store, request, slice_keys=10)
+        searches.append((b"".join(read_range_slices(store, request, may_cache=False)), next(search), search))
+        enter(store, rng.randrange(0, 1000, 100))
+        apply_delete(store, rpc.DeleteRangeRequest(key=b"q/%06d" % rng.randrange(0, 1000, 100)), wanted=False)
+    rng.shuffle(searches)
+
+    step_counts = []
+    for expected, first, search in searches:
+        rest = list(search)
+        step_counts.append(len(rest))
+        assert b"".join([first, *rest]) == expected
+
+    assert max(step_counts[1:]) < 10 < step_counts[0]
+    assert read_range(store, request) == b"".join(read_range_slices(store, request, may_cache=False))
