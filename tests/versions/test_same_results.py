@@ -1,13 +1,18 @@
 """Members of two releases share a cluster, so the same log must give both the same responses, errors and hashes."""
 
+import re
+from itertools import zip_longest
+
 import pytest
 
 from raftkv import errors
+from raftkv.pb.store_pb2 import Command
 from raftkv.version import EQUAL_WORK, JOB_CLAIMS
+from tests.versions.programs import random_log
 from tests.versions.releases import since
 
-pytestmark = pytest.mark.long
-
+KINDS = {field.name for field in Command.DESCRIPTOR.oneofs_by_name["operation"].fields}
+RESPONSE = re.compile(r"write (\w+) [0-9a-f]*\n")
 ENTRIES = 1000
 REFUSALS = (
     errors.PERMISSION_DENIED,
@@ -27,14 +32,25 @@ def results(version, *arguments):
     return lines
 
 
+def test_the_random_log_draws_every_kind_of_command():
+    assert {*random_log.KEY_WEIGHTS, *random_log.OTHER_WEIGHTS} == KINDS
+
+
+@pytest.mark.long
 @since("99ab184")
 @pytest.mark.parametrize(("seed", "cluster_version"), [(0, 1), (1, EQUAL_WORK), (2, JOB_CLAIMS), (3, JOB_CLAIMS)])
 def test_a_random_log_has_the_same_results_as_in_the_release(released, today, tmp_path, seed, cluster_version):
     expected = results(released, tmp_path / "released", seed, ENTRIES, cluster_version)
 
-    found = results(today, tmp_path / "today", seed, ENTRIES, cluster_version)
+    found = results(today, tmp_path / "today", seed, ENTRIES, cluster_version, seed % 2)
 
-    for number, (ours, theirs) in enumerate(zip(found, expected, strict=True)):
-        assert ours == theirs, f"line {number}"
+    for number, (ours, theirs) in enumerate(zip_longest(found, expected, fillvalue="")):
+        # Up to release 0.9, the member whose client waits had no reserve for responses.
+        is_now_given = errors.WRITTEN in theirs and bool(RESPONSE.fullmatch(ours))
+        assert ours == theirs or is_now_given, f"line {number}: another result needs a new cluster version"
+    answered = {match[1] for match in map(RESPONSE.fullmatch, found) if match}
+    assert answered | {"clock_advance"} == {
+        one for one in KINDS if random_log.FIRST_VERSIONS.get(one, 1) <= cluster_version
+    }
     for refusal in REFUSALS + (LATER_REFUSALS if cluster_version >= EQUAL_WORK else ()):
         assert any(refusal.format(keys=16, size=0) in line for line in found), refusal

@@ -1,34 +1,82 @@
-"""Applies a random log, and prints every result. Usage: random_log.py DIRECTORY SEED ENTRIES CLUSTER_VERSION
+"""Applies a random log, and prints every result. Usage: random_log.py DIRECTORY SEED ENTRIES CLUSTER_VERSION [IS_TUNED]
 
-The limits of work are so low that many entries reach them. Invalid txns are applied, too, because old logs have some.
+The limits are so low that many entries reach them. Invalid txns are applied, too, because old logs have some.
 """
 
 # ruff: noqa: T201
 
 import random
 import sys
+from importlib import import_module
+from itertools import groupby, zip_longest
 from pathlib import Path
+from zlib import crc32
 
+from raftkv import version
 from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb.store_pb2 import Command, CommandBatch
 from raftkv.raft.types import Entry, EntryKind, Membership
 from raftkv.state.auth import Caller
 from raftkv.state.machine import Bootstrap, StateMachine
-from raftkv.state.mvcc import validate, work_limit
+from raftkv.state.mvcc import meta, validate
 
-LIMITS = {"KEYS_MAX": 16, "BYTES_MAX": 2500, "COMPARED_BYTES_MAX": 900, "ANSWER_KEYS_MIN": 3, "ANSWER_BYTES_MIN": 200}
+LIMITS = {
+    "auth.tokens": {"TOKENS_PER_USER_MAX": 3},
+    "lease.commands": {"LEASES_ENDED_MAX": 2, "KEYS_DELETED_MAX": 3},
+    "machine.alarms": {"UNKNOWN_MEMBER_ALARMS_MAX": 2},
+    "machine.job_claims": {"CLAIMED_BYTES": 600},
+    "machine.sessions": {
+        "SESSION_TTL_MS": 4000,
+        "SESSIONS_MAX": 6,
+        "ANSWERS_MAX": 13,
+        "ANSWER_BYTES_MAX": 3000,
+        "ALL_ANSWER_BYTES_MAX": 4000,
+        "KEPT_ANSWER_BYTES_MAX": 1500,
+    },
+    "mvcc.work_limit": {
+        "KEYS_MAX": 16,
+        "BYTES_MAX": 2500,
+        "COMPARED_BYTES_MAX": 900,
+        "ANSWER_KEYS_MIN": 3,
+        "ANSWER_BYTES_MIN": 200,
+    },
+}
+THRESHOLDS = {
+    "machine.application": {"OPERATIONS_PER_STEP": 1},
+    "machine.records": {"SESSIONS_PER_SLICE": 1},
+    "mvcc.creation_order": {"RANGE_KEYS_MIN": 1, "DELETIONS_MAX": 3},
+    "mvcc.live_keys": {"DELETED_PER_KEY_MIN": 0},
+    "mvcc.reading": {"SHORT_KEYS": 3, "COUNTED_KEYS": 2},
+    "mvcc.work_limit": {"STEP_KEYS": 4},
+}
+"""A tuned run uses these values, which must change no result."""
+KEY_WEIGHTS = {"put": 16, "delete_range": 8, "txn": 80, "compaction": 1, "range": 1}
+OTHER_WEIGHTS = {
+    **dict.fromkeys(
+        ["publish", "member_update", "open_session", "alarm", "raise_version", "settings", "lease_revoke"], 1
+    ),
+    **dict.fromkeys(["lease_renew", "tokens_used", "sign_in", "auth"], 3),
+    **dict.fromkeys(["lease_grant", "clock_advance", "increment", "lock", "claim"], 8),
+}
+"""Each kind of command has a weight, and a method of `Requests`."""
+FIRST_VERSIONS = {
+    "settings": version.SELF_REPAIR,
+    "increment": version.COMPOUND_COMMANDS,
+    "lock": version.COMPOUND_COMMANDS,
+    "claim": version.JOB_CLAIMS,
+}
 TARGETS = ("version", "create_revision", "mod_revision", "value", "lease")
 FILTERS = ("min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision")
 USERS = ("root", "bob")
 
 
-class Log:
-    def __init__(self, machine, seed):
-        self.machine = machine
-        self.rng = random.Random(seed)
-        self.sessions = {}
-        self.sent = []
+class Requests:
+    """Draws the request for each kind of command."""
+
+    def __init__(self, machine, rng):
+        self.machine, self.rng = machine, rng
+        self.term, self.clock_ms, self.stopped_ms = 1, 0, 0
 
     def some(self, share, **options):
         return {name: value for name, value in options.items() if self.rng.random() < share}
@@ -71,16 +119,149 @@ class Log:
             empty = [{}] if "put" in kinds and self.rng.random() < 0.01 else []
             return [{f"request_{kind}": getattr(self, kind)()} for kind in chosen] + empty
 
+        if "put" in kinds and self.rng.random() < 0.005:
+            return {"success": [{"request_delete_range": {"key": b"k", "range_end": b"k9"}}] * 3}
         compares = [self.compare() for _ in range(self.rng.choice([0, 1, 1, 3]))]
         return {"compare": compares, "success": branch(), "failure": branch()}
 
-    def command(self, user):
+    def compaction(self):
+        return {"revision": self.machine.revision - 10}
+
+    def lease(self):
+        """Return the ID of a short lease."""
+        return self.rng.randrange(3, 10)
+
+    def wall_ms(self):
+        return 10**12 + self.clock_ms + self.stopped_ms + self.rng.randrange(-3, 3) * 50
+
+    def lease_grant(self):
+        has_times = self.machine.records.cluster_version >= version.EXPIRY_TIMES
+        options = self.some(0.2 * has_times, countsStops=True, grantedAtMs=self.wall_ms())
+        return {"ID": self.lease(), "TTL": self.rng.randrange(1, 3), **options}
+
+    def lease_renew(self):
+        return {"ID": self.lease()}
+
+    lease_revoke = lease_renew
+
+    def clock_advance(self):
+        """Times are multiples of 50 ms, so that some equal a deadline."""
+        self.clock_ms += self.rng.choice([0, 50, 100, 250] * 8 + [3000])
+        usual = {"term": self.term, "now_ms": self.clock_ms, **self.some(0.8, wall_ms=self.wall_ms())}
+        offsets = [{"member": 2, "ahead_ms": self.rng.randrange(-9, 9)}]
+        return usual | self.some(0.05, term=self.term - 1, now_ms=self.clock_ms // 2, coarse=True, offsets=offsets)
+
+    def counter(self):
+        return b"k~n%d" % self.rng.randrange(3)
+
+    def increment(self):
+        options = self.some(0.3, least=-3, most=5, lease=self.lease(), lease_if_new=self.lease())
+        frame = self.rng.choice([{}, {}, {"head_min": b"a", "head_max": b"c", "tail": b"."}])
+        return {
+            "key": self.counter(),
+            "by": self.rng.randrange(-4, 5),
+            **self.some(0.7, creates=True),
+            **options,
+            **frame,
+        }
+
+    def lock(self):
+        options = self.some(0.2, leaves=True, value=b"holder", prefix=b"other/")
+        return {"prefix": b"k~l/", "lease": self.lease(), "grant_ttl": self.rng.randrange(3), **options}
+
+    def claim(self):
+        request = {"prefix": b"k~q/", "lease": self.rng.choice([1, self.lease()]), "token": b"worker"}
+        request |= {"count": self.rng.randrange(3), "ahead": self.rng.randrange(4)}
+        taken = self.machine.range(
+            rpc.RangeRequest(key=b"k~q/taken/", range_end=b"k~q/taken0"), self.caller("root")
+        ).kvs
+        if taken and self.rng.random() < 0.6:
+            held = self.rng.choice(taken)
+            request["finishes"] = [part + held.key[-16:] for part in (b"taken/", b"jobs/", b"jobs.notes/")]
+            request["finishes_revision"] = held.mod_revision + self.rng.choice([0, 0, 0, -1, 1])
+        return request | self.some(0.3, stop_words=[b"b"], first_notes=b"first")
+
+    def material(self):
+        """Return a command that writes what claims and increments read."""
+        if self.rng.random() < 0.03:
+            return Command(delete_range={"key": b"k~", "range_end": b"l"})
+        if self.rng.random() < 0.1:
+            value = self.rng.choice([b"b1.", b"d1.", b"-0", b"+1", b"9" * 20, b"9" * 21])
+            return Command(put={"key": self.counter(), "value": value})
+        part = self.rng.choice([b"jobs"] * 6 + [b"jobs.notes", b"jobs.notes", b"jobs.due"])
+        return Command(put={"key": b"k~q/%b/%016x" % (part, self.rng.randrange(40)), "value": self.value()})
+
+    def caller(self, user):
+        return Caller(user, self.machine.records.users.revision)
+
+    def auth(self):
+        user, role = self.rng.choices(["guest"] * 8 + ["x" * 256, "x" * 257], k=2)
+        key = self.rng.choice([b"a", b"b"])
+        changes = {
+            "user_add": {"name": user},
+            "user_delete": {"name": user},
+            "user_change_password": {"name": user},
+            "user_grant_role": {"user": user, "role": role},
+            "user_revoke_role": {"name": user, "role": role},
+            "role_add": {"name": role},
+            "role_delete": {"role": role},
+            "role_grant_permission": {"name": role, "perm": {"key": key, "permType": self.rng.randrange(3)}},
+            "role_revoke_permission": {"role": role, "key": key},
+            **self.some(0.2, disable={}),
+            "enable": {},
+        }
+        return dict([self.rng.choice(list(changes.items()))])
+
+    def digest(self):
+        return b"%016d" % self.rng.randrange(12)
+
+    def sign_in(self):
+        revision = max(0, self.machine.records.users.revision - self.rng.choice([0, 0, 3]))
+        user, ttl_ms = self.rng.choice(["bob", "guest"]), self.rng.choice([200, 1000, 8000])
+        return {"user": user, "auth_revision": revision, "digest": self.digest(), "ttl_ms": ttl_ms}
+
+    def tokens_used(self):
+        return {"digests": [self.digest(), self.digest()]}
+
+    def open_session(self):
+        return {"salt": self.rng.randrange(3)}
+
+    def urls(self):
+        return [f"http://127.0.0.1:{self.rng.randrange(1, 4)}"]
+
+    def publish(self):
+        return {"ID": self.rng.randrange(1, 4), "name": self.rng.choice("ab"), "clientURLs": self.urls()}
+
+    def member_update(self):
+        return {"ID": self.rng.randrange(1, 4), "peerURLs": self.urls()}
+
+    def alarm(self):
+        draw = self.rng.randrange
+        return {"request": {"action": draw(1, 3), "memberID": draw(4), "alarm": draw(1, 3)}, "by_itself": not draw(2)}
+
+    def raise_version(self):
+        return self.rng.randint(1, self.machine.records.cluster_version)
+
+    def settings(self):
+        fields = self.some(0.5, voters=self.rng.randrange(6), replace_after_ms=self.rng.randrange(3))
+        return {"fields": fields, **self.some(0.5, only_missing=True)}
+
+
+class Log:
+    def __init__(self, machine, seed):
+        self.machine = machine
+        self.rng = random.Random(seed)
+        self.requests = Requests(machine, self.rng)
+        self.sessions = {}
+        self.sent = []
+
+    def command(self, user, weights):
         if self.sent and self.rng.random() < 0.1:
             return self.rng.choice(self.sent[-20:])
-        if self.rng.random() < 0.01:
-            return Command(compaction={"revision": self.machine.revision - 10})
-        kind = self.rng.choice(["put", "put", "delete_range", *["txn"] * 10])
-        command = Command(**{kind: getattr(self, kind)()})
+        if "claim" in weights and self.rng.random() < 0.3:
+            return self.requests.material()
+        (kind,) = self.rng.choices(list(weights), list(weights.values()))
+        command = Command(**{kind: getattr(self.requests, kind)()})
         if self.rng.random() < 0.3:
             self.sent.append(command)
             command.session, command.sequence = self.sessions[user], len(self.sent)
@@ -91,17 +272,25 @@ class Log:
         machine = self.machine
         index = machine.applied_index + 1
         caller = {"user": user, "auth_revision": machine.records.users.revision, "commands": len(commands)}
+        caller["is_node"] = not user
         batch = CommandBatch(
             origin=1, incarnation=1, sequence=index, settled_below=index, commands=commands, callers=[caller]
         )
-        entries = [Entry(index, 1, EntryKind.COMMANDS, batch.SerializeToString())]
+        entries = [Entry(index, self.requests.term, EntryKind.COMMANDS, batch.SerializeToString())]
         machine.lend()
         count, batches, _ = machine.apply_small(entries if index % 3 else [], wanted)
         machine.take_back()
         return [answer for one in batches + machine.apply(entries[count:], wanted=wanted) for answer in one.answers]
 
     def open_sessions(self):
-        self.sessions = {user: self.apply([Command(open_session={})], user)[0].session for user in USERS}
+        """Replace the sessions that have expired, or are from before the login, if there is room."""
+        records = self.machine.records
+        for user in USERS:
+            session = records.sessions.find(self.sessions.get(user))
+            if session is None or (records.users.is_on and session.user != user):
+                (answer,) = self.apply([Command(open_session={})], user)
+                if not isinstance(answer, RequestError):
+                    self.sessions[user] = answer.session
 
     def enable_users(self):
         changes = [{kind: {"name": user}} for user in USERS for kind in ("user_add", "role_add")]
@@ -110,27 +299,51 @@ class Log:
             perm = {"permType": kind, "key": key, "range_end": end}
             changes.append({"role_grant_permission": {"name": "bob", "perm": perm}})
         self.apply([Command(auth=change) for change in [*changes, {"enable": {}}]])
-        self.open_sessions()
 
     def check(self, command):
         validate.check_command(command, self.rng.choice([1, 3, 6, 128, 128]))
 
     def read(self, user):
-        request = rpc.TxnRequest(**self.txn(["range"]))
-        caller = Caller(user, self.machine.records.users.revision)
+        request = rpc.TxnRequest(**self.requests.txn(["range"]))
+        caller = self.requests.caller(user)
         txn = validate.Txn(request) if hasattr(validate, "Txn") else request  # Release 0.8 has no decoded form.
         return rpc.TxnResponse.FromString(b"".join(self.machine.txn_slices(txn, caller)))
 
-    def step(self):
+    def step(self, weights):
+        if self.rng.random() < 0.02:
+            self.requests.term += 1
+            self.requests.stopped_ms += self.rng.choice([0, 1000])
+        self.open_sessions()
         user = self.rng.choice(USERS)
-        commands = [self.command(user) for _ in range(self.rng.choice([1, 1, 2, 5, 12]))]
+        commands = [self.command(user, weights) for _ in range(self.rng.choice([1, 1, 2, 5, 12]))]
         for command in commands:
             show("check", result(self.check, command))
-        for answer in self.apply(commands, user, self.rng.choice([(1, 1), (1, 1), None])):
-            show("write", answer)
+        for is_advance, group in groupby(commands, lambda one: one.HasField("clock_advance")):
+            self.write(list(group), user, is_advance=is_advance)
         show("read", result(self.read, user))
-        stored = [self.machine.records.sessions.find(one).encode().hex() for one in self.sessions.values()]
-        print("state", self.machine.revision, stored)
+
+    def write(self, commands, user, *, is_advance):
+        """Apply one entry. Members send some commands in their own name, and an advance has no response."""
+        kinds = [command.WhichOneof("operation") for command in commands]
+        is_of_member = is_advance or (not OTHER_WEIGHTS.keys().isdisjoint(kinds) and self.rng.random() < 0.3)
+        wanted = None if is_advance or self.rng.random() < 0.3 else (1, 1)
+        for kind, answer in zip_longest(kinds, self.apply(commands, "" if is_of_member else user, wanted)):
+            if hasattr(answer, "key_count"):
+                answer.key_count = 0  # It depends on a cache.
+            show(f"write {kind}", answer)
+        records = self.machine.records
+        stored = [crc32(one.encode()) for one in map(records.sessions.find, self.sessions.values()) if one]
+        leases = self.machine.inspect(lambda store: (store.leases.clock_ms, store.leases.set_hash))
+        print("state", self.machine.revision, stored, leases, len(records.sessions), len(records.tokens))
+
+    def run(self, entry_count, weights):
+        for number in range(1, entry_count + 1):
+            self.step(weights)
+            if number % 50 == 0:
+                self.machine.commit()
+                print("hash", self.machine.hash_kv())
+                for key, record in self.machine.inspect(lambda store: meta.committed(store, b"")):
+                    print("record", key, crc32(record))
 
 
 def result(function, *arguments):
@@ -147,21 +360,28 @@ def show(what, answer):
         print(what, answer and answer.SerializeToString().hex())
 
 
-def main(directory, seed, entry_count, cluster_version):
-    assert set(LIMITS) <= set(vars(work_limit))
-    vars(work_limit).update(LIMITS, STEP_KEYS=4)
-    bootstrap = Bootstrap(cluster_id=1, members=[rpc.Member(ID=1)], membership=Membership(voters=frozenset({1})))
+def set_constants(table):
+    for module, values in table.items():
+        constants = vars(import_module(f"raftkv.state.{module}"))
+        assert set(values) <= set(constants), module
+        constants.update(values)
+
+
+def main(directory, seed, entry_count, cluster_version, is_tuned=False):
+    set_constants(LIMITS)
+    if is_tuned:
+        set_constants(THRESHOLDS)
+    members = [rpc.Member(ID=1), rpc.Member(ID=2)]
+    bootstrap = Bootstrap(cluster_id=1, members=members, membership=Membership(voters=frozenset({1, 2})))
     machine = StateMachine.open(directory, create=bootstrap)
     log = Log(machine, seed)
-    log.apply([Command(raise_version=cluster_version), *(Command(lease_grant={"ID": n, "TTL": 99}) for n in (1, 2))])
-    log.open_sessions()
-    for number in range(1, entry_count + 1):
-        if number == entry_count // 2:
+    log.apply([Command(raise_version=cluster_version), *(Command(lease_grant={"ID": n, "TTL": 9999}) for n in (1, 2))])
+    others = {kind: weight for kind, weight in OTHER_WEIGHTS.items() if FIRST_VERSIONS.get(kind, 1) <= cluster_version}
+    for has_users in (False, True):
+        if has_users:
             log.enable_users()
-        log.step()
-        if number % 100 == 0:
-            machine.commit()
-            print("hash", machine.hash_kv())
+        log.run(entry_count // 2, KEY_WEIGHTS)
+        log.run(entry_count // 4, others | dict.fromkeys(KEY_WEIGHTS, 1))
     machine.close()
 
 
