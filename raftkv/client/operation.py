@@ -176,6 +176,7 @@ class Operation(Generic[T]):
             sessions.
         sequence: number of the write in its session.
         moves: how often the operation was sent to another server because a server did not respond.
+        left_attempts: how many of the attempts at those servers can still get a response.
         was_sent: whether the operation was ever sent to a server.
         in_doubt: whether an earlier attempt to send the operation has an unknown outcome.
         trouble: why the last attempt to send the operation has failed; empty if no attempt has failed.
@@ -187,6 +188,7 @@ class Operation(Generic[T]):
         "deadline",
         "in_doubt",
         "kind",
+        "left_attempts",
         "moves",
         "request",
         "sequence",
@@ -205,7 +207,7 @@ class Operation(Generic[T]):
         self.waiter: Waiter
         self.session: Numbering | None = None
         self.sequence = 0
-        self.moves = 0
+        self.moves = self.left_attempts = 0
         self.was_sent = False
         self.in_doubt = False
         self.trouble = ""
@@ -219,6 +221,9 @@ class Operation(Generic[T]):
     def outcome_unsent(self) -> Outcome:
         """The outcome to report if the client gives up now: UNKNOWN if an earlier attempt might have been applied."""
         return Outcome.UNKNOWN if self.in_doubt else Outcome.NOT_APPLIED
+
+    def end_left_attempt(self) -> None:
+        self.left_attempts -= 1
 
     def settle(self, response: Any) -> None:
         """Pass the response to the caller, unless the caller already has a result or no longer waits."""

@@ -21,6 +21,7 @@ class Network:
         bytes_per_s: None means no limit.
         new_connections: "served", "refused" (closed at once), "ignored" (no answer), or "greeted" (as by a proxy
             without a server).
+        holds_responses: whether data from the servers waits in the relay.
         accepted_at: when each connection began.
         ignored_count: number of ignored connections that are open now.
         byte_count: bytes in both directions.
@@ -31,6 +32,7 @@ class Network:
         self.round_trip_s, self.bytes_per_s, self.new_connections = 0.0, None, "served"
         self.accepted_at, self.ignored_count, self.byte_count = [], 0, 0
         self._links = {"up": asyncio.Lock(), "down": asyncio.Lock()}
+        self.holds_responses = False
         self._tasks = []
 
     def break_connections(self):
@@ -72,6 +74,8 @@ class Network:
         async def deliver():
             while piece := await in_flight.get():
                 await asyncio.sleep(piece[0] - time.monotonic())
+                while direction == "down" and self.holds_responses:  # noqa: ASYNC110 - another thread sets it
+                    await asyncio.sleep(0.01)
                 if not writer.is_closing():
                     writer.write(piece[1])
 

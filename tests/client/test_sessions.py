@@ -269,3 +269,17 @@ async def test_a_write_that_a_full_session_refuses_is_repeated_with_a_new_number
         await kv.put("k", "v")
 
     assert [(command.sequence, command.settled_below) for command in store.commands] == [(1, 1), (2, 2)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("refusal_count", [1, 2])
+async def test_a_write_in_doubt_keeps_its_number_in_a_full_session_until_it_is_the_oldest(pair, refusal_count):
+    first, second = pair
+    first.on_batch = lose_answer
+    refusals = iter([failure(Code.RESOURCE_EXHAUSTED, SESSION_FULL, not_applied=True)] * refusal_count)
+    second.on_command = lambda _: next(refusals, None)
+    async with raftkv.aio.connect(addresses(pair)) as kv:
+        (result,) = await asyncio.gather(kv.put("k", "v"), return_exceptions=True)
+
+    assert [command.sequence for command in second.commands] == [1, 1]
+    assert getattr(result, "outcome", None) is (None if refusal_count == 1 else Outcome.UNKNOWN)

@@ -218,6 +218,7 @@ class DirectLine:
             channel.exchange(now + LATE_STEP_S)
         if (response := self._response_in(_read(stream, connection), operation, connection)) is not None:
             _call_soon(connection, operation.settle, response)
+        _call_soon(connection, operation.end_left_attempt)
 
     def _exchange(self, operation: Operation[Any], connection: Connection) -> Answer | None:
         """Return None if the server is silent for too long, or if the engine has left it."""

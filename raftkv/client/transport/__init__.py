@@ -17,7 +17,7 @@ therefore send a write again to any endpoint until the write's deadline. A failo
 write returns the revision at which it was applied, or raises an error with an `outcome`. The `outcome` of this error is
 NOT_APPLIED, or UNKNOWN if the deadline has passed while the write was in flight (`outcomes.py` has the table). If a
 server has no sessions, as with etcd, the client sends a write again only if the first attempt was certainly not
-applied.
+applied. A repetition that finds no stored response waits for the first attempt (`overtaking.py`).
 
 **Endpoints.** The client keeps its connection until it is broken, or another one has answered (`pool.py`). If the server
 sends nothing for half a second while calls are waiting (`silence.py`), the client tries the other endpoints beside it.

@@ -34,6 +34,7 @@ from raftkv.client.transport.leader_search import LeaderSearch
 from raftkv.client.transport.near_search import NearSearch
 from raftkv.client.transport.operation_queue import NEVER, InFlightCall, OperationQueue
 from raftkv.client.transport.outcomes import CallFailed, Failure, failure_in_answer, is_unserved, too_late
+from raftkv.client.transport.overtaking import STORED_INSTEAD, fail_unless_answered, is_response_lost
 from raftkv.client.transport.pool import Pool, ask_one
 from raftkv.client.transport.rights import name_rights_of
 from raftkv.client.transport.session import Session
@@ -439,6 +440,9 @@ class Engine:
         if self._closed:
             return  # All callers already have an error.
         self._note_end(call, answer)
+        if call.moved:
+            for operation in filter(call.has_moved, call.operations):
+                operation.end_left_attempt()
         try:
             if isinstance(answer, Failure):
                 self._call_failed(call, answer)
@@ -567,7 +571,7 @@ class Engine:
         """Return whether to send a failed operation again, and prepare it for that. Otherwise pass the error to its
         caller, unless the operation has already moved to another call.
         """
-        if call.has_moved(operation):
+        if call.has_moved(operation) and not is_response_lost(failure.message):
             return False
         operation.trouble = f"{call.connection.address}: {failure.message}"
         if call.connection.wants_another_login(failure.message, call.started):
@@ -585,13 +589,18 @@ class Engine:
             # servers in the next batch which stored results they can delete.
             operation.session = None
             return True
+        if failure.message == SESSION_FULL and self._session is not None and self._session.awaits_room(operation):
+            return True  # It keeps its number, because an earlier attempt might still be applied.
         if failure.outcome is Outcome.UNKNOWN and not operation.kind.reads:
             operation.in_doubt = True
         if failure.may_resend(operation):
             return True
         error = failure.error(operation)
         name_rights_of(operation, error, call.connection.access)
-        operation.fail(error)
+        if operation.left_attempts and failure.message in STORED_INSTEAD:
+            self.spawn(fail_unless_answered(operation, error))
+        else:
+            operation.fail(error)
         return False
 
     # Deadlines.
@@ -678,6 +687,7 @@ class Engine:
             moving = [o for o in call.operations if o.is_repeatable and not o.waiter.done()]
             for operation in moving:
                 operation.moves += 1
+                operation.left_attempts += 1
                 operation.in_doubt |= not operation.kind.reads
             call.moved = True
             self._queue.put_back(moving)

@@ -32,6 +32,7 @@ class Session:
         """The encoded session ID, which is part of every write in this session."""
         self._ttl_s = ttl_s
         self._next = 1
+        self._refused_oldest = 0
         self._outstanding: deque[tuple[int, Operation[Any]]] = deque()
         """Writes and their sequence numbers, from the oldest one that might have no result yet."""
         self._used_at = time.monotonic()
@@ -70,6 +71,14 @@ class Session:
                 operation.session, operation.sequence = self, self._next
                 self._outstanding.append((self._next, operation))
                 self._next += 1
+
+    def awaits_room(self, operation: Operation[Any]) -> bool:
+        """Record that the full session has refused a write. Returns whether settling earlier writes can still make room."""
+        if operation.session is not self or operation.sequence == self._refused_oldest:
+            return False
+        if operation.sequence == self.settled_below:
+            self._refused_oldest = operation.sequence
+        return True
 
     def used(self) -> None:
         """Record that the cluster has just applied a write of this session."""
