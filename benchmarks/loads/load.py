@@ -86,7 +86,7 @@ def generator_of(targets: Sequence[Store], load: Load) -> Generator:
     """Return a generator whose callers are distributed among these clients. It counts `read` and `write`."""
     values = [os.urandom(load.value_bytes) for _ in range(_VALUES)]
     callers = [_caller(targets[number % len(targets)], number, load, values) for number in range(load.callers)]
-    return Generator(callers, rate=load.rate, counts_from_due=False)
+    return Generator(callers, rate=load.rate, counts_from_due=False, lanes=len(targets))
 
 
 def _caller(store: Store, number: int, load: Load, values: Sequence[bytes]) -> Caller:

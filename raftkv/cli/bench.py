@@ -22,9 +22,11 @@ from raftkv.cli.tables import printable
 from raftkv.cli.units import parse_size
 from raftkv.errors import PermissionDenied, RequestError
 from raftkv.lab.bench import html_report, summary
+from raftkv.lab.bench.allowance import size_text
 from raftkv.lab.bench.caveats import usable_cores
+from raftkv.lab.bench.inspection import Inspection, inspect
 from raftkv.lab.bench.keyspace import ROOT, remove_keys
-from raftkv.lab.bench.measurement import Inspection, Measurement, inspect
+from raftkv.lab.bench.measurement import Measurement
 from raftkv.lab.bench.result import ALL, Figures, Result
 from raftkv.lab.bench.target import Target
 from raftkv.lab.bench.workloads import WORKLOADS, Plan
@@ -32,7 +34,7 @@ from raftkv.lab.bench.workloads import WORKLOADS, Plan
 EXAMPLES = """
 raftkv bench
 raftkv bench --workload put --callers 1000 --batch
-raftkv bench --namespace shop/ --workload b --rate 500 --duration 5m
+raftkv bench --workload b --rate 500 --duration 5m
 raftkv bench --endpoints etcd-1:2379 -w json > etcd.json
 raftkv bench --compare etcd.json --report bench.html
 """
@@ -119,14 +121,14 @@ def _saved_run(_ctx: click.Context, _option: click.Parameter, path: Path | None)
     callback=_saved_run,
     help="Show a result that was saved with -w json beside this one.",
 )
-@flag("--yes", "-y", help="Do not ask before running at full speed on a store that has other keys.")
+@flag("--yes", "-y", help="Do not ask before running at full speed beside other keys, or displacing old history.")
 def bench(
     settings: Settings, space: int | None, report: Path | None, compare: summary.Runs, yes: bool, **options: Any
 ) -> None:
     """Measure the rate and latency of a running cluster of raftkv or etcd.
 
     It writes below a new prefix in raftkv-bench/, and removes its keys, also after Ctrl-C. It never compacts, and
-    stops early if its history would take too much space. A user with one prefix passes that as --namespace.
+    stops early if its history would take too much space. Its user needs read and write access to that prefix.
     --command-timeout applies to each call.
 
     The exit code is 1 if an answer was wrong, no call succeeded, or the keys could not be removed.
@@ -134,14 +136,12 @@ def bench(
     is_json = wants_json(settings)
     plan = _plan_of(**options)
     target = target_of(settings)
-    inspection = _inspect(settings, target, space)
+    inspection = _inspect(settings, target, plan, space)
     progress = Progress()
     measurement = Measurement(
         target, plan, inspection, lambda step, done, total, unit: progress.show(bar(step, done, total, unit=unit))
     )
-    if inspection.might_have_other_keys and not (plan.rate or yes):
-        progress.tell("An application might use this store, and full speed would slow it down. --rate limits the load.")
-        confirm("Run at full speed?", is_confirmed=False)
+    _get_consent(target, plan, inspection, is_confirmed=yes)
 
     with stopping_gracefully(lambda: measurement.stop("it was interrupted")):
         progress.tell(f"If this run is killed, remove its keys with: {_removal(settings, measurement.prefix)}")
@@ -157,6 +157,21 @@ def bench(
         _check_calls(result.calls[ALL])
         if not is_clean:
             raise AlreadyReported
+
+
+def _get_consent(target: Target, plan: Plan, inspection: Inspection, *, is_confirmed: bool) -> None:
+    risks = []
+    if inspection.allowance.displaces_history:
+        risks.append(
+            f"The store is almost full, so this run displaces up to {size_text(inspection.allowance.budget_bytes)} of "
+            "its oldest history. The store drops history in steps of about 5 % of its limit."
+        )
+    if inspection.might_have_other_keys and not (plan.rate or is_confirmed):
+        risks.append("An application might use this store, and full speed would slow it down. --rate limits the load.")
+    if risks:
+        cluster = summary.cluster_text(len(inspection.member_names), target.endpoints)
+        click.echo("\n".join([f"This is {printable(cluster)}.", *risks]), err=True)
+        confirm("Run anyway?" if plan.rate else "Run at full speed?", is_confirmed=is_confirmed)
 
 
 def _check_calls(calls: Figures) -> None:
@@ -176,12 +191,13 @@ def _plan_of(processes: int | None, callers: int, **options: Any) -> Plan:
     return plan
 
 
-def _inspect(settings: Settings, target: Target, space_bytes: int | None) -> Inspection:
+def _inspect(settings: Settings, target: Target, plan: Plan, space_bytes: int | None) -> Inspection:
     try:
-        inspection = asyncio.run(inspect(target, space_bytes))
+        inspection = asyncio.run(inspect(target, plan, space_bytes))
     except PermissionDenied as error:
         needs = f"a run needs read and write access to {settings.namespace}{ROOT.decode()}"
-        raise Failure(f"{error.message}; {needs}; pass the user's prefix, as in --namespace shop/") from None
+        advice = "grant that, or else pass the user's prefix as --namespace, where its application sees the run's keys"
+        raise Failure(f"{error.message}; {needs}; {advice}") from None
     for prefix in inspection.other_runs:
         click.echo(f"Another run has keys. If it has ended, remove them with: {_removal(settings, prefix)}", err=True)
     return inspection

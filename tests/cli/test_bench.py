@@ -17,18 +17,23 @@ from raftkv.lab.bench.observer import STRAGGLER_S, Observer
 from raftkv.lab.bench.target import Metrics, Target
 from raftkv.lab.bench.workloads import WORKLOADS
 from raftkv.lab.cluster import SERVE, LocalCluster
+from raftkv.pb import rpc_pb2
+from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.system.process import family_of
 from tests.client.in_namespace import USER, restrict
 from tests.needs import require
+from tests.rigs.delay import listeners, relaying
 from tests.rigs.production import production
 from tests.state.auth.signing_in import PASSWORD
 from tests.support import WAIT_S, wait_for
+from tests.versions.clusters import ask
 
 pytestmark = pytest.mark.long
 
 SMALL = ("bench", "--keys=100", "--callers=6", "--processes=1", "--duration=300ms")
 SYSTEMS = ("raftkv", "etcd")
 QUOTA = f"--quota-backend-bytes={32 << 20}"
+SHIPPED = ("--limit-history", "--auto-compaction-retention=24h")
 FLOOD = ("--workload=put", "--keys=10", "--value-size=33KB", "--duration=1m", "--batch", "--yes")
 
 
@@ -147,6 +152,42 @@ def test_the_wait_for_the_last_answers_counts_as_latency_but_not_as_duration(nod
     assert result["seconds"] <= 3.75 < result["calls"]["all"]["longest_ms"] / 1000
 
 
+@pytest.mark.parametrize(
+    ("callers", "processes"), [(1, 1), (64, 2), pytest.param(10_000, 1, marks=pytest.mark.before_release)]
+)
+def test_the_rate_is_that_of_the_new_revisions_or_the_run_is_too_short(kv, measure, callers, processes):
+    before = kv.status().revision
+    flags = (f"--callers={callers}", f"--processes={processes}", "--duration=1s", "--command-timeout=1m")
+
+    result = measure(at(kv), "--workload=put", *flags)
+
+    share = result["calls"]["put"]["per_s"] * result["seconds"] / (kv.status().revision - before - 2)
+    assert result["seconds"] >= 1
+    assert share < 1.01
+    assert share > 0.9 or "too short" in result["warnings"][0]
+
+
+def test_a_distant_endpoint_keeps_its_share_and_its_late_answers_add_no_period(kv, measure):
+    (near,) = kv.endpoints
+    with listeners(1) as (listener,), relaying({listener: int(near.rpartition(":")[2])}, 0.2):
+        far = f"127.0.0.1:{listener.getsockname()[1]}"
+        with connect(far, timeout=WAIT_S) as through_relay:
+            through_relay.status()
+
+        result = measure(f"--endpoints={near},{far}", "--workload=get", "--callers=2", "--rate=40", "--duration=1s")
+
+    calls = result["calls_by_endpoint"]
+    assert (calls[far] > 0, calls[near] <= 20 or "silent" in " ".join(result["warnings"])) == (True, True)
+    assert result["calls"]["get"]["p99_ms"] > 300  # Calls have waited for the only caller of their endpoint.
+    assert result["timeline"][-1]["at_s"] < result["seconds"]
+
+
+def test_an_endpoint_without_calls_is_named(kv, measure, dead_endpoint):
+    result = measure(f"{at(kv)},{dead_endpoint}")
+
+    assert [one for one in result["warnings"] if "no calls" in one] == [f"{dead_endpoint} got no calls"]
+
+
 def test_the_report_is_written_although_the_output_is_closed(kv, tmp_path):
     with running(kv, f"--report={tmp_path}/report.html") as process:
         process.stdout.close()
@@ -180,6 +221,7 @@ def test_a_run_continues_through_a_failover_and_marks_it(system, tmp_path):
         result = interrupted(process)
 
         assert new in [change["leader"] for change in result["leader_changes"]]
+        assert f"{cluster.endpoint(old)} failed or was silent" in " ".join(result["warnings"])
         assert f"new leader {new}" in report.read_text()
         assert (result["calls"]["all"]["wrong"], kv.count(prefix="")) == (0, 0)
 
@@ -244,6 +286,19 @@ def test_a_result_of_etcd_stands_beside_this_one_and_its_text_stays_text(kv, etc
     assert not re.search("<b>|<script|src=|href=|url[(]", report.read_text())
 
 
+@pytest.mark.parametrize(("added", "size"), [({"members": 3}, "3 members"), ({}, "unknown size")], ids=["new", "0.9"])
+def test_a_comparison_names_both_clusters_and_warns_of_another_size(kv, raftkv, measure, tmp_path, added, size):
+    saved = measure(at(kv))
+    del saved["members"], saved["calls_by_endpoint"]
+    (tmp_path / "old.json").write_text(json.dumps(saved | added))
+
+    done = raftkv(*SMALL, at(kv), f"--compare={tmp_path}/old.json", f"--report={tmp_path}/report.html")
+
+    for text in (done.out.decode(), (tmp_path / "report.html").read_text()):
+        assert re.findall(f"a cluster of (.*?) at {kv.endpoints[0]}", text) == ["1 member", size]
+    assert re.findall(b"differ: (.*)", done.err) == ([b"members is 1, was 3"] if added else [])
+
+
 def test_equal_settings_cause_no_warning(kv, raftkv, measure, tmp_path):
     (tmp_path / "old.json").write_text(json.dumps(measure(at(kv))))
 
@@ -284,6 +339,7 @@ def test_full_speed_beside_other_keys_needs_a_confirmation(kv, raftkv, key, flag
     done = raftkv(*SMALL, at(kv), *flags)
 
     assert (done.code, b"--yes" in done.err, kv.status().revision) == (1, True, revision)
+    assert f"a cluster of 1 member at {kv.endpoints[0]}" in done.err.decode()
 
 
 @pytest.mark.parametrize("flag", ["--yes", "--rate=50"])
@@ -349,6 +405,8 @@ def test_a_user_with_one_prefix_measures_the_production_installation(raftkv, mea
 
         assert raftkv(*flags, "get", "--prefix", "shop/").out == b""
     assert (b"--namespace" in refused.err, b"--yes" in unconfirmed.err) == (True, True)
+    assert b"raftkv-bench/; grant that, or else" in refused.err
+    assert (result["members"], all(result["calls_by_endpoint"].values())) == (3, True)
     assert (result["tls"], result["errors"]) == (True, {})
     assert [server["name"] for server in result["servers"]] == ["n1", "n2", "n3"]
     assert (b"Throughput" in check.out, b"ERROR" in check.out) == (True, False)
@@ -371,7 +429,8 @@ def test_a_user_with_one_prefix_measures_etcd_and_no_password_is_printed(raftkv)
         (["etcd"], ["--space=1GB"], "70 %"),
         (["raftkv"], [], "half of the room"),
         (["raftkv", "--limit-history"], [], "10 %"),
-        (["raftkv", "--limit-history", "--auto-compaction-retention=24h"], ["--space=1GB"], "70 %"),
+        (["raftkv", *SHIPPED], [], "half of the room"),
+        (["raftkv", *SHIPPED], ["--space=1GB"], "70 %"),
     ],
 )
 def test_a_run_stops_before_its_history_causes_an_alarm_or_a_compaction(measure, raftkv, server, flags, reason):
@@ -395,7 +454,54 @@ def test_check_perf_ends_early_only_if_it_could_fill_the_store(raftkv, system):
         large = raftkv(at(kv), "check", "perf", "--load=xl")
 
         assert [b"free space" in one.err for one in (small, large)] == [False, True]
+        assert (large.code, b"PASS" in large.out, b"INCOMPLETE" in small.out) == (1, False, False)
         assert (b"Throughput" in large.out, kv.maintenance.alarms(), kv.count(prefix="")) == (True, (), 0)
+
+
+def test_runs_in_a_row_do_not_spend_the_same_room(raftkv):
+    with store("raftkv", "--limit-history", QUOTA) as (_, kv):
+        revision = kv.put("app", "old").revision
+        kv.put("app", "new")
+
+        codes = [raftkv(*SMALL, at(kv), *FLOOD, "--keys=30").code for _ in range(2)]
+
+        assert (codes, kv.get("app", revision=revision).text) == ([0, 1], "old")
+
+
+@pytest.mark.parametrize(
+    ("quota_mb", "size"),
+    [(32, ["--keys=1600", "--rate=80", "--duration=1s"]), pytest.param(200, [], marks=pytest.mark.before_release)],
+)
+def test_the_line_of_the_production_guide_displaces_old_history_only_with_consent(raftkv, quota_mb, size):
+    with store("raftkv", *SHIPPED, f"--quota-backend-bytes={quota_mb}MB") as (_, kv):
+        revisions = [kv.put("app", bytes(60_000)).revision for _ in range(int(0.78 * quota_mb * 2**20 / 61_440))]
+        line = ("bench", at(kv), "--rate=500", "-w=json", *size)
+
+        unbounded, unconfirmed = raftkv(*line, "--yes"), raftkv(*line, "--space=100MB")
+        assert (b"--space 100MB" in unbounded.err, b"--yes" in unconfirmed.err) == (True, True)
+        assert kv.status().revision == revisions[-1]
+        done = raftkv(*line, "--space=100MB", "--yes")
+
+        assert all(b"displaces up to 100MiB" in one.err for one in (unconfirmed, done))
+        assert (done.code, json.loads(done.out)["stopped_early"], kv.maintenance.alarms()) == (0, "", ())
+        assert kv.get("app", revision=revisions[len(revisions) // 4]) is not None
+
+
+def test_a_run_that_may_displace_history_evicts_no_keys(measure):
+    with store("raftkv", *SHIPPED, QUOTA) as (cluster, kv):
+        lease = EVICTABLE_LEASES[0]
+        ask(
+            cluster.endpoint("n1"),
+            "Lease/LeaseGrant",
+            rpc_pb2.LeaseGrantRequest(ID=lease, TTL=600),
+            rpc_pb2.LeaseGrantResponse,
+        )
+        for number in range(410):
+            kv.put(f"cache/{number}", bytes(60_000), lease=lease)
+
+        result = measure(at(kv), *FLOOD, "--workload=d", "--space=1GB")
+
+        assert ("might evict keys" in result["stopped_early"], kv.count(prefix="cache/")) == (True, 410)
 
 
 def test_a_run_stops_when_an_application_fills_the_store():

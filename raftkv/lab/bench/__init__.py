@@ -7,7 +7,8 @@
        └─► result ─► table, JSON, HTML page
 
 `generator.py` knows nothing of keys or clusters, so `raftkv check perf` and the benchmarks of the repository use it,
-too. `keyspace.py` and `allowance.py` protect an application in the same store. `caveats.py` says when figures mislead.
+too. `inspection.py`, `keyspace.py` and `allowance.py` protect an application in the same store. `caveats.py` says when
+figures mislead.
 
 Not implemented: loads of watches and leases, and generators on several hosts.
 """

@@ -1,12 +1,15 @@
-"""Decides whether the figures of a run describe the generator, and not the store."""
+"""Decides whether the figures of a run mislead, for example because they describe the generator, and not the store."""
 
 from __future__ import annotations
 
 import os
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from raftkv.lab.bench.tally import Tally
 from raftkv.lab.bench.workloads import Plan
 
 SATURATED_SHARE: Final = 0.75
@@ -14,6 +17,11 @@ SATURATED_SHARE: Final = 0.75
 NOTABLE_SHARE: Final = 0.15
 """The generator is a limit if it takes this share of a saturated host, or of the time of each call."""
 NOTABLE_DELAY_S: Final = 0.1
+LATE_SHARE_MAX: Final = 0.1
+"""A server might have counted any of the calls in flight at the end, so their share is the uncertainty of the rate."""
+
+Routes = Counter[tuple[str, str]]
+"""The number of calls by their caller's own endpoint, and by the one to which it was connected when they began."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,6 +71,30 @@ def missed_rate(plan: Plan, strain: Strain) -> str:
         f"the run ended {strain.behind_s:.1f} s behind --rate {plan.rate}, and the percentiles lack the calls that "
         "were still due; lower --rate, or add --callers"
     )
+
+
+def short_run(calls: Tally) -> str:
+    """Return a warning if the rate is uncertain, or else an empty string."""
+    if calls.late_count <= LATE_SHARE_MAX * calls.succeeded_in_time:
+        return ""
+    return (
+        f"the run was too short: its rate lacks {calls.late_count:,} of {calls.succeeded:,} answers, which came after "
+        "its end; raise --duration, or lower --callers"
+    )
+
+
+def calls_by_endpoint(endpoints: Sequence[str], routes: Routes) -> dict[str, int]:
+    return {endpoint: sum(count for (_, used), count in routes.items() if used == endpoint) for endpoint in endpoints}
+
+
+def missed_endpoints(endpoints: Sequence[str], routes: Routes) -> Iterator[str]:
+    """Yield a warning for each endpoint that did not get its share of the calls."""
+    for endpoint, call_count in calls_by_endpoint(endpoints, routes).items():
+        moved_count = sum(count for (own, used), count in routes.items() if own == endpoint != used)
+        if not call_count:
+            yield f"{endpoint} got no calls"
+        elif moved_count:
+            yield f"{endpoint} failed or was silent, so {moved_count:,} of its calls went to other endpoints"
 
 
 def usable_cores() -> set[int]:

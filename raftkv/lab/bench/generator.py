@@ -49,52 +49,73 @@ class Lap:
 class Generator:
     """Runs callers that each make one call at a time.
 
-    With a rate, call number n is due after (n + phase) / rate seconds, and the next free caller takes it. No call is
-    skipped, so the callers catch up after a pause of the store. Measuring from the due time avoids *coordinated
-    omission*: otherwise, a pause would count only once for each caller.
+    With a rate, call number n is due after (n + phase) / rate seconds, and the next free caller of its *lane* takes it.
+    No call is skipped, so the callers catch up after a pause of the store. Measuring from the due time avoids
+    *coordinated omission*: otherwise, a pause would count only once for each caller.
 
     Args:
         callers: one for each concurrent call.
         rate: calls per second of all callers together; 0: full speed.
         phase: from 0 to 1, so that several generators take turns.
         counts_from_due: if False, latency counts from the time at which a call begins.
+        lanes: callers and calls are dealt to this many lanes in turn. With one for each endpoint, the callers of fast
+            endpoints cannot take the calls of a slow one.
     """
 
     def __init__(
-        self, callers: Sequence[Caller], *, rate: float = 0.0, phase: float = 0.0, counts_from_due: bool = True
+        self,
+        callers: Sequence[Caller],
+        *,
+        rate: float = 0.0,
+        phase: float = 0.0,
+        counts_from_due: bool = True,
+        lanes: int = 1,
     ) -> None:
         self._callers = callers
         self._rate = rate
-        self._next_turn = phase
+        self._next_turns = [phase + lane for lane in range(min(lanes, len(callers)))]
         self._counts_from_due = counts_from_due
         self._lap = Lap()
         self._started_at = 0.0
         self._succeeded_at = 0.0
         self._stopped = asyncio.Event()
         self._sleepers: set[asyncio.Task[object]] = set()
+        self.load_s = 0.0
+        """The time until the load stopped, without the wait for the last answers."""
         self.behind_s = 0.0
-        """How long the next call had been due when the load stopped."""
+        """How long the next call of the slowest lane had been due when the load stopped."""
 
     @property
     def is_stopped(self) -> bool:
         return self._stopped.is_set()
 
+    @property
+    def elapsed_s(self) -> float:
+        return time.perf_counter() - self._started_at
+
+    async def wait_for_stop(self) -> None:
+        await self._stopped.wait()
+
     async def run(self, duration_s: float = math.inf) -> float:
         """Make calls for this long or until `stop`, and wait for their answers. Returns the seconds that it took."""
         self._started_at = self._succeeded_at = time.perf_counter()
         async with asyncio.TaskGroup() as group:
-            for caller in self._callers:
-                group.create_task(self._keep_calling(caller, self._started_at + duration_s))
+            for number, caller in enumerate(self._callers):
+                lane = number % len(self._next_turns)
+                group.create_task(self._keep_calling(caller, lane, self._started_at + duration_s))
             try:
                 await asyncio.wait_for(self._stopped.wait(), duration_s if duration_s < math.inf else None)
             except TimeoutError:
                 self.stop()
-        return time.perf_counter() - self._started_at
+        return self.elapsed_s
 
     def stop(self) -> None:
         """Begin no further call. Calls in flight are not cancelled, so no write arrives after a cleanup."""
-        if self._rate and not self._stopped.is_set():
-            self.behind_s = max(0.0, time.perf_counter() - self._next_due_at())
+        if self.is_stopped:
+            return
+        self.load_s = self.elapsed_s
+        if self._rate:
+            self.behind_s = max(0.0, self.load_s - min(self._next_turns) / self._rate)
         self._stopped.set()
         for task in self._sleepers:
             task.cancel()
@@ -106,11 +127,11 @@ class Generator:
         lap.longest_gap_s = max(lap.longest_gap_s, time.perf_counter() - self._succeeded_at)
         return lap
 
-    async def _keep_calling(self, caller: Caller, end_at: float) -> None:
+    async def _keep_calling(self, caller: Caller, lane: int, end_at: float) -> None:
         while not self._stopped.is_set():
-            if self._rate and self._next_due_at() >= end_at:
+            if self._rate and self._next_due_at(lane) >= end_at:
                 return
-            since = await self._wait_for_turn() if self._rate else time.perf_counter()
+            since = await self._wait_for_turn(lane) if self._rate else time.perf_counter()
             call = caller()
             if call is None:
                 self.stop()
@@ -124,22 +145,24 @@ class Generator:
             except WrongAnswer as error:
                 self._lap.tallies[kind].add_error("wrong", str(error))
             else:
-                self._note_success()
+                self._note_success(kind)
             self._lap.tallies[kind].add(time.perf_counter() - since)
 
-    def _note_success(self) -> None:
+    def _note_success(self, kind: str) -> None:
+        if self._stopped.is_set():
+            self._lap.tallies[kind].late_count += 1
         now = time.perf_counter()
         if now - self._succeeded_at > self._lap.longest_gap_s:
             self._lap.longest_gap_s = now - self._succeeded_at
         self._succeeded_at = now
 
-    def _next_due_at(self) -> float:
-        return self._started_at + self._next_turn / self._rate
+    def _next_due_at(self, lane: int) -> float:
+        return self._started_at + self._next_turns[lane] / self._rate
 
-    async def _wait_for_turn(self) -> float:
-        """Take the next call of the schedule, wait until it is due, and return the time from which latency counts."""
-        due_at = self._next_due_at()
-        self._next_turn += 1
+    async def _wait_for_turn(self, lane: int) -> float:
+        """Take the next call of a lane, wait until it is due, and return the time from which latency counts."""
+        due_at = self._next_due_at(lane)
+        self._next_turns[lane] += len(self._next_turns)
         wait_s = due_at - time.perf_counter()
         if wait_s > 0:
             task = asyncio.current_task()

@@ -21,6 +21,7 @@ ROOT: Final = b"raftkv-bench/"
 """Each run has a folder of its own below this prefix."""
 _RUN_DIGITS: Final = 12
 _NAME_DIGITS: Final = 16
+KEY_BYTES: Final = len(ROOT) + _RUN_DIGITS + len("/") + _NAME_DIGITS
 _OFFSETS: Final = 1 << 20
 _KEYS_PER_DELETE: Final = 2000
 """One deletion of all keys would delay the writes of an application."""

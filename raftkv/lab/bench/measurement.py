@@ -1,19 +1,20 @@
-"""One run: it inspects the store, writes the keys, lets the workers call, and adds up their figures."""
+"""One run: it writes the keys, lets the workers call, and adds up their figures."""
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter
 from collections.abc import Callable
 from contextlib import AsyncExitStack, aclosing, suppress
-from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from raftkv.client import bulk
 from raftkv.lab.bench import caveats
-from raftkv.lab.bench.allowance import Allowance, Costs, allowance_of, size_text
+from raftkv.lab.bench.allowance import size_text
 from raftkv.lab.bench.generator import Lap
-from raftkv.lab.bench.keyspace import ROOT, Keyspace, might_have_other_keys, new_prefix, prefixes_of_runs, write_keys
+from raftkv.lab.bench.inspection import Inspection
+from raftkv.lab.bench.keyspace import Keyspace, new_prefix, write_keys
 from raftkv.lab.bench.observer import Observer
 from raftkv.lab.bench.result import ALL, Effort, Figures, Moment, Result, percentiles_of
 from raftkv.lab.bench.tally import Tally, Timeline
@@ -26,41 +27,6 @@ from raftkv.version import __version__
 
 OnProgress = Callable[[str, int, int, str], None]
 """Gets the present step, the amount that is done, the total, and their unit."""
-
-
-@dataclass(frozen=True, slots=True)
-class Inspection:
-    """The state of a store before a run."""
-
-    might_have_other_keys: bool
-    other_runs: list[bytes]
-    member_names: dict[int, str]
-    allowance: Allowance
-
-
-async def inspect(target: Target, wanted_bytes: int | None) -> Inspection:
-    """Look at a store without writing. `wanted_bytes` is the user's own budget.
-
-    Raises:
-        RequestError: the store cannot be reached, or the user may not read below `ROOT`.
-        LabError: there is no way to choose a safe budget.
-    """
-    async with target.client() as kv, replace(target, namespace=None).client() as whole_store:
-        other_runs = await prefixes_of_runs(kv)
-        is_used = await might_have_other_keys(whole_store, target.stored_key(ROOT))
-        names = {member.id: member.name for member in await kv.members(linearizable=False)}
-    async with aclosing(Observer(target, names)) as observer:
-        await observer.refresh()
-        might_halve = is_used and await observer.might_limit_history()
-    if not observer.knows_limit and wanted_bytes is None:
-        raise LabError(
-            "no endpoint reports its quota, in its status or at /metrics; "
-            "say how much the database may grow, as in --space 200MB"
-        )
-    allowance = allowance_of(
-        observer.size_bytes, observer.limit_bytes, might_halve=might_halve, wanted_bytes=wanted_bytes
-    )
-    return Inspection(is_used, other_runs, names, allowance)
 
 
 class Measurement:
@@ -77,11 +43,13 @@ class Measurement:
         self._allowance = inspection.allowance
         self._on_progress = on_progress
         self._keyspace = Keyspace(self.prefix, plan.value_bytes, plan.seed)
-        self._costs = Costs.of(len(target.stored_key(self._keyspace.key(0))), plan.value_bytes)
+        self._costs = inspection.costs
+        self._member_count = len(inspection.member_names)
         self._observer = Observer(target, inspection.member_names)
         self._whole = Lap()
         self._timeline = Timeline(LAP_S)
         self._endings: dict[Worker, Ending] = {}
+        self._read_until_s: dict[Worker, float] = {}
         self._stop_reason = ""
         self._keys_bytes = plan.keys * self._costs.key_bytes
         if self._keys_bytes > self._allowance.budget_bytes:
@@ -140,21 +108,37 @@ class Measurement:
     async def _collect(self, workers: list[Worker]) -> None:
         for worker in workers:
             worker.start()
-        while running := [worker for worker in workers if worker not in self._endings]:
-            await self._collect_lap(running)
+        while not self._endings:
+            await self._collect_lap(workers)
             self._check_space()
             self._show_progress()
             if self._stop_reason:
-                for worker in running:
+                for worker in workers:
                     worker.stop()
 
     async def _collect_lap(self, workers: list[Worker]) -> None:
-        readings = [await worker.next_reading() for worker in workers]
-        self._timeline.extend(max(one.end_s for one in readings), Tally(one.lap.total() for one in readings))
-        for worker, reading in zip(workers, readings, strict=True):
-            self._whole.merge(reading.lap)
-            if reading.ending is not None:
-                self._endings[worker] = reading.ending
+        """Add a lap of each worker to the timeline. If one is long, the others must cover the same time."""
+        tally = Tally()
+        due = workers
+        end_s = 0.0
+        while due:
+            await asyncio.gather(*(self._read(worker, workers, tally) for worker in due))
+            end_s = end_s or max(self._read_until_s.values())
+            due = [worker for worker in workers if worker not in self._endings]
+            if not self._endings:  # The last period takes all that is left.
+                due = [worker for worker in due if self._read_until_s[worker] < end_s - LAP_S / 2]
+        self._timeline.extend(max(self._read_until_s.values()), tally)
+
+    async def _read(self, worker: Worker, workers: list[Worker], tally: Tally) -> None:
+        reading = await worker.next_reading()
+        tally.merge(reading.lap.total())
+        self._whole.merge(reading.lap)
+        self._read_until_s[worker] = reading.end_s
+        if reading.ending is not None:
+            self._endings[worker] = reading.ending
+            if reading.ending.is_out_of_space:  # A part of the load would look like a slower store.
+                for other in workers:
+                    other.stop()
 
     def _check_space(self) -> None:
         allowance, size_bytes, limit_bytes = self._allowance, self._observer.size_bytes, self._observer.limit_bytes
@@ -178,8 +162,8 @@ class Measurement:
             idle_after_load_s = host_cores * (took_s - seconds)
             idle_cores = max(0.0, idle_s - idle_before_s - idle_after_load_s) / seconds
         return caveats.Strain(
-            busy_share=max(ending.busy_s for ending in endings) / seconds,
-            cores=sum(ending.cpu_s for ending in endings) / seconds,
+            busy_share=max(ending.busy_share for ending in endings),
+            cores=sum(ending.cores for ending in endings),
             host_cores=host_cores,
             host_idle_cores=idle_cores,
             lag_s=self._whole.longest_lag_s,
@@ -192,11 +176,14 @@ class Measurement:
         servers = self._observer.servers()
         batched = all(ending.was_batched for ending in self._endings.values())
         limit = caveats.generator_limit(plan, strain)
+        routes: caveats.Routes = sum((ending.routes for ending in self._endings.values()), Counter())
         warnings = [
+            caveats.short_run(total),
             limit,
             caveats.missed_rate(plan, strain),
             "--batch had no effect, because the servers take no batches" if plan.batch and not batched else "",
             *(f"{server.endpoint} did not answer" for server in servers if not server.name),
+            *caveats.missed_endpoints(self._target.endpoints, routes),
         ]
         return Result(
             version=__version__,
@@ -214,4 +201,6 @@ class Measurement:
             leader_changes=list(self._observer.leader_changes),
             percentiles=percentiles_of(total),
             timeline=[Moment.of(period) for period in self._timeline.periods],
+            members=self._member_count,
+            calls_by_endpoint=caveats.calls_by_endpoint(self._target.endpoints, routes),
         )

@@ -59,10 +59,10 @@ class Probe:
                 self.limit_bytes = scraped_bytes or self.limit_bytes or max(0, self.status.dbSizeQuota)
                 self._limit_holds_below_bytes = size_bytes + _GROWTH_SHARE * (self.limit_bytes or DEFAULT_QUOTA_BYTES)
 
-    async def might_limit_history(self) -> bool:
-        if not self.status.raftkvVersion:
-            return False
-        try:
+    async def might_halve_history(self) -> bool:
+        if self.status.raftkvHistory or not self.status.raftkvVersion:
+            return self.status.raftkvHistory == "short"
+        try:  # Up to 0.9, a member only reports whether it compacts at all.
             return await self._kv.sender.send(Operation(_REPORT, b"", lambda one: bool(one.settings.compacts)), None)
         except RequestError:
             return True
@@ -125,14 +125,19 @@ class Observer:
     def knows_limit(self) -> bool:
         return any(probe.limit_bytes for probe in self._probes)
 
+    @property
+    def makes_room(self) -> bool:
+        """Whether all endpoints that have answered have `--limit-history` with a retention."""
+        return {probe.status.raftkvHistory for probe in self._probes if probe.status.version} == {"limited"}
+
     def servers(self) -> list[Server]:
         return [
             Server(probe.endpoint, self._name_of(probe.status.header.member_id), _version_of(probe.status))
             for probe in self._probes
         ]
 
-    async def might_limit_history(self) -> bool:
-        return any(await asyncio.gather(*(probe.might_limit_history() for probe in self._probes)))
+    async def might_halve_history(self) -> bool:
+        return any(await asyncio.gather(*(probe.might_halve_history() for probe in self._probes)))
 
     async def refresh(self) -> None:
         async with asyncio.TaskGroup() as group:

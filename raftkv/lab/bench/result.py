@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass, is_dataclass
+from dataclasses import MISSING, asdict, dataclass, field, fields, is_dataclass
 from typing import Any, Final, get_args, get_origin, get_type_hints
 
 from raftkv.lab.bench.tally import Period, Tally
@@ -31,7 +31,7 @@ class LeaderChange:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Figures:
-    """The figures of some calls. `count` and the latencies include errors, but `per_s` does not."""
+    """The figures of some calls. `count` and the latencies include errors and late answers, but `per_s` does not."""
 
     count: int
     per_s: float
@@ -47,7 +47,7 @@ class Figures:
     def of(cls, tally: Tally, seconds: float) -> Figures:
         return cls(
             count=tally.count,
-            per_s=round(tally.succeeded / seconds, 1),
+            per_s=round(tally.succeeded_in_time / seconds, 1),
             p50_ms=_in_ms(tally.percentile_s(50)),
             p99_ms=_in_ms(tally.percentile_s(99)),
             p999_ms=_in_ms(tally.percentile_s(99.9)),
@@ -96,6 +96,8 @@ class Result:
         stopped_early: the reason; empty after the whole duration.
         calls: by kind, and under `ALL`.
         errors: the number of calls for each error.
+        members: of the cluster, including learners; 0 in a result of release 0.9.
+        calls_by_endpoint: without calls that began while there was no connection; empty in a result of release 0.9.
     """
 
     version: str
@@ -113,6 +115,8 @@ class Result:
     leader_changes: list[LeaderChange]
     percentiles: list[Percentile]
     timeline: list[Moment]
+    members: int = 0
+    calls_by_endpoint: dict[str, int] = field(default_factory=dict)
 
     def to_json(self) -> str:
         return json.dumps(asdict(self))
@@ -137,7 +141,9 @@ def _in_ms(seconds: float) -> float:
 def _checked(wanted: Any, value: Any, name: str) -> Any:
     """Convert a JSON value to the type `wanted`."""
     if isinstance(wanted, type) and is_dataclass(wanted) and isinstance(value, dict):
-        return wanted(**{key: _checked(kind, value.get(key), key) for key, kind in get_type_hints(wanted).items()})
+        required = {one.name for one in fields(wanted) if one.default is MISSING and one.default_factory is MISSING}
+        kinds = {key: kind for key, kind in get_type_hints(wanted).items() if key in value or key in required}
+        return wanted(**{key: _checked(kind, value.get(key), key) for key, kind in kinds.items()})
     if get_origin(wanted) is list and isinstance(value, list):
         return [_checked(get_args(wanted)[0], item, name) for item in value]
     if get_origin(wanted) is dict and isinstance(value, dict):

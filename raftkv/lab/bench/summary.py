@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict
 from typing import Final
 
@@ -24,9 +24,15 @@ def description(result: Result) -> list[str]:
     speed = f"{plan.rate:,} a second" if plan.rate else "full speed"
     return [
         f"{versions} at {endpoints}{' with TLS' if result.tls else ''}",
+        cluster_text(result.members, (server.endpoint for server in result.servers)),
         f"workload {plan.workload} ({WORKLOADS.get(plan.workload, 'unknown')}), {values}",
         f"{callers}, {'batched' if result.batched else 'unary'} calls at {speed} for {result.seconds:,.1f} s",
     ]
+
+
+def cluster_text(member_count: int, endpoints: Iterable[str]) -> str:
+    size = _counted(member_count, "member", "members") if member_count else "unknown size"
+    return f"a cluster of {size} at {', '.join(endpoints)}"
 
 
 def table(runs: Runs) -> list[list[str]]:
@@ -54,7 +60,8 @@ def warnings(runs: Runs) -> Iterator[str]:
         yield from (whose + warning for warning in result.warnings)
     ours, *saved = map(_conditions, runs.values())
     for theirs in saved:
-        differences = [f"{name} is {ours[name]}, was {theirs[name]}" for name in ours if ours[name] != theirs[name]]
+        changed = [name for name in ours if name in theirs and ours[name] != theirs[name]]
+        differences = [f"{name} is {ours[name]}, was {theirs[name]}" for name in changed]
         if differences:
             yield f"the settings differ: {'; '.join(differences)}"
 
@@ -65,7 +72,12 @@ def latency_text(ms: float) -> str:
 
 
 def _conditions(result: Result) -> dict[str, object]:
-    return asdict(result.settings) | {"batch": result.batched, "tls": result.tls, "endpoints": len(result.servers)}
+    members = {"members": result.members} if result.members else {}
+    return (
+        asdict(result.settings)
+        | members
+        | {"batch": result.batched, "tls": result.tls, "endpoints": len(result.servers)}
+    )
 
 
 def _cells(figures: Figures) -> list[str]:

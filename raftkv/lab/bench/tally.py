@@ -26,6 +26,8 @@ class Tally:
     def __init__(self, parts: Iterable[Tally] = ()) -> None:
         self.errors: Counter[tuple[Trouble, str]] = Counter()
         self.longest_s = 0.0
+        self.late_count = 0
+        """Successes after the load had stopped. They count in the latencies, but not in a rate."""
         self._sketch = DDSketch(ACCURACY)
         self._sum_of_squares = 0.0
         for part in parts:
@@ -44,6 +46,7 @@ class Tally:
 
     def merge(self, other: Tally) -> None:
         self._sketch.merge(other._sketch)
+        self.late_count += other.late_count
         self._sum_of_squares += other._sum_of_squares
         self.longest_s = max(self.longest_s, other.longest_s)
         for (trouble, text), count in other.errors.items():
@@ -56,6 +59,10 @@ class Tally:
     @property
     def succeeded(self) -> int:
         return self.count - self.errors.total()
+
+    @property
+    def succeeded_in_time(self) -> int:
+        return self.succeeded - self.late_count
 
     def count_of(self, trouble: Trouble) -> int:
         return sum(count for (kind, _), count in self.errors.items() if kind == trouble)
@@ -98,7 +105,7 @@ class Timeline:
 
     def extend(self, end_s: float, tally: Tally) -> None:
         """Add the calls up to `end_s`. They join the last period if that is incomplete, or they would make a sliver."""
-        if self.periods and end_s < self.periods[-1].start_s + self._period_s + self._sliver_s:
+        if self.periods and end_s < max(self.periods[-1].start_s + self._period_s, self.end_s) + self._sliver_s:
             self.periods[-1].end_s = max(end_s, self.end_s)
             self.periods[-1].tally.merge(tally)
         else:

@@ -27,10 +27,16 @@ class Target:
     namespace: Namespace | None = None
 
     def client(self, first: int = 0, limits: Limits | None = None) -> AsyncClient:
-        """Return a client that uses the endpoint with the index `first`, and the others if that one fails."""
+        """Return a client that uses the endpoint with the index `first`, and the others only if that one fails."""
         endpoints = self.endpoints[first:] + self.endpoints[:first]
         return AsyncClient(
-            endpoints, timeout=self.timeout_s, limits=limits, tls=self.tls, login=self.login, namespace=self.namespace
+            endpoints,
+            timeout=self.timeout_s,
+            limits=limits,
+            tls=self.tls,
+            login=self.login,
+            namespace=self.namespace,
+            prefer_leader=False,
         )
 
     def stored_key(self, key: bytes) -> bytes:

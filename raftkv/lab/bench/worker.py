@@ -9,23 +9,24 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import itertools
 import os
 import pickle
 import selectors
 import signal
 import sys
 import time
+from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
-from functools import partial
 from typing import Any, Final
 
+from raftkv.client import AsyncClient
 from raftkv.client.limits import Limits
 from raftkv.errors import RequestError
 from raftkv.lab.bench.allowance import Costs
-from raftkv.lab.bench.generator import Generator, Lap
+from raftkv.lab.bench.caveats import Routes
+from raftkv.lab.bench.generator import Call, Caller, Generator, Lap
 from raftkv.lab.bench.target import Target
 from raftkv.lab.bench.traffic import Traffic
 from raftkv.lab.bench.workloads import Plan
@@ -50,10 +51,16 @@ class Share:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ending:
-    """The totals of one process. `busy_s` is the time in which it did not wait for answers or timers."""
+    """The totals of one process.
 
-    busy_s: float
-    cpu_s: float
+    Attributes:
+        busy_share: of the time of the load, in which it did not wait for answers or timers.
+        cores: used during the load, on average.
+    """
+
+    busy_share: float
+    cores: float
+    routes: Routes
     behind_s: float
     was_batched: bool
     is_out_of_space: bool
@@ -161,49 +168,64 @@ async def _work(share: Share, selector: _TimedSelector) -> None:
     )
     async with AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(target.client(at, limits)) for at in range(len(target.endpoints))]
+        await asyncio.gather(*(kv.sender.engine().connect_to_first() for kv in clients))
         for kv in clients:
             await kv.get(share.prefix)
         has_batches = all(kv.sender.engine().cluster_version for kv in clients)  # Only batches report the version.
-        callers = [partial(traffic.next_call, clients[number % len(clients)]) for number in numbers]
-        generator = Generator(callers, rate=plan.rate / plan.processes, phase=share.process / plan.processes)
+        routes: Routes = Counter()
+        callers = [_caller(traffic, clients[number % len(clients)], routes) for number in numbers]
+        generator = Generator(
+            callers, rate=plan.rate / plan.processes, phase=share.process / plan.processes, lanes=len(clients)
+        )
         gc.freeze()  # A collection of all imported objects would count as latency.
         _send("ready")
         if not sys.stdin.buffer.read(1):
             return
         selector.idle_s = 0.0
         cpu_before_s = time.process_time()
-        started_at = time.perf_counter()
-        seconds = await _send_laps(generator, plan.duration_s)
+        running = asyncio.create_task(generator.run(plan.duration_s))
+        await _send_laps(generator, running)
         ending = Ending(
-            busy_s=time.perf_counter() - started_at - selector.idle_s,
-            cpu_s=time.process_time() - cpu_before_s,
+            busy_share=1 - selector.idle_s / generator.elapsed_s,
+            cores=(time.process_time() - cpu_before_s) / generator.elapsed_s,
+            routes=routes,
             behind_s=generator.behind_s,
             was_batched=plan.batch and has_batches,
             is_out_of_space=traffic.is_out_of_space,
         )
-        _send(Reading(seconds, generator.take_lap(), ending))
+        await running
+        _send(Reading(generator.load_s, generator.take_lap(), ending))
 
 
-async def _send_laps(generator: Generator, duration_s: float) -> float:
-    """Run the load, send all laps but the last, and return the seconds that it took.
+def _caller(traffic: Traffic, kv: AsyncClient, routes: Routes) -> Caller:
+    own_endpoint = kv.endpoints[0]
+    engine = kv.sender.engine()
 
-    The wait for the last answers counts as at most one more lap. Otherwise, a few hanging calls would lower the rate.
-    """
+    def next_call() -> Call | None:
+        call = traffic.next_call(kv)
+        if call is not None and engine.address:
+            routes[own_endpoint, engine.address] += 1
+        return call
+
+    return next_call
+
+
+async def _send_laps(generator: Generator, running: asyncio.Task[float]) -> None:
+    """Send laps until the load stops. They carry the time on the clock, because a busy event loop ends them late."""
     loop = asyncio.get_running_loop()
 
     def stop() -> None:
         loop.remove_reader(sys.stdin)
         generator.stop()
 
+    await asyncio.sleep(0)  # The generator's clock starts with its task.
     loop.add_reader(sys.stdin, stop)
-    started_at = loop.time()
-    running = asyncio.create_task(generator.run(duration_s))
-    for end_s in itertools.count(LAP_S, LAP_S):
-        await asyncio.wait([running], timeout=started_at + end_s - loop.time())
+    ends = [running, asyncio.create_task(generator.wait_for_stop())]
+    while True:
+        await asyncio.wait(ends, timeout=LAP_S - generator.elapsed_s % LAP_S, return_when=asyncio.FIRST_COMPLETED)
         if running.done() or generator.is_stopped:
-            break
-        _send(Reading(end_s, generator.take_lap()))
-    return min(await running, end_s + LAP_S)
+            return
+        _send(Reading(generator.elapsed_s, generator.take_lap()))
 
 
 def _send(message: object) -> None:

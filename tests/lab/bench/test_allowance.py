@@ -1,7 +1,19 @@
+from dataclasses import replace
+
 import pytest
 
-from raftkv.lab.bench.allowance import FULL_SHARE, HALVING_SHARE, allowance_of
+from raftkv.lab.bench.allowance import (
+    EVICTING_SHARE,
+    FULL_SHARE,
+    HALVING_SHARE,
+    URGENT_SHARE,
+    Costs,
+    allowance_of,
+    displacing_allowance,
+    must_displace,
+)
 from raftkv.server.space.plan import Action, Facts, History, next_action
+from tests.lab.bench.test_traffic import PLAN
 
 
 @pytest.mark.parametrize(
@@ -25,3 +37,43 @@ def test_a_server_frees_no_space_at_the_ceiling_but_soon_above_it(history, share
         return next_action(Facts(size_bytes=size_bytes, limit_bytes=1000, history=history, leads=True))
 
     assert action(1000 * share) == Action.NONE != action(1200 * share)
+
+
+@pytest.mark.parametrize(
+    ("size", "keys", "wanted", "must"),
+    [(780, 1, None, True), (695, 10, 50, True), (685, 10, 12, False), (650, 10, 900, False), (0, 600, 900, False)],
+)
+def test_history_is_displaced_only_if_the_room_below_70_percent_is_used_up(size, keys, wanted, must):
+    assert must_displace(size, 1000, keys, wanted) is must
+
+
+@pytest.mark.parametrize(
+    ("settings", "might_evict", "wanted", "budget"),
+    [
+        ({}, False, None, 0),
+        ({}, False, 500, 500),
+        ({}, True, 500, 20),
+        ({"rate": 0}, False, 50, 50),
+        ({"rate": 0}, False, 500, 110),
+        ({"rate": 20}, False, 500, 110),
+        ({"keys": 109}, False, 500, 110),
+        ({"workload": "d"}, False, 500, 110),
+    ],
+)
+def test_the_budget_of_a_run_in_a_store_that_stays_at_77_percent(settings, might_evict, wanted, budget):
+    plan = replace(PLAN, **{"workload": "a", "keys": 10, "rate": 5} | settings)
+
+    allowance = displacing_allowance(770, 1000, plan, Costs(1, 2), might_evict=might_evict, wanted_bytes=wanted)
+
+    assert allowance.budget_bytes == budget
+
+
+@pytest.mark.parametrize(
+    ("share", "history_bytes", "harm"), [(EVICTING_SHARE, 0, Action.EVICT), (URGENT_SHARE, 500, Action.HALVE)]
+)
+def test_a_server_evicts_keys_or_halves_its_history_only_above_the_limit_of_a_run(share, history_bytes, harm):
+    facts = Facts(
+        limit_bytes=1000, history=History.LIMITED, leads=True, history_bytes=history_bytes, evictable_bytes=200
+    )
+
+    assert [harm in next_action(replace(facts, size_bytes=1000 * share + more)) for more in (0, 20)] == [False, True]

@@ -6,6 +6,7 @@ import pytest
 
 from raftkv.errors import Outcome, Unavailable
 from raftkv.lab.bench.generator import Generator, WrongAnswer
+from raftkv.lab.bench.result import Figures
 
 
 class JumpingLoop(asyncio.SelectorEventLoop):
@@ -87,3 +88,31 @@ def test_an_unknown_outcome_is_neither_a_success_nor_a_failure(run):
     puts = generator.take_lap().total()
     assert (puts.count, puts.succeeded) == (3, 0)
     assert puts.errors == {("failed", "a"): 1, ("unknown", "b"): 1, ("wrong", "c"): 1}
+
+
+def test_a_slow_endpoint_keeps_its_share_and_does_not_delay_the_others(run):
+    callers = [call_of_a_store_that_pauses_from_1_to_3_s, lambda: ("healthy", asyncio.sleep(0))] * 2
+    generator = Generator(callers, rate=100, lanes=2)
+
+    run(generator.run(10))
+
+    slow, healthy = generator.take_lap().tallies.values()
+    assert (slow.count, healthy.count) == (500, 500)
+    assert (slow.percentile_s(90), healthy.longest_s) == pytest.approx((1, 0), abs=0.05)
+
+
+def test_fewer_callers_than_endpoints_reach_the_rate(run):
+    generator = Generator([lambda: ("get", asyncio.sleep(0))], rate=100, lanes=3)
+
+    run(generator.run(1))
+
+    assert generator.take_lap().total().count == 100
+
+
+def test_a_late_answer_counts_in_the_latencies_but_not_in_the_rate(run):
+    generator = Generator([lambda: ("get", asyncio.sleep(0.3)), lambda: ("get", asyncio.sleep(5))])
+
+    run(generator.run(1))
+
+    figures = Figures.of(generator.take_lap().total(), generator.load_s)
+    assert (figures.per_s, figures.count, figures.longest_ms) == (3, 5, 5000)

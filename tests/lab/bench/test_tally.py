@@ -59,3 +59,12 @@ def test_the_last_answers_of_a_run_make_no_period_of_their_own():
         timeline.extend(end_s, tally_of([0.001]))
 
     assert [(one.end_s, one.tally.count) for one in timeline.periods] == [(0.25, 1), (0.501, 2)]
+
+
+def test_a_sliver_after_a_long_period_is_no_period_of_its_own():
+    timeline = Timeline(0.25)
+
+    for end_s in (1, 2, 2.01):
+        timeline.extend(end_s, Tally())
+
+    assert [period.end_s for period in timeline.periods] == [1, 2.01]
