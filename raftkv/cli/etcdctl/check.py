@@ -85,14 +85,19 @@ def perf(
     auto_compact: bool,
     auto_defrag: bool,
 ) -> None:
-    """Write at a limited rate for a minute, and check throughput and latency. Prints PASS, or FAIL with exit code 1."""
+    """Write at a limited rate for a minute, and check throughput and latency. Prints PASS, or FAIL with exit code 1.
+
+    A test that could fill the database ends early. It then prints INCOMPLETE instead of PASS, with exit code 1.
+    """
     chosen = LOADS[size_of(load)]
     if settings.namespace and (auto_compact or auto_defrag):
         raise bad_arguments(
             "--auto-compact and --auto-defrag affect the whole store; allowed: only without --namespace"
         )
-    puts, seconds = asyncio.run(_run(settings, chosen, prefix.encode(), duration, auto_compact, auto_defrag))
-    lines, is_fast_enough = judgement(puts, seconds, chosen)
+    puts, seconds, is_complete = asyncio.run(
+        _run(settings, chosen, prefix.encode(), duration, auto_compact, auto_defrag)
+    )
+    lines, is_fast_enough = judgement(puts, seconds, chosen, is_complete=is_complete)
     for line in lines:
         click.echo(line)
     if not is_fast_enough:
@@ -117,16 +122,16 @@ def size_of(load: str) -> str:
 
 async def _run(
     settings: Settings, load: Load, prefix: bytes, duration_s: float, auto_compact: bool, auto_defrag: bool
-) -> tuple[Tally, float]:
-    """Return the puts of a test, and the seconds that they took."""
+) -> tuple[Tally, float, bool]:
+    """Return the puts of a test, the seconds that they took, and whether there was room for all."""
     value = bytes(VALUE_BYTES)
     puts_left = 0
 
     def put() -> Call | None:
         nonlocal puts_left
-        if not puts_left:
-            return None
         puts_left -= 1
+        if puts_left < 0:
+            return None
         return "put", kv.put(prefix + random.randbytes(9).hex().encode().ljust(KEY_BYTES, b"\0"), value)
 
     # etcdctl's limits are for latencies that count from the sending.
@@ -138,10 +143,15 @@ async def _run(
         with stopping_gracefully(lambda: loop.call_soon_threadsafe(generator.stop)):
             seconds = await _run_with_progress(generator, duration_s)
             deleted = await kv.delete(prefix=prefix, timeout=DELETE_S)
-        if not puts_left:
-            click.echo(f"The test ended after {seconds:.1f} s, to leave half of the database's free space.", err=True)
+        is_complete = puts_left >= 0
+        if not is_complete:
+            click.echo(
+                f"The test ended after {seconds:.1f} s, to leave half of the database's free space. "
+                "Lower --duration or --load, or raise the quota.",
+                err=True,
+            )
         await free_space(kv, settings, deleted.revision, auto_compact, auto_defrag)
-    return generator.take_lap().total(), seconds
+    return generator.take_lap().total(), seconds, is_complete
 
 
 async def _puts_that_fit(settings: Settings, prefix: bytes) -> int:
@@ -194,7 +204,7 @@ async def free_space(kv: AsyncClient, settings: Settings, revision: int, auto_co
             click.echo(f'Defragmented "{endpoint}"')
 
 
-def judgement(puts: Tally, seconds: float, load: Load) -> tuple[list[str], bool]:
+def judgement(puts: Tally, seconds: float, load: Load, *, is_complete: bool = True) -> tuple[list[str], bool]:
     """Return the test result as lines to print, and whether the cluster is fast enough."""
     lines: list[str] = []
     is_fast_enough = not puts.errors
@@ -219,5 +229,8 @@ def judgement(puts: Tally, seconds: float, load: Load) -> tuple[list[str], bool]
     ):
         lines.append(good if is_good else bad)
         is_fast_enough &= is_good
+    if not is_complete:
+        lines = [line.removeprefix("PASS: ") for line in lines]
+        return [*lines, "INCOMPLETE" if is_fast_enough else "FAIL"], False
     lines.append("PASS" if is_fast_enough else "FAIL")
     return lines, is_fast_enough

@@ -120,6 +120,16 @@ def test_check_perf_passes_only_if_throughput_and_latency_suffice(latencies, err
     assert is_fast_enough == (lines[-1] == "PASS")
 
 
+@pytest.mark.parametrize(("latency_s", "verdict"), [(0.001, "INCOMPLETE"), (1, "FAIL")])
+def test_check_perf_does_not_pass_a_test_that_ended_early(latency_s, verdict):
+    puts = Tally()
+    puts.add(latency_s)
+
+    lines, has_passed = judgement(puts, 0.001, LOADS["s"], is_complete=False)
+
+    assert (lines[-1], has_passed, "PASS" in "".join(lines)) == (verdict, False, False)
+
+
 # make-mirror
 
 
