@@ -40,12 +40,12 @@ The caller is a minimal gRPC client that makes unary calls. docs/architecture.md
 Times are medians in microseconds since the caller sent the request; +µs is the time since the same node's previous step.
 Each row has its own median, so steps that are close together can appear in another order than they ran.
 Between "runs the core" and "core done", a node passes new messages and requests to its Raft algorithm, and sends or
-saves the results. "encodes a record", "writes and syncs" and "synced" are steps of the thread that writes the log."""
+saves the results. "encodes a record", "writes and syncs" and "synced" are steps of the thread that writes the log.
+All others run on the event loop, including "applies" and "reads the state"."""
 EXPLANATIONS: Final = {
-    "put": "The leader sends the entry to both followers, and responds when a quorum has synced it. The table ends with\n"
-    "the response, which is sent before the put is applied.",
+    "put": "The leader sends the entry to both followers, applies it when a quorum has synced it, and responds.",
     "get": "The leader sends a heartbeat to one follower, whose response confirms the leadership. It then reads its state.",
-    "event": "The leader responds to the put, applies it, finds the watchers, and encodes the event for them.",
+    "event": "The leader applies the put, responds to it, and sends the event to the watcher.",
 }
 
 

@@ -85,7 +85,7 @@ def _peer_of(protocol: Http2Protocol | _Dialed) -> str:
     return _names.get(protocol.carrier if isinstance(protocol, Http2Protocol) else protocol._carrier, CALLER)
 
 
-def _name_peer(link: PeerLink, stream: Any) -> None:
+def _name_peer(link: PeerLink, stream: Any, *_: object) -> None:
     _names[stream.carrier] = link.name
 
 

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from benchmarks.timeline.__main__ import Row, table, timeline
+from benchmarks.timeline.__main__ import Row, measured, table, timeline, traced_cluster
 
 
 def test_a_timeline_has_the_median_times_of_steps_that_most_requests_have() -> None:
@@ -33,3 +33,15 @@ def test_the_table_has_the_leader_first_and_the_time_since_the_previous_step_of_
     assert lines[4].split() == ["260", "220", "writes"]
     assert lines[5].split(maxsplit=1) == ["300", "(the caller has the response)"]
     assert lines[3].index("syncs") == lines[1].index("n1")
+
+
+@pytest.mark.long
+def test_traced_nodes_run_and_record_the_steps_of_each_operation():
+    with traced_cluster() as (cluster, leader):
+        put, get, event = (
+            {row["step"] for row in measured(cluster, leader, one, 20, 0.003)["rows"]}
+            for one in ("put", "get", "event")
+        )
+
+    assert {f"reads from {leader}", "synced", "entry is committed"} <= put
+    assert ("runs the core" in get, "writes to the watcher" in event) == (True, True)
