@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 
-def _programs() -> Iterator[tuple[str, str]]:
+def programs() -> Iterator[tuple[str, str]]:
     """Yield the name of each module that can be run, and its first sentence. Importing all would take seconds."""
     root = Path(__file__).parent
     for path in sorted(root.rglob("*.py")):
@@ -28,6 +28,6 @@ if __name__ == "__main__":
     formatter = click.HelpFormatter()
     formatter.write_usage("python -m benchmarks.NAME", "[--help]")
     with formatter.section("Benchmarks"):
-        formatter.write_dl(list(_programs()))
+        formatter.write_dl(list(programs()))
     click.echo(formatter.getvalue(), nl=False)
     sys.exit(0 if sys.argv[1:] in ([], ["-h"], ["--help"]) else 2)

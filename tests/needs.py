@@ -22,6 +22,7 @@ PACKAGES = {
     "etcdctl": "Debian: etcd-client",
     "git": "Debian: git",
     "go": "Debian: golang-go golang-etcd-server-dev",
+    "h2load": "Debian: nghttp2-client",
     "haproxy": "Debian: haproxy",
     "ip": "Debian: iproute2",
     "minio": "conda-forge: minio-server",
