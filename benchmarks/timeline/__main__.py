@@ -16,7 +16,7 @@ import time
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 
@@ -87,8 +87,9 @@ def timeline(spans: Sequence[Span], steps: dict[str, Sequence[Step]]) -> list[Ro
     return sorted(rows, key=lambda row: row.us)
 
 
-def requests(endpoint: str, operation: str) -> Callable[[], Span]:
-    """Return a function that makes one request.
+@contextmanager
+def requests(endpoint: str, operation: str) -> Iterator[Callable[[], Span]]:
+    """Yield a function that makes one request.
 
     For the operation `event`, a request is a put, and ends when a watcher receives the event.
     """
@@ -115,7 +116,8 @@ def requests(endpoint: str, operation: str) -> Callable[[], Span]:
             pass
         return sent, arrived
 
-    return once
+    with closing(caller), closing(watcher):
+        yield once
 
 
 def steps_of(cluster: LocalCluster) -> dict[str, Sequence[Step]]:
@@ -147,14 +149,14 @@ def traced_cluster() -> Iterator[tuple[LocalCluster, str]]:
 
 def measured(cluster: LocalCluster, leader: str, operation: str, count: int, pause_s: float) -> dict[str, Any]:
     """Make requests one after the other, and return their median duration and their steps."""
-    once = requests(cluster.endpoint(leader), operation)
-    for _ in range(WARM_UP_REQUESTS):
-        once()
-    steps_of(cluster)
     spans = []
-    for _ in range(count):
-        time.sleep(pause_s)
-        spans.append(once())
+    with requests(cluster.endpoint(leader), operation) as once:
+        for _ in range(WARM_UP_REQUESTS):
+            once()
+        steps_of(cluster)
+        for _ in range(count):
+            time.sleep(pause_s)
+            spans.append(once())
     total_us = statistics.median(arrived - sent for sent, arrived in spans) / 1000
     rows = timeline(spans, steps_of(cluster))
     return {"operation": operation, "leader": leader, "us": round(total_us, 1), "rows": [asdict(row) for row in rows]}
