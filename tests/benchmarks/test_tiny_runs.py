@@ -36,7 +36,7 @@ TINY = [
     "watch --watchers=2 --puts=5 --repeats=1",
     "work --kind=get --requests=2",
 ]
-WITH_OWN_TESTS = {"disaster", "figures", "fleet", "hiccups", "http2", "local", "mixes"}
+WITH_OWN_TESTS = {"disaster", "figures", "fleet", "hiccups", "http2", "local", "mixes", "zones"}
 JUDGING_SPEED = {"compare", "import_export", "soak", "steps"}
 """Their limits for rates and times do not hold at this size, or on a busy host."""
 NEEDS = {"calls": ["h2load"], "compare": ["git", "strace"], "first_write": ["ip"], "work": ["strace"]}
