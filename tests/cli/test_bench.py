@@ -12,7 +12,7 @@ from contextlib import aclosing, contextmanager
 
 import pytest
 
-from raftkv import connect
+from raftkv import Limits, connect
 from raftkv.lab.bench.observer import STRAGGLER_S, Observer
 from raftkv.lab.bench.target import Metrics, Target
 from raftkv.lab.bench.workloads import WORKLOADS
@@ -180,6 +180,20 @@ def test_a_distant_endpoint_keeps_its_share_and_its_late_answers_add_no_period(k
     assert (calls[far] > 0, calls[near] <= 20 or "silent" in " ".join(result["warnings"])) == (True, True)
     assert result["calls"]["get"]["p99_ms"] > 300  # Calls have waited for the only caller of their endpoint.
     assert result["timeline"][-1]["at_s"] < result["seconds"]
+
+
+async def test_a_client_of_a_run_does_not_search_for_a_nearer_member(kv):
+    (near,) = kv.endpoints
+    patient = Limits(stall_s=WAIT_S, connect_timeout_s=WAIT_S)
+    with listeners(1) as (listener,), relaying({listener: int(near.rpartition(":")[2])}, 0.03):
+        far = f"127.0.0.1:{listener.getsockname()[1]}"
+        async with Target((far, near), WAIT_S).client(0, patient) as client:
+            await client.sender.engine().connect_to_first()
+
+            for _ in range(170):  # A search would have moved it after about 4 s.
+                await client.get("a")
+
+            assert client.sender.engine().address == far
 
 
 def test_an_endpoint_without_calls_is_named(kv, measure, dead_endpoint):
