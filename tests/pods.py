@@ -47,6 +47,7 @@ class Pods:
             variables = {one["name"]: one["value"] for one in self._container["env"] if "value" in one} | {
                 "POD": f"raftkv-{number}",
                 "NAMESPACE": "shop",
+                "RAFTKV_ZONE": "",  # As on a host without the label.
                 "SCHEME": self._scheme,
                 "CERTIFICATES": str(self._directory / "certs/raftkv"),
                 "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",

@@ -107,6 +107,7 @@ class ControlPlane:
             "kube-apiserver",
             *self._store,
             "--etcd-compaction-interval=10s",
+            "--feature-gates=PodTopologyLabelsAdmission=true",  # The default since 1.35.
             f"--secure-port={self._ports[0]}",
             local,
             "--advertise-address=127.0.0.1",

@@ -93,17 +93,18 @@ def _object(count: int) -> dict[str, Any]:
     return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": NAME}, "data": {"count": str(count)}}
 
 
-def add_machine(connection: Connection) -> None:
+def add_machine(connection: Connection, name: str = "machine", labels: dict[str, str] | None = None) -> None:
     """Add an entry for a healthy Kubernetes node with much capacity."""
     room = {"cpu": "10000", "memory": "10000Gi", "pods": "100000"}
     well = {"type": "Ready", "status": "True"}
     status = {"capacity": room, "allocatable": room, "conditions": [well]}
-    machine = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "machine"}, "status": status}
+    machine = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels}, "status": status}
     made = connection.call("POST", MACHINES, machine)
     del made["spec"][
         "taints"
     ]  # A new node counts as not ready until a controller that does not run here has checked it.
-    connection.call("PUT", f"{MACHINES}/machine", made)
+    del made["metadata"]["resourceVersion"]  # Another controller might have changed the entry already.
+    connection.call("PUT", f"{MACHINES}/{name}", made)
 
 
 def deploy(connection: Connection, name: str, pods: int) -> None:

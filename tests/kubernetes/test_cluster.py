@@ -14,13 +14,14 @@ from raftkv.lab.cluster import LocalCluster
 from tests.compat.packages import FetchError
 from tests.kubernetes.__main__ import kill, running
 from tests.kubernetes.control_plane import Connection, install
-from tests.kubernetes.load import PODS
+from tests.kubernetes.load import MACHINES, PODS, add_machine
 from tests.needs import missing
 from tests.support import wait_for
 
 pytestmark = pytest.mark.before_release
 
 MANIFEST = Path(__file__).parents[2] / "cluster/kubernetes/raftkv.yaml"
+ZONE = "topology.kubernetes.io/zone"
 PLACES = {
     "Service": "/api/v1/namespaces/default/services",
     "PodDisruptionBudget": "/apis/policy/v1/namespaces/default/poddisruptionbudgets",
@@ -43,6 +44,7 @@ def test_kubernetes_continues_while_the_leader_of_its_store_is_killed() -> None:
         connection = show.plane.connect()
         check_that_it_reads_from_its_cache(connection)
         check_that_it_takes_our_manifest(connection)
+        check_that_it_spreads_our_pods(connection)
         check_that_it_compacts(show.store)
 
 
@@ -64,6 +66,43 @@ def check_that_it_takes_our_manifest(connection: Connection) -> None:
         return sorted(pod["metadata"]["name"] for pod in found)
 
     wait_for(lambda: members() == ["raftkv-0", "raftkv-1", "raftkv-2"], "pod for each member")
+
+
+def check_that_it_spreads_our_pods(connection: Connection) -> None:
+    """First on one host without labels. Then on nine hosts, of which those in zone a have by far the most room."""
+    assert zones_of_new_pods(connection, "plain", 3) == ["", "", ""]
+
+    connection.call("DELETE", f"{MACHINES}/machine")
+    for zone, used in (("a", 1000), ("b", 6000), ("c", 7500)):
+        for name in (f"{zone}1", f"{zone}2", f"{zone}3"):
+            add_machine(connection, name, {"kubernetes.io/hostname": name, ZONE: zone})
+            requests = {"cpu": str(used), "memory": f"{used}Gi"}
+            container = {"name": "it", "image": "never-started", "resources": {"requests": requests}}
+            connection.call(
+                "POST", PODS, {"metadata": {"name": name}, "spec": {"nodeName": name, "containers": [container]}}
+            )
+
+    assert zones_of_new_pods(connection, "three", 3) == list("abc")
+    assert zones_of_new_pods(connection, "five", 5) == list("aabbc")
+
+
+def zones_of_new_pods(connection: Connection, namespace: str, count: int) -> list[str]:
+    """Let the scheduler place the manifest's pods, and return the label from which each takes its RAFTKV_ZONE."""
+    *_, members = yaml.safe_load_all(MANIFEST.read_text())
+    pod = members["spec"]["template"]["spec"]
+    members["spec"] |= {"replicas": count, "volumeClaimTemplates": []}  # Nothing provides volumes here.
+    pod["volumes"].append({"name": "data", "emptyDir": {}})
+    (source,) = (one["valueFrom"] for one in pod["containers"][0]["env"] if one["name"] == "RAFTKV_ZONE")
+    label = source["fieldRef"]["fieldPath"].split("'")[1]
+    connection.call("POST", "/api/v1/namespaces", {"metadata": {"name": namespace}})
+    connection.call("POST", f"/apis/apps/v1/namespaces/{namespace}/statefulsets", members)
+
+    def zones() -> list[str]:
+        pods = connection.call("GET", f"/api/v1/namespaces/{namespace}/pods")["items"]
+        return sorted(one["metadata"]["labels"].get(label, "") for one in pods if "nodeName" in one["spec"])
+
+    wait_for(lambda: len(zones()) == count, "host for each pod")
+    return zones()
 
 
 def check_that_it_compacts(store: LocalCluster) -> None:
