@@ -195,6 +195,9 @@ SICK: dict[str, tuple[Mapping[str, str], set[str]]] = {
         {f"raftkv_failures_tolerated{{{N1}}}": "0x200"},
         {"raftkvOneMoreLossEndsTheQuorum"},
     ),
+    "one zone holds the quorum": ({f"raftkv_survives_zone_loss{{{N1}}}": "0x200"}, {"raftkvZoneHoldsQuorum"}),
+    "any zone may fail": ({f"raftkv_survives_zone_loss{{{N1}}}": "1x200"}, set()),
+    "the votes are about to move": ({f"raftkv_survives_zone_loss{{{N1}}}": "1x173 0x7 1x20"}, set()),
     "the only spare is down": (
         {f"raftkv_spares{{{N1}}}": "0x200", **of_all("raftkv_learners", "1x200")},
         {"raftkvNoSpareLeft", "etcdMembersDown"},

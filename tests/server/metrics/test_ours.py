@@ -35,6 +35,7 @@ def test_a_cluster_of_one_reports_no_tolerated_failure(ours: Http) -> None:
     assert (value(ours, "raftkv_voters"), value(ours, "raftkv_failures_tolerated")) == (1, 0)
     assert value(ours, "raftkv_clock_timestamp_seconds") == pytest.approx(time.time(), abs=20)
     assert value(ours, "raftkv_last_failover_timestamp_seconds") == 0
+    assert "\nraftkv_survives_zone_loss " not in ours.get("/metrics").text
 
 
 @pytest.mark.parametrize(
