@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 
 import click
 
 from raftkv.cli.answers import call
-from raftkv.cli.exits import bad_arguments
+from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.goformat import duration
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Duration, Settings, wants_json
@@ -37,6 +38,8 @@ def cluster_size(settings: Settings, arguments: tuple[str, ...], replace_after_s
     Additional members are spares, which have the data but do not vote. If the cluster has too few voters, a spare that
     has caught up with the leader becomes a voter. If a voter has not answered for longer than --replace-after, a spare
     replaces it. A voter that returns after it was replaced becomes a spare.
+
+    With zones, the number is an upper limit: a vote is held back if the loss of one zone would otherwise stop the cluster.
     """
     is_json = wants_json(settings)
 
@@ -54,10 +57,26 @@ def cluster_size(settings: Settings, arguments: tuple[str, ...], replace_after_s
     answer = call(settings, paths.SETTINGS_CHANGE, fields=wanted) if is_change else call(settings, paths.SETTINGS_GET)
     found = answer.settings
     after_s = found.replace_after_ms / 1000 if found.HasField("replace_after_ms") else REPLACE_AFTER_S
+    names, note = _held_back(settings) if found.voters else ([], "")
     if is_json:
-        click.echo(json.dumps({"voters": found.voters, "replace_after_s": after_s}))
+        held = {"held_back": names} if names else {}
+        click.echo(json.dumps({"voters": found.voters, "replace_after_s": after_s, **held}))
+    elif names:
+        click.echo(f"up to {described(found.voters, after_s)}\n{note}")
     else:
         click.echo(described(found.voters, after_s))
+
+
+def _held_back(settings: Settings) -> tuple[list[str], str]:
+    """Return the names of the spares whose votes are held back, and the explanation for them."""
+    from raftkv.cli.diagnosis.reports import Reports
+    from raftkv.diagnosis.doctor.spares import WHY_HELD_BACK, held_back, spares_of
+
+    # The command has succeeded, even if this user may not read the reports.
+    with suppress(Failure), Reports(settings) as reports:
+        cluster = reports.ask()
+        return cluster.names(spares_of(cluster).held_back), f"{held_back(cluster)}; {WHY_HELD_BACK}"
+    return [], ""
 
 
 def described(voters: int, replace_after_s: float) -> str:

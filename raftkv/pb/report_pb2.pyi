@@ -142,7 +142,7 @@ class OtherHistory(_message.Message):
     def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class Spares(_message.Message):
-    __slots__ = ("voters", "replace_after", "ready", "gone", "promoted", "demoted", "wait", "relieved", "held_back", "spreads_votes")
+    __slots__ = ("voters", "replace_after", "ready", "gone", "promoted", "demoted", "wait", "relieved", "held_back")
     VOTERS_FIELD_NUMBER: _ClassVar[int]
     REPLACE_AFTER_FIELD_NUMBER: _ClassVar[int]
     READY_FIELD_NUMBER: _ClassVar[int]
@@ -152,7 +152,6 @@ class Spares(_message.Message):
     WAIT_FIELD_NUMBER: _ClassVar[int]
     RELIEVED_FIELD_NUMBER: _ClassVar[int]
     HELD_BACK_FIELD_NUMBER: _ClassVar[int]
-    SPREADS_VOTES_FIELD_NUMBER: _ClassVar[int]
     voters: int
     replace_after: float
     ready: _containers.RepeatedScalarFieldContainer[int]
@@ -162,8 +161,7 @@ class Spares(_message.Message):
     wait: float
     relieved: _containers.RepeatedScalarFieldContainer[int]
     held_back: _containers.RepeatedScalarFieldContainer[int]
-    spreads_votes: bool
-    def __init__(self, voters: _Optional[int] = ..., replace_after: _Optional[float] = ..., ready: _Optional[_Iterable[int]] = ..., gone: _Optional[_Iterable[_Union[Gone, _Mapping]]] = ..., promoted: _Optional[_Iterable[int]] = ..., demoted: _Optional[_Iterable[int]] = ..., wait: _Optional[float] = ..., relieved: _Optional[_Iterable[int]] = ..., held_back: _Optional[_Iterable[int]] = ..., spreads_votes: _Optional[bool] = ...) -> None: ...
+    def __init__(self, voters: _Optional[int] = ..., replace_after: _Optional[float] = ..., ready: _Optional[_Iterable[int]] = ..., gone: _Optional[_Iterable[_Union[Gone, _Mapping]]] = ..., promoted: _Optional[_Iterable[int]] = ..., demoted: _Optional[_Iterable[int]] = ..., wait: _Optional[float] = ..., relieved: _Optional[_Iterable[int]] = ..., held_back: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Gone(_message.Message):
     __slots__ = ("member", "seconds")
@@ -230,18 +228,20 @@ class Machine(_message.Message):
     def __init__(self, id: _Optional[str] = ..., open_files_max: _Optional[int] = ..., processor_time: _Optional[float] = ..., resident_bytes: _Optional[int] = ...) -> None: ...
 
 class Settings(_message.Message):
-    __slots__ = ("zone", "heartbeat_interval", "election_timeout", "drills", "compacts")
+    __slots__ = ("zone", "heartbeat_interval", "election_timeout", "drills", "compacts", "spreads_votes")
     ZONE_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_INTERVAL_FIELD_NUMBER: _ClassVar[int]
     ELECTION_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     DRILLS_FIELD_NUMBER: _ClassVar[int]
     COMPACTS_FIELD_NUMBER: _ClassVar[int]
+    SPREADS_VOTES_FIELD_NUMBER: _ClassVar[int]
     zone: str
     heartbeat_interval: float
     election_timeout: float
     drills: bool
     compacts: bool
-    def __init__(self, zone: _Optional[str] = ..., heartbeat_interval: _Optional[float] = ..., election_timeout: _Optional[float] = ..., drills: _Optional[bool] = ..., compacts: _Optional[bool] = ...) -> None: ...
+    spreads_votes: bool
+    def __init__(self, zone: _Optional[str] = ..., heartbeat_interval: _Optional[float] = ..., election_timeout: _Optional[float] = ..., drills: _Optional[bool] = ..., compacts: _Optional[bool] = ..., spreads_votes: _Optional[bool] = ...) -> None: ...
 
 class Storage(_message.Message):
     __slots__ = ("disk", "file_system", "free_bytes", "total_bytes", "database_bytes", "database_bytes_in_use", "quota_bytes", "log_syncs", "history_share", "set_aside", "own_quota_bytes", "index_bytes", "memory_bytes", "own_memory_bytes")

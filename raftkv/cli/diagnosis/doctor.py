@@ -29,13 +29,17 @@ raftkv doctor --json
 raftkv doctor || page-somebody                  alert somebody if there is a problem
 raftkv doctor --may-stop n2 && ssh n2 reboot    reboot n2 if the cluster can continue without it
 raftkv doctor --may-stop n2 --wait 10m          wait up to ten minutes until the cluster can continue without n2
+raftkv doctor --may-stop a1 --may-stop a2       check whether both may be down at the same time
 """
 
 
 @command("doctor", examples=EXAMPLES)
 @takes("", "doctor command does not accept argument")
 @click.option(
-    "--may-stop", metavar="MEMBER", help="Only check whether the cluster can continue without this member (name or ID)."
+    "--may-stop",
+    metavar="MEMBER",
+    multiple=True,
+    help="Only check whether the cluster can continue without this member (name or ID). Repeat it to check several together.",
 )
 @click.option(
     "--wait",
@@ -44,7 +48,9 @@ raftkv doctor --may-stop n2 --wait 10m          wait up to ten minutes until the
     help="With --may-stop: maximum time to wait until the cluster can continue without the member.",
 )
 @flag("--json", "as_json", help="Print JSON, as with -w json.")
-def doctor(ctx: click.Context, settings: Settings, may_stop: str | None, wait_s: float | None, as_json: bool) -> None:
+def doctor(
+    ctx: click.Context, settings: Settings, may_stop: tuple[str, ...], wait_s: float | None, as_json: bool
+) -> None:
     """Find problems that would turn the next failure into an outage.
 
     Checks whether the failure of a single host, disk, address or zone would cost the quorum, what else could delay or
@@ -53,7 +59,7 @@ def doctor(ctx: click.Context, settings: Settings, may_stop: str | None, wait_s:
     Exit code 0: no problems; 1: the next failure would have consequences; 2: the next failure would stop the service,
     the service has already stopped, or no member answers.
     """
-    if wait_s is not None and may_stop is None:
+    if wait_s is not None and not may_stop:
         raise bad_arguments("--wait requires --may-stop")
     as_json |= wants_json(settings)
 
@@ -64,8 +70,8 @@ def doctor(ctx: click.Context, settings: Settings, may_stop: str | None, wait_s:
 
     with Reports(settings) as reports:
         try:
-            if may_stop is not None:
-                ctx.exit(_show_verdict(*verdict_within(wait_s or 0.0, reports, may_stop), as_json))
+            if may_stop:
+                ctx.exit(_show_verdict(*verdict_within(wait_s or 0.0, reports, *may_stop), as_json))
             cluster = reports.ask()
         except Failure as failure:
             raise Failure(failure.message, CANNOT_TELL) from None
@@ -77,7 +83,7 @@ def doctor(ctx: click.Context, settings: Settings, may_stop: str | None, wait_s:
 
 def _examine(cluster: Cluster, of_grpcio: list[Finding], as_json: bool) -> int:
     """Print the problems that were found, and return the exit code."""
-    from raftkv.diagnosis.doctor import backups
+    from raftkv.diagnosis.doctor import backups, zone_loss
     from raftkv.diagnosis.doctor.finding import Level
     from raftkv.diagnosis.doctor.summary import examine, finding_as_json, summary
 
@@ -88,6 +94,8 @@ def _examine(cluster: Cluster, of_grpcio: list[Finding], as_json: bool) -> int:
         )
     elif not findings:
         more = "1 more may fail" if cluster.spare == 1 else f"{cluster.spare} more may fail"
+        if zones := zone_loss.in_words(cluster):
+            more += f"; {zones}"
         click.echo(f"healthy: {cluster.name_of(cluster.leader)} leads {len(cluster.members)} members, {more}")
     else:
         for finding in findings:
@@ -99,14 +107,14 @@ def _examine(cluster: Cluster, of_grpcio: list[Finding], as_json: bool) -> int:
     return max((finding.level for finding in findings), default=0)
 
 
-def verdict_within(wait_s: float, reports: Reports, name: str) -> tuple[Member, StopVerdict]:
-    """Return whether the cluster can continue without a member. Asks again for up to `wait_s` if waiting might help.
+def verdict_within(wait_s: float, reports: Reports, *names: str) -> tuple[list[Member], StopVerdict]:
+    """Return whether the cluster can continue without these members. Asks again for up to `wait_s` if waiting might help.
 
     Before cluster version 9, members report no lag in seconds, and under load they always lack the latest entries. They
     count if the next look, a second later, shows that they have applied them. This look is also made without time to wait.
 
     Raises:
-        Failure: the members do not answer, or no member has this name.
+        Failure: the members do not answer, or no member has one of these names.
     """
     from raftkv.cli.diagnosis.reports import NoAnswer
     from raftkv.diagnosis.doctor.quorum import may_stop
@@ -122,14 +130,11 @@ def verdict_within(wait_s: float, reports: Reports, name: str) -> tuple[Member, 
                 raise
             why, earlier = failure.message, None
         else:
-            member = cluster.named(name)
-            if member is None:
-                allowed = ", ".join(one.name for one in cluster.members)
-                raise Failure(f'invalid value for --may-stop: no member "{name}"; allowed: {allowed}')
-            verdict = may_stop(cluster, member, applied_index=(earlier or cluster).applied_index)
-            is_open = earlier is None and may_stop(cluster, member).may_stop
+            members = _named(cluster, names)
+            verdict = may_stop(cluster, *members, applied_index=(earlier or cluster).applied_index)
+            is_open = earlier is None and may_stop(cluster, *members).may_stop
             if verdict.may_stop or verdict.is_final or (time.monotonic() >= end and not is_open):
-                return member, verdict
+                return members, verdict
             why, earlier = told if is_open else verdict.why, cluster
         if why != told:
             click.echo(f"waiting: {why}", err=True)
@@ -137,10 +142,27 @@ def verdict_within(wait_s: float, reports: Reports, name: str) -> tuple[Member, 
         time.sleep(ASK_AGAIN_S)
 
 
-def _show_verdict(member: Member, verdict: StopVerdict, as_json: bool) -> int:
-    """Print whether a member may be stopped, and return the exit code."""
+def _named(cluster: Cluster, names: tuple[str, ...]) -> list[Member]:
+    """Return the members with these names or IDs, each of them once."""
+    found = {}
+    for name in names:
+        member = cluster.named(name)
+        if member is None:
+            allowed = ", ".join(one.name for one in cluster.members)
+            raise Failure(f'invalid value for --may-stop: no member "{name}"; allowed: {allowed}')
+        found[member.node] = member
+    return list(found.values())
+
+
+def _show_verdict(members: list[Member], verdict: StopVerdict, as_json: bool) -> int:
+    """Print whether the members may be stopped, and return the exit code."""
+    from raftkv.diagnosis.why.explanation import listed
+
+    names = [one.name for one in members]
     if as_json:
-        click.echo(json.dumps({"member": member.name, "may_stop": verdict.may_stop, "why": verdict.why}))
+        click.echo(
+            json.dumps({"member": names[-1], "members": names, "may_stop": verdict.may_stop, "why": verdict.why})
+        )
     else:
-        click.echo(f"{member.name} {'may' if verdict.may_stop else 'must not'} be stopped: {verdict.why}")
+        click.echo(f"{listed(names)} {'may' if verdict.may_stop else 'must not'} be stopped: {verdict.why}")
     return Exit.OK if verdict.may_stop else Exit.FAILED

@@ -18,6 +18,7 @@ from raftkv.diagnosis.why import narration
 from raftkv.diagnosis.why.explanation import Failover
 from raftkv.diagnosis.why.incidents import failovers
 from raftkv.diagnosis.why.timeline import Record, merge
+from raftkv.zones import canonical_zone
 
 BARS = " ▁▂▃▄▅▆▇█"
 BARS_SHOWN = 60
@@ -67,7 +68,11 @@ class Screen:
 
     def draw(self, trouble: str = "") -> RenderableType:
         """Return the screen with the last known state. `trouble` is the error if no member answers."""
-        parts: list[RenderableType] = [self._headline(trouble), Text(), self._members(), Text(), self._bars()]
+        parts: list[RenderableType] = [self._headline(trouble)]
+        zones = self._now["zones"]
+        if zones and zones["summary"] and not trouble:
+            parts.append(Text(zones["summary"], style="green" if zones["any_may_fail"] else "bold red"))
+        parts += [Text(), self._members(), Text(), self._bars()]
         if change := self._now["next_change"]:
             parts.append(Text(change, style="bold yellow"))
         parts += [*self._cuts(), *self._drill()]
@@ -90,7 +95,8 @@ class Screen:
         if not now["has_quorum"]:
             return Text("no quorum: the cluster accepts no writes", style="bold red")
         spare = now["spare"]
-        style = "bold green" if now["healthy"] else "bold yellow" if spare else "bold red"
+        is_safe = spare and (not now["zones"] or now["zones"]["any_may_fail"])
+        style = "bold green" if now["healthy"] else "bold yellow" if is_safe else "bold red"
         lead = f"{now['leader']} leads term {now['term']}"
         if now["leader_since"]:
             lead += f", for {narration.duration(max(0.0, time.time() - now['leader_since']))}"
@@ -98,10 +104,15 @@ class Screen:
 
     def _members(self) -> Table:
         table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), header_style="dim")
+        members = sorted(self._now["members"], key=lambda one: canonical_zone(one["zone"] or ""))
+        shows_zones = any(one["zone"] for one in members)
+        if shows_zones:
+            table.add_column("ZONE")
         for title, justify in HEADINGS:
             table.add_column(title, justify="right" if justify == "right" else "left")
-        for member in self._now["members"]:
-            table.add_row(*self._row(member))
+        for member in members:
+            zone = [Text(member["zone"] or "-")] if shows_zones else []
+            table.add_row(*zone, *self._row(member))
         return table
 
     def _row(self, member: Mapping[str, Any]) -> Sequence[Text]:

@@ -19,6 +19,7 @@ from raftkv.diagnosis.doctor import (
     quorum,
     spares,
     tie_breaker,
+    zone_loss,
 )
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding
@@ -47,6 +48,7 @@ def summary(cluster: Cluster) -> dict[str, Any]:
         "revision": cluster.revision,
         "members": [_member(cluster, member) for member in cluster.members],
         "tie_breaker": state if (state := described_as_json(cluster))["address"] else None,
+        "zones": zone_loss.zones_as_json(cluster),
         "spares": sorted(cluster.names(spares_of(cluster).ready)),
         "next_change": next_change(cluster) or None,
         "drill": _drill(cluster),
@@ -57,11 +59,8 @@ def summary(cluster: Cluster) -> dict[str, Any]:
 
 def examine(cluster: Cluster) -> list[Finding]:
     """Return all findings, the most severe first."""
-    found = [
-        finding
-        for part in (lineage, quorum, tie_breaker, spares, members, overload, machines, capacity, backups, overdue)
-        for finding in part.findings(cluster)
-    ]
+    parts = (lineage, quorum, zone_loss, tie_breaker, spares, members, overload, machines, capacity, backups, overdue)
+    found = [finding for part in parts for finding in part.findings(cluster)]
     if not cluster.has_quorum:
         found = [
             replace(one, mend=f"{one.mend} (when there is a quorum again)") if _NEEDS_QUORUM.search(one.mend) else one

@@ -69,6 +69,14 @@ def test_doctor_allows_stopping_one_node_of_a_healthy_cluster(raftkv: Command, c
         assert outcome.out.decode().startswith(f"{name} may be stopped: ")
 
 
+def test_repeated_may_stop_checks_the_members_together(raftkv: Command, cluster: LocalCluster) -> None:
+    both, same, unknown = (ask(raftkv, cluster, "--may-stop", name, "--may-stop=n2") for name in ("n1", "n2", "n9"))
+
+    assert (both.code, same.code, unknown.code) == (1, 0, 2)
+    assert both.out.startswith(b"n1 and n2 must not be stopped: only n3 would remain")
+    assert same.out.startswith(b"n2 may be stopped")
+
+
 def test_doctor_prints_the_reports_of_all_members_as_json(raftkv: Command, cluster: LocalCluster) -> None:
     outcome = ask(raftkv, cluster, "--json")
 

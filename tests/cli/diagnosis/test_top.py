@@ -20,6 +20,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import report_pb2
 from tests.cli.conftest import Command
 from tests.diagnosis.doctor.reports import cluster_of, healthy
+from tests.diagnosis.doctor.zoned import Zoned
 from tests.failover.conftest import PATIENT
 
 
@@ -86,6 +87,18 @@ def test_top_without_a_terminal_prints_the_cluster_once(raftkv: Command, cluster
         rf"^\d{{4}}-\d\d-\d\d \d\d:\d\d:\d\d  {leader} died; n\d became leader in term \d+ after", text, re.M
     )
     assert "\x1b" not in text
+
+
+def test_top_shows_the_zones_and_which_losses_would_stop_the_cluster() -> None:
+    screen = Screen()
+    screen.add(Zoned.of("a1 a2 b1", "c1", down={"c1"}).cluster())
+    console = Console(width=140, file=io.StringIO())
+
+    console.print(screen.draw())
+
+    text = console.file.getvalue()
+    assert text.splitlines()[1] == "the loss of zone a would stop the cluster"
+    assert re.search(r"(?m)^c +c1 +silent", text)
 
 
 def test_top_shows_broken_links_and_the_last_drill() -> None:

@@ -2,8 +2,17 @@
 
 from __future__ import annotations
 
+import re
+from copy import deepcopy
+from itertools import combinations, product
+
+import pytest
+
+from raftkv.diagnosis.doctor import zone_advice
 from raftkv.diagnosis.doctor.quorum import may_stop
-from tests.diagnosis.doctor.reports import cluster_of, healthy, without
+from raftkv.diagnosis.doctor.summary import examine, summary
+from tests.diagnosis.doctor.reports import cluster_of, healthy, mentions, without
+from tests.diagnosis.doctor.zoned import Zoned
 
 
 def test_absent_member_keeps_the_zone_that_any_other_member_reports() -> None:
@@ -18,3 +27,141 @@ def test_may_stop_checks_all_members_together() -> None:
     cluster = cluster_of(healthy("n1 n2 n3 n4 n5"))
 
     assert [may_stop(cluster, *cluster.members[:count]).may_stop for count in (1, 2, 3)] == [True, True, False]
+
+
+def found(cluster):
+    return {one.check: one for one in examine(cluster)}
+
+
+@pytest.mark.parametrize(
+    "model",
+    [
+        Zoned.of("a1 b1 c1", "a2"),
+        Zoned.of("a1 a2 b1 b2 c1", wanted=5),
+        Zoned.of("a1 a2 b1 b2", wanted=4, has_tie_breaker=True),
+    ],
+)
+def test_cluster_that_survives_each_zone_is_healthy(model):
+    state = summary(model.cluster())
+
+    assert (state["findings"], state["zones"]["any_may_fail"]) == ([], True)
+
+
+def test_cluster_without_zones_or_in_one_zone_is_not_judged_by_zones():
+    one_zone = Zoned.of("a1 a2 a3").cluster()
+
+    assert summary(cluster_of(healthy()))["zones"] is summary(one_zone)["zones"] is None
+    assert [one.what for one in examine(one_zone)] == ["a1, a2 and a3 are in the same zone (a)"]
+
+
+def test_letter_case_and_outer_spaces_make_no_other_zone():
+    cluster = Zoned.of("a1 a2 b1", labels={"a1": "Berlin", "a2": "berlin ", "b1": "hamburg"}).cluster()
+
+    assert found(cluster)["zone"].what == "the loss of zone berlin would stop the cluster"
+
+
+def test_voter_without_a_zone_is_named_and_counts_as_lost_with_each_zone():
+    cluster = Zoned.of("a1 b1 c1", labels={"c1": ""}).cluster()
+
+    assert cluster.fatal_zones == ["a", "b"]
+    assert {found(cluster)[check].mend for check in ("zone", "no-zone")} == {"restart c1 with --zone ZONE"}
+
+
+def test_absent_member_whose_zone_nobody_reports_is_to_be_started():
+    findings = found(Zoned.of("a1 a2 b1", "c1", labels={"c1": ""}, down={"c1"}).cluster())
+
+    assert "no-zone" not in findings
+    assert findings["zone"].mend == "start c1 again"
+
+
+@pytest.mark.parametrize(
+    ("model", "advice"),
+    [
+        (Zoned.of("a1 a2 b1", "c1"), "wait: c1 votes instead of a2 in 50 s"),
+        (Zoned.of("a1 a2 b1", "c1 c2", down={"c1", "c2"}), "start c1 and c2 again"),
+        (Zoned.of("a1 a2 b1 b2 c1", wanted=5, down={"c1"}), "start c1 again"),
+        (
+            Zoned.of("a1 a2 b1 b2 c1", wanted=5, down={"b2"}),
+            "start b2 again, or wait: a2 and b2 become spares in 4 min",
+        ),
+        (Zoned.of("a1 a2 b1", "c1", replace_after_s=0), "raftkv cluster-size --replace-after 5m"),
+        (Zoned.of("a1 a2 a3 b1 c1", wanted=0), "raftkv cluster-size 3"),
+        (Zoned.of("a1 a2 b1 b2", "c1", wanted=0), "raftkv member promote c1"),
+    ],
+)
+def test_advice_is_the_least_harmful_step(model, advice):
+    assert found(model.cluster())["zone"].mend == advice
+
+
+def test_waiting_for_a_replacement_is_advised_only_if_each_zone_may_fail_afterwards():
+    elsewhere, beside = (found(Zoned.of("a1 b1 c1", spare, down={"c1"}).cluster()) for spare in ("a2", "c2"))
+
+    assert elsewhere["quorum"].mend == "start c1 again"
+    assert mentions(beside["quorum"].mend, "start c1 again, or wait", "c2 replaces it")
+
+
+def test_may_stop_does_not_wait_for_a_vote_that_is_held_back():
+    reports = Zoned.of("a1 b1 c1", "a2", wanted=5).reports()
+    reports["a1"].spares.held_back.append(4)
+    cluster = cluster_of(reports)
+
+    assert may_stop(cluster, cluster.named("a1"), cluster.named("a2")).may_stop
+    assert may_stop(cluster, cluster.named("a1"), cluster.named("b1")).is_final
+
+
+def test_voters_on_one_host_are_not_replaced_if_a_vote_moves_to_another_zone():
+    reports = Zoned.of("a1 a2 b1", "c1").reports()
+    reports["a2"].machine.id = reports["a1"].machine.id
+
+    assert found(cluster_of(reports))["machine"].mend.startswith("wait: c1 votes")
+
+
+def test_zone_must_not_fail_if_the_other_one_cannot_read_the_tie_breaker():
+    reports = Zoned.of("a1 a2 b1 b2", wanted=4, has_tie_breaker=True).reports()
+    reports["b1"].tie_breaker.trouble = reports["b2"].tie_breaker.trouble = "not mounted"
+    cluster = cluster_of(reports)
+
+    assert cluster.fatal_zones == ["a"]
+    assert found(cluster)["zone"].mend == "make file:///record reachable"
+
+
+@pytest.mark.parametrize(
+    ("spares", "down", "advice"),
+    [
+        ("a2 a3", set(), "add a member in zone b or c, or: raftkv cluster-size 3"),
+        ("a2 a3 b2", {"b2"}, "start b2 again"),
+    ],
+)
+def test_doctor_says_which_votes_are_held_back(spares, down, advice):
+    reports = Zoned.of("a1 b1 c1", spares, wanted=5, down=down).reports()
+    reports["a1"].spares.held_back[:] = [4, 5]
+    cluster = cluster_of(reports)
+
+    finding = found(cluster)["held-back"]
+
+    assert mentions(finding.what, "only 3", "not 5", "a2 and a3")
+    assert finding.mend == advice
+
+
+def small_clusters(layout):
+    leader, *others = layout.split()
+    voter_sets = [voters for count in range(len(others) + 1) for voters in combinations(others, count)]
+    for voters, down, wanted, after_s, has_tie_breaker in product(
+        voter_sets, [(), *combinations(others, 1)], (0, 2, 3, 5), (0, 300), (False, True)
+    ):
+        yield Zoned([leader, *others], {leader, *voters}, set(down), {}, wanted, after_s, has_tie_breaker)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("layout", ["a1 a2 a3", "a1 a2 b1 b2", "b1 a1 a2 a3", "a1 a2 a3 b1 c1", "a1 a2 b1 b2 c1"])
+def test_each_zone_may_fail_after_any_advice_was_followed(layout):
+    for model in small_clusters(layout):
+        cluster = model.cluster()
+        if cluster.has_quorum and cluster.has_zones:
+            assert model.survives_each_zone() == (not cluster.fatal_zones), model
+        if not cluster.has_quorum or model.survives_each_zone():
+            continue
+        for advice in re.split("[;,] or ", zone_advice.to_survive(cluster)):
+            followed = deepcopy(model)
+            followed.follow(advice)
+            assert followed.survives_each_zone(), f"{model}: {advice}"
