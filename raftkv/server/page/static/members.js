@@ -14,7 +14,12 @@ export function colourOf(name) {
 }
 
 export function showState(cluster) {
-  byId("state").dataset.level = cluster.has_quorum && cluster.spare > 0 ? "good" : "critical";
+  const dependsOnZone = cluster.zones ? !cluster.zones.any_may_fail : cluster.findings.some((finding) => finding.check === "zone");
+  byId("state").dataset.level = cluster.has_quorum && cluster.spare > 0 && !dependsOnZone ? "good" : "critical";
+  const zones = byId("zones");
+  zones.hidden = !cluster.zones?.summary;
+  zones.className = dependsOnZone ? "bad" : "good";
+  say(zones, cluster.zones?.summary ?? "");
   const spare = byId("spare");
   say(spare.querySelector("b"), cluster.has_quorum ? cluster.spare : "!");
   say(spare.querySelector("span"), cluster.has_quorum ? "more may fail" : "no quorum");
@@ -39,19 +44,51 @@ function showFindings(findings) {
     section.querySelector("ul"),
     findings,
     (finding) => finding.check + finding.what,
-    (finding) =>
-      element("li", { class: finding.level }, element("b", {}, finding.what), element("span", {}, finding.why), element("code", {}, finding.mend)),
+    (finding) => element("li", {}, element("b", {}, finding.what), element("span"), element("code")),
+    (item, finding) => {
+      item.className = finding.level;
+      say(item.querySelector("span"), finding.why);
+      say(item.querySelector("code"), finding.mend);
+    },
   );
 }
 
 export function showMembers(cluster) {
   const withDrills = cluster.members.some((member) => member.takes_drills);
   document.querySelector("#members th.drills").hidden = !withDrills;
-  keep(document.querySelector("#members > .wide tbody"), cluster.members, (member) => member.id, newRow, (row, member) =>
-    showMember(row, member, withDrills),
+  keep(
+    document.querySelector("#members > .wide tbody"),
+    byZone(cluster),
+    (one) => one.id ?? `zone ${one.name}`,
+    (one) => (one.id ? newRow(one) : element("tr", { class: "zone" }, element("th", {}, element("b"), " ", element("span")))),
+    (row, one) => (one.id ? showMember(row, one, withDrills, Boolean(cluster.zones)) : showZone(row.firstChild, one, cluster.has_quorum, withDrills)),
   );
   showTieBreaker(cluster.tie_breaker, cluster.voters);
   showLinks(cluster.members);
+}
+
+/** The rows of the table: each zone, followed by its members. Only members have an ID. */
+function byZone({ zones, members }) {
+  if (!zones) return members;
+  const rows = zones.each.flatMap((zone) => [zone, ...members.filter((member) => zone.members.includes(member.name))]);
+  const others = members.filter((member) => !rows.includes(member));
+  return others.length ? [...rows, { name: "" }, ...others] : rows;
+}
+
+function showZone(cell, zone, hasQuorum, withDrills) {
+  const [name, state] = cell.children;
+  const [level, text] = stateOf(zone, hasQuorum);
+  cell.colSpan = withDrills ? CELLS.length : CELLS.length - 1;
+  say(name, zone.name ? `Zone ${zone.name}` : "No known zone");
+  state.className = level;
+  say(state, text);
+}
+
+function stateOf(zone, hasQuorum) {
+  if (!zone.name) return ["warn", "counts as lost with each zone"];
+  if (zone.is_down) return ["bad", "is down"];
+  if (!hasQuorum) return ["", ""];
+  return zone.may_fail ? ["good", "the cluster survives its loss"] : ["bad", "its loss would stop the cluster"];
 }
 
 function showTieBreaker(record, voters) {
@@ -81,12 +118,12 @@ function newRow(member) {
   return row;
 }
 
-function showMember(row, member, withDrills) {
+function showMember(row, member, withDrills, isGrouped) {
   const [first, role, behind, write, database, disk, watches, health, drills] = row.children;
   const isSilent = Boolean(member.trouble);
   row.className = isSilent ? "silent" : "";
   say(first.querySelector(".name"), member.name);
-  say(first.querySelector("small"), [member.zone, member.version].filter(Boolean).join(" · "));
+  say(first.querySelector("small"), [!isGrouped && member.zone, member.version].filter(Boolean).join(" · "));
   say(role, member.role);
   role.className = member.role === "leader" ? "leader" : member.role === "no leader" || isSilent ? "bad" : "";
   say(behind, member.entries_behind == null ? "–" : member.entries_behind ? `${count(member.entries_behind)} entries` : "0");
