@@ -59,7 +59,12 @@ def test_an_older_worker_uses_a_newer_member(home: Path, applications: Applicati
 
 @pytest.mark.parametrize(
     ("version", "other"),
-    [("0.10.0", "0.9.1"), ("0.1.0.post20261224", "0.1.0"), ("0.1.0.post20261224+g9", "0.1.0.post20261223+g1ffff")],
+    [
+        ("0.10.0", "0.9.1"),
+        ("0.10.0", "0.9.0.post20270102+g9"),
+        ("0.1.0.post20261224", "0.1.0"),
+        ("0.1.0.post20261224+g9", "0.1.0.post20261223+g1ffff"),
+    ],
 )
 def test_versions_are_compared_by_their_numbers(version: str, other: str) -> None:
     assert is_newer(version, other)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict
 from typing import Final
@@ -17,7 +18,7 @@ FIGURE_HEADINGS: Final = ("per second", "p50 ms", "p99 ms", "p99.9 ms", "longest
 def description(result: Result) -> list[str]:
     """Return lines that say what was measured."""
     plan = result.settings
-    versions = ", ".join(sorted({server.version for server in result.servers if server.version})) or "unknown version"
+    versions = versions_text(server.version for server in result.servers)
     endpoints = _counted(len(result.servers), "endpoint", "endpoints")
     callers = f"{_counted(plan.callers, 'caller', 'callers')} in {_counted(plan.processes, 'process', 'processes')}"
     values = f"{_counted(plan.keys, 'value', 'values')} of {_counted(plan.value_bytes, 'byte', 'bytes')}"
@@ -28,6 +29,12 @@ def description(result: Result) -> list[str]:
         f"workload {plan.workload} ({WORKLOADS.get(plan.workload, 'unknown')}), {values}",
         f"{callers}, {'batched' if result.batched else 'unary'} calls at {speed} for {result.seconds:,.1f} s",
     ]
+
+
+def versions_text(versions: Iterable[str]) -> str:
+    """List the known versions by their numbers, so that 0.10 follows 0.9."""
+    numbers = {version: list(map(int, re.findall(r"\d+", version))) for version in versions if version}
+    return ", ".join(sorted(numbers, key=numbers.__getitem__)) or "unknown version"
 
 
 def cluster_text(member_count: int, endpoints: Iterable[str]) -> str:
