@@ -109,7 +109,7 @@ def _failures(part: str, runs: Sequence[Json]) -> str:
 def _setting(runs: Sequence[Json]) -> str:
     result, count = runs[0], "One run" if len(runs) == 1 else f"Median (min-max) of {len(runs)} runs"
     host, versions = result["machine"], result["versions"]
-    build = re.sub(r"\.post\d+\+g", " at ", versions["raftkv"])
+    build = re.sub(r".*\+g", "at ", versions["raftkv"])
     etcd = f", etcd {versions['etcd']}" if "=etcd" in result["command"] else ""
     processor = re.sub(r"\((R|TM)\)| Processor| CPU| @", "", host["cpu"])
     return f"{count}: raftkv {build}{etcd}, Python {host['python']}; {host['cores']} cores, {processor}."

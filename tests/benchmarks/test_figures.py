@@ -106,7 +106,7 @@ def test_the_readmes_chart_shows_the_median_of_each_mix_in_the_colour_of_the_fas
 
     assert COLOURS["raftkv"] in labels(tmp_path)["1.50"]
     assert COLOURS["etcd"] in labels(tmp_path)["0.60"]
-    assert "](docs/mix-ratios.svg)\n\n<sub>Median (min-max) of 3 runs: raftkv 0.5.0 at abc1234" in readme
+    assert "](docs/mix-ratios.svg)\n\n<sub>Median (min-max) of 3 runs: raftkv at abc1234" in readme
 
 
 @pytest.mark.parametrize("failed", [turns(150, error="late"), turns(0)], ids=["error", "no answer"])
@@ -175,7 +175,7 @@ def test_runs_replace_only_their_table_with_their_spread_commit_and_host(tmp_pat
     assert second[0] == (figures.ROOT / "README.md").read_text()
     row = "| 2,000 (1,000-8,000) | 4,000 | 0.50 (0.25-2.00) |"
     assert first[1] != second[1] == first[1].replace("| 1,000 | 4,000 | 0.25 |", row)
-    assert "of 3 runs: raftkv 0.5.0 at abc1234, etcd 3.5.30, Python 3.11.1; 2 cores, Abacus." in second[1]
+    assert "of 3 runs: raftkv at abc1234, etcd 3.5.30, Python 3.11.1; 2 cores, Abacus." in second[1]
 
 
 def test_the_harm_and_the_failure_of_single_runs_are_shown(tmp_path):
