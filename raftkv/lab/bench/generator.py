@@ -132,7 +132,7 @@ class Generator:
             if self._rate and self._next_due_at(lane) >= end_at:
                 return
             since = await self._wait_for_turn(lane) if self._rate else time.perf_counter()
-            call = caller()
+            call = caller() if self._rate or since < end_at else None  # On a busy loop, the timer is seconds late.
             if call is None:
                 self.stop()
                 return

@@ -185,6 +185,8 @@ class Measurement:
             *(f"{server.endpoint} did not answer" for server in servers if not server.name),
             *caveats.missed_endpoints(self._target.endpoints, routes),
         ]
+        # At full speed, many callers get their answers in waves. A shorter period would show the gap between two.
+        periods = self._timeline.periods_of_at_least(0.0 if plan.rate else 2 * total.percentile_s(50))
         return Result(
             version=__version__,
             started_at=f"{started_at:%Y-%m-%dT%H:%M:%SZ}",
@@ -200,7 +202,7 @@ class Measurement:
             generator=Effort(round(strain.busy_share, 2), round(strain.cores, 2), was_limit=bool(limit)),
             leader_changes=list(self._observer.leader_changes),
             percentiles=percentiles_of(total),
-            timeline=[Moment.of(period) for period in self._timeline.periods],
+            timeline=[Moment.of(period) for period in periods],
             members=self._member_count,
             calls_by_endpoint=caveats.calls_by_endpoint(self._target.endpoints, routes),
         )

@@ -113,4 +113,18 @@ class Timeline:
         if len(self.periods) > PERIODS_MAX:
             self._period_s *= 2
             pairs = [self.periods[at : at + 2] for at in range(0, len(self.periods), 2)]
-            self.periods = [Period(pair[0].start_s, pair[-1].end_s, Tally(one.tally for one in pair)) for pair in pairs]
+            self.periods = [_joined(pair) for pair in pairs]
+
+    def periods_of_at_least(self, length_s: float) -> list[Period]:
+        """Join neighbours until each period has this length, or only one is left."""
+        groups: list[list[Period]] = []
+        for period in self.periods:
+            if groups and min(period.start_s - groups[-1][0].start_s, self.end_s - period.start_s) < length_s:
+                groups[-1].append(period)
+            else:
+                groups.append([period])
+        return [_joined(group) for group in groups]
+
+
+def _joined(periods: list[Period]) -> Period:
+    return Period(periods[0].start_s, periods[-1].end_s, Tally(one.tally for one in periods))

@@ -116,3 +116,15 @@ def test_a_late_answer_counts_in_the_latencies_but_not_in_the_rate(run):
 
     figures = Figures.of(generator.take_lap().total(), generator.load_s)
     assert (figures.per_s, figures.count, figures.longest_ms) == (3, 5, 5000)
+
+
+def test_a_run_ends_in_time_although_a_turn_of_the_event_loop_takes_longer(run):
+    def laborious_call():
+        asyncio.get_running_loop().now_s += 0.125
+        return "get", asyncio.sleep(0)
+
+    generator = Generator([laborious_call] * 100)
+
+    run(generator.run(1))
+
+    assert generator.load_s == 1

@@ -68,3 +68,12 @@ def test_a_sliver_after_a_long_period_is_no_period_of_its_own():
         timeline.extend(end_s, Tally())
 
     assert [period.end_s for period in timeline.periods] == [1, 2.01]
+
+
+@pytest.mark.parametrize(("length_s", "ends_s"), [(0, [1, 2, 3, 4, 5]), (2, [2, 5]), (9, [5])])
+def test_joined_periods_leave_no_short_one_at_the_end(length_s, ends_s):
+    timeline = Timeline(1)
+    for end_s in range(1, 6):
+        timeline.extend(end_s, Tally())
+
+    assert [period.end_s for period in timeline.periods_of_at_least(length_s)] == ends_s
