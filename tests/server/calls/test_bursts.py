@@ -18,7 +18,7 @@ from raftkv.pb import election_pb2, health_pb2, lock_pb2, rpc_pb2, store_pb2
 from raftkv.pb.services import methods
 from raftkv.server.calls.long_reads import UNREAD_BYTES_MAX
 from tests.rigs.gauges import heap_bytes
-from tests.server.bursts import burst
+from tests.server.bursts import burst, first_status
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Serving, servers_in
 from tests.support import wait_for
@@ -31,7 +31,7 @@ PATIENCE_S: Final = 0.5
 MEMORY_BYTES_MAX: Final = 2 << 30
 """Limit for a node. The callers of a large store may together request eight times as much, and more."""
 OTHERS_S: Final = 30.0
-"""Time within which other clients are answered afterwards."""
+"""Time within which other clients are answered, during a burst and after it."""
 REFUSED_S: Final = 4.0
 """Time after which the node refuses a long read without a deadline that is still waiting for its turn."""
 VALUE: Final = bytes(1_000)
@@ -44,6 +44,7 @@ WRITE: Final = Op(request_put=Put(key=b"written", value=VALUE, prev_kv=True))
 
 REQUESTS: Final[dict[str, list[Message]]] = {
     "KV/Range": [READ.request_range, Range(key=b"key0")],
+    "KV/RangeStream": [READ.request_range],
     "KV/Put": [WRITE.request_put],
     "KV/DeleteRange": [rpc_pb2.DeleteRangeRequest(key=b"key1", range_end=b"key2", prev_kv=True)],
     "KV/Txn": [Txn(success=[READ]), Txn(success=[COUNT] * 30), Txn(success=[WRITE, READ])],
@@ -66,6 +67,12 @@ REQUESTS: Final[dict[str, list[Message]]] = {
     ],
 }
 """Expensive requests. All other methods get an empty one."""
+
+WAITING: Final = ("/Lock", "/Campaign", "/Observe", "/WaitForTurn")
+"""Methods whose first response waits for another client."""
+REFUSALS: Final = {"RESOURCE_EXHAUSTED"}
+TIMEOUTS: Final = {"DEADLINE_EXCEEDED", "UNAVAILABLE"}
+"""As in etcd, a write that times out at the node is UNAVAILABLE."""
 
 READERS: Final = ("/etcdserverpb.KV", "/etcdserverpb.Watch", "/etcdserverpb.Maintenance", "/raftkv.store.Store")
 """Services whose work grows with the store."""
@@ -106,9 +113,21 @@ def large(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serving]:
 async def burst_at(node: Serving, path: str) -> None:
     requests = REQUESTS.get(path.rpartition(".")[2], [health_pb2.HealthCheckRequest()])
 
-    found = await burst(node.endpoint, node.process.pid, path, requests, count=CALLS, timeout_s=PATIENCE_S)
+    def ask_patiently() -> str:
+        return "OK" if path.endswith(WAITING) else first_status(node.endpoint, path, requests[0], OTHERS_S)
 
-    assert found.answers.total() == CALLS
+    def ask_meanwhile() -> None:
+        assert_answers_others(node)
+        assert ask_patiently() in usual | REFUSALS
+
+    usual = {ask_patiently(), ask_patiently()}  # Some requests succeed only once.
+    assert not usual & TIMEOUTS
+
+    found = await burst(
+        node.endpoint, node.process.pid, path, requests, count=CALLS, timeout_s=PATIENCE_S, meanwhile=ask_meanwhile
+    )
+
+    assert set(found.answers) <= usual | REFUSALS | TIMEOUTS, found.answers
     assert found.peak_bytes < MEMORY_BYTES_MAX
     assert_answers_others(node)
 
