@@ -90,3 +90,26 @@ def test_a_job_that_another_program_has_stored_under_any_key_can_be_postponed(kv
         pass
 
     assert (job.id, kv.count(prefix=name)) == ("two\nlines", 0)
+
+
+@pytest.mark.parametrize(
+    "end",
+    [
+        pytest.param(lambda job: job.postpone("1h"), id="postponed"),
+        pytest.param(lambda job: job.fail(pause=0), id="released"),
+        pytest.param(lambda job: job.fail(pause=2), id="paused"),
+        pytest.param(lambda job: job.fail(retry=False), id="given up"),
+    ],
+)
+def test_a_worker_cannot_return_a_job_that_another_one_has_taken_since(kv, name, end):
+    first, second = kv.queue(name, pauses=0), kv.queue(name, pauses=0)
+    first.put("mail")
+    stale = first.get(timeout=WAIT_S)
+    kv.delete(prefix=f"{name}/taken/")
+    taken = second.get(timeout=WAIT_S)
+    before = list(kv.range(prefix=name))
+
+    end(stale)
+
+    assert list(kv.range(prefix=name)) == before
+    taken.done()
