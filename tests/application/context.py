@@ -49,7 +49,9 @@ class Context:
     clients: those of the user shop. The last one has only one endpoint.
     acknowledged: the highest revision of an acknowledged write.
     compacted: the highest revision of a compaction that was sent.
+    surely_compacted: that of one that was acknowledged.
     finishes: by the value of a job, the outcome of each `done` without writes.
+    due: by the value of a delayed job, the event loop's time before which it must not begin.
     """
 
     history: History
@@ -65,10 +67,11 @@ class Context:
             self.connect(prefer_leader=False),
             self.connect(endpoints=setting.endpoints[:1]),
         ]
-        self.acknowledged = self.compacted = 0
+        self.acknowledged = self.compacted = self.surely_compacted = 0
         self.is_over = asyncio.Event()
         self.checks: list[Callable[[], None]] = []
         self.finishes: defaultdict[str, list[str]] = defaultdict(list)
+        self.due: dict[str, float] = {}
         self._numbers = itertools.count()
 
     def connect(self, name: str = "shop", *, endpoints: Sequence[str] = (), **options: Any) -> AsyncClient:
@@ -103,9 +106,7 @@ class Context:
         try:
             yield
         except RequestError as error:
-            # A member refuses a long read that has waited for others during half of its remaining time.
-            is_expected = isinstance(error, (*OUTAGES, LeaseLost)) or error.message == TOO_MANY_REQUESTS
-            if self.setting.is_calm or not is_expected:
+            if self.setting.is_calm or not is_of_fault(error):
                 raise
 
     def expect(self, rule: str, found: object, model: Callable[[], object]) -> None:
@@ -126,9 +127,24 @@ class Context:
         return result
 
 
+def is_of_fault(error: RequestError) -> bool:
+    # A member refuses a long read that has waited for others during half of its remaining time.
+    return isinstance(error, (*OUTAGES, LeaseLost)) or error.message == TOO_MANY_REQUESTS
+
+
+async def together(calls: Iterable[Awaitable[object]]) -> None:
+    """Await all calls, and then raise an error. One that a fault can cause hides no other."""
+    errors = [one for one in await asyncio.gather(*calls, return_exceptions=True) if isinstance(one, BaseException)]
+    if errors:
+        raise min(errors, key=lambda error: isinstance(error, RequestError) and is_of_fault(error))
+
+
+def unary(path: str) -> Kind:
+    method = method_at(path)
+    return Kind(name=method.name, path=path, parse=method.response_type.FromString)
+
+
 async def call(kv: AsyncClient, path: str, **fields: Any) -> Any:
     """Call a method of etcd's API. It is not repeated after a lost response, so even a planned restart can fail it."""
-    method = method_at(path)
-    kind = Kind(name=method.name, path=path, parse=method.response_type.FromString)
-    request = method.request_type(**fields).SerializeToString()
-    return await kv.sender.send(Operation(kind, request, lambda response: response), None)
+    request = method_at(path).request_type(**fields).SerializeToString()
+    return await kv.sender.send(Operation(unary(path), request, lambda response: response), None)

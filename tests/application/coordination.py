@@ -13,6 +13,7 @@ from tests.application.history import require
 
 FENCE_RULE = "fences only grow, and a stale holder's write fails"
 CALM_RULE = "maintenance ends no lease or lock"
+BELIEF_RULE = "a lease outlives its client's belief in it"
 SLOTS = 2
 
 
@@ -104,7 +105,7 @@ def leases(run: Context, kv: AsyncClient) -> list[Step]:
                 await run.pause(3.0)
                 found = (await kv.get_many(keys)).values()
                 lease.require()
-                require(all(found), "a lease outlives its client's belief in it", lease.id, found)
+                require(all(found), BELIEF_RULE, lease.id, found)
 
     async def expire() -> None:
         """Tier five checks the upper bound in time."""

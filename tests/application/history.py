@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right, insort
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import replace
@@ -11,6 +11,11 @@ from raftkv import KeyValue, WatchBatch, WatchEvent
 from tests.sim.checkers import Violation
 
 WATCH_RULE = "a watch equals the history"
+NO_END = b"\xff" * 8
+"""Sorts after every key, and after every rest of a key."""
+
+Span = tuple[bytes, bytes]
+"""The first key of a range, and its exclusive end."""
 
 
 def require(condition: object, rule: str, *details: object) -> None:
@@ -23,8 +28,9 @@ class History:
 
     def __init__(self, revision: int, items: Iterable[KeyValue]) -> None:
         self.first = self.revision = revision
-        self._events: list[WatchEvent] = []
+        self._events: defaultdict[int, list[WatchEvent]] = defaultdict(list)
         self._versions: defaultdict[bytes, list[KeyValue]] = defaultdict(list, {item.key: [item] for item in items})
+        self._keys = sorted(self._versions)
         self._puts: defaultdict[bytes, list[int]] = defaultdict(list)
 
     def add(self, batch: WatchBatch) -> None:
@@ -38,7 +44,9 @@ class History:
                 self._puts[item.value].append(self.revision)
             else:
                 require(before, WATCH_RULE, f"the missing key {item.key} is deleted at {self.revision}")
-            self._events.append(replace(event, previous=before))
+            self._events[self.revision].append(replace(event, previous=before))
+            if item.key not in self._versions:
+                insort(self._keys, item.key)
             self._versions[item.key].append(item)
 
     def get(self, key: bytes, revision: int) -> KeyValue | None:
@@ -47,12 +55,18 @@ class History:
         return versions[count - 1] if count and versions[count - 1].version else None
 
     def range(self, prefix: bytes, revision: int) -> list[KeyValue]:
-        keys = sorted(key for key in self._versions if key.startswith(prefix))
+        return self.within((prefix, prefix + NO_END), revision)
+
+    def within(self, span: Span, revision: int) -> list[KeyValue]:
+        keys = self._keys[bisect_left(self._keys, span[0]) : bisect_left(self._keys, span[1])]
         return [item for key in keys if (item := self.get(key, revision))]
 
     def events(self, prefix: bytes, first: int = 0, last: int | None = None) -> list[WatchEvent]:
         revisions = range(first, (self.revision if last is None else last) + 1)
-        return [one for one in self._events if one.item.mod_revision in revisions and one.key.startswith(prefix)]
+        return [one for at in revisions for one in self._events.get(at, ()) if one.key.startswith(prefix)]
+
+    def changes(self, revision: int) -> list[KeyValue]:
+        return [event.item for event in self._events.get(revision, ())]
 
     def revisions_of(self, value: bytes) -> list[int]:
         """Return the revision of each put of this value."""

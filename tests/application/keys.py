@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -11,7 +10,7 @@ from operator import attrgetter
 from raftkv import Compacted, RequestError
 from raftkv.aio import AsyncClient
 from raftkv.pb import paths
-from tests.application.context import OUTAGES, Context, Step, call
+from tests.application.context import OUTAGES, Context, Step, call, together
 from tests.application.history import WATCH_RULE, require
 
 READ_RULE = "a read equals the history"
@@ -56,9 +55,7 @@ def writes(run: Context, kv: AsyncClient) -> list[Step]:
 
     async def put_and_get() -> None:
         names, has_previous = _names(run, run.rng.choice((1, 1, 3, 9))), run.rng.random() < 0.3
-        for error in await asyncio.gather(*(put(name, has_previous) for name in names), return_exceptions=True):
-            if error is not None:
-                raise error
+        await together(put(name, has_previous) for name in names)
         await get(names[0])
 
     async def delete() -> None:

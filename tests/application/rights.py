@@ -9,13 +9,29 @@ from raftkv import Compacted, InvalidArgument, PermissionDenied, Unauthenticated
 from raftkv.aio import AsyncClient
 from raftkv.pb import paths
 from raftkv.pb.auth_pb2 import Permission
+from raftkv.pb.services import method_at
 from tests.application.context import OUTAGES, Context, Step, call
+from tests.application.drawn.users import PASSWORD
 from tests.application.history import require
 from tests.sim.checkers import Violation
 
 RULE = "a client stays within its namespace and rights"
 SECRET = "vault/secret"
-PASSWORD = "the password of a guest"
+ONLY_FOR_ROOT = (
+    *(path for name, path in vars(paths).items() if name.startswith(("USER_", "ROLE_"))),
+    *(paths.AUTH_DISABLE, paths.COMPACT, paths.WAIT_FOR_JOBS),
+)
+FIELDS = {
+    "name": "root",
+    "user": "shop",
+    "role": "root",
+    "password": PASSWORD,
+    "key": b"vault/",
+    "prefix": b"vault/",
+    "perm": Permission(key=b"vault/"),
+    "revision": 1,
+}
+"""A request for these methods takes the fields that it has."""
 
 
 def foreign_keys(run: Context) -> list[str]:
@@ -54,35 +70,13 @@ def namespace(run: Context, kv: AsyncClient) -> list[Step]:
 
 def login(run: Context, kv: AsyncClient) -> list[Step]:
     async def trespass() -> None:
+        """`drawn` checks the rights to keys and leases."""
         await run.pause(3.0)
-        own, lease = run.home + "own", run.history.get(SECRET.encode(), run.history.first).lease
         async with run.connect(namespace=None) as shop:
-            op, txn = shop.op, shop.txn
-            attempts = {
-                "get": lambda: shop.get(SECRET),
-                "serializable get": lambda: shop.get(SECRET, serializable=True),
-                "count": lambda: shop.count(own),
-                "put": lambda: shop.put(SECRET, ""),
-                "put with a foreign lease": lambda: shop.put(own, "", lease=lease),
-                "delete": lambda: shop.delete(own, end="w"),
-                "increment": lambda: shop.increment("vault/count"),
-                "comparison": lambda: txn().when(shop[SECRET].exists).then(op.put(own, "")).commit(),
-                "reading transaction": lambda: txn().then(op.get(own), op.get(SECRET)).commit(),
-                "other branch": lambda: txn().when(shop[own].exists).otherwise(op.delete(SECRET)).commit(),
-                "nested put": lambda: txn().then(op.txn(txn().then(op.put(SECRET, "")))).commit(),
-                "range in a transaction": lambda: txn().then(op.put(own, ""), op.range(own, end="w")).commit(),
-                "deletion in a transaction": lambda: txn().then(op.delete(own, end="w")).commit(),
-                "lease in a transaction": lambda: txn().then(op.put(own, "", lease=lease)).commit(),
-                "watch": lambda: shop.watch(prefix="vault/").start(),
-                "lock": lambda: shop.lock("vault/lock", ttl=2).acquire(blocking=False),
-                "claim": lambda: shop.queue("vault/mail", ttl=2).get(timeout=run.setting.timeout_s),
-            }
-            for what in run.rng.sample(list(attempts), 7):
-                await _refused(what, attempts[what]())
-            with suppress(*OUTAGES):
-                await _refused("revocation", call(shop, paths.LEASE_REVOKE, ID=lease))
-                await _refused("keys of a lease", call(shop, paths.LEASE_TIME_TO_LIVE, ID=lease, keys=True))
-                await _refused("promotion", call(shop, paths.USER_GRANT_ROLE, user="shop", role="root"))
+            for path in run.rng.sample(ONLY_FOR_ROOT, 4):
+                known = method_at(path).request_type.DESCRIPTOR.fields_by_name
+                with suppress(*OUTAGES):
+                    await _refused(path, call(shop, path, **{name: FIELDS[name] for name in FIELDS if name in known}))
 
     async def invite() -> None:
         await run.pause(5.0)

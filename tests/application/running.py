@@ -8,8 +8,11 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 
 from raftkv import Compacted, RequestError
-from tests.application import coordination, keys, rights, scheduling
+from tests.application import coordination, keys, rights, scheduling, stale
 from tests.application.context import PATIENCE_S, Context, Setting, Step
+from tests.application.drawn.area import Area
+from tests.application.drawn.calls import requests
+from tests.application.drawn.watches import watches
 from tests.application.history import WATCH_RULE, History, require
 from tests.sim.checkers import Violation
 
@@ -25,6 +28,8 @@ STEPS = {
     "elections": coordination.elections,
     "jobs": scheduling.jobs,
     "schedule": scheduling.schedule,
+    "stale workers": stale.workers,
+    "stale holders": stale.holders,
 }
 FEATURES = (*STEPS, "long keys")
 STEP_PAUSE_S = 1.5
@@ -62,6 +67,7 @@ async def compact(run: Context) -> None:
     run.compacted = max(run.compacted, revision)
     with suppress(Compacted), run.tolerating_faults():
         await run.root.compact(revision, timeout=run.setting.timeout_s)
+        run.surely_compacted = max(run.surely_compacted, revision)
 
 
 async def _begin_history(run: Context) -> None:
@@ -84,7 +90,10 @@ async def _work(run: Context, disturb: Callable[[Context], Awaitable[None]]) -> 
     async with AsyncExitStack() as clients, asyncio.TaskGroup() as group:
         for kv in run.clients:
             await clients.enter_async_context(kv)
-        steps = [step for feature in features for kv in run.clients for step in feature(run, kv)]
+        area = Area(run)
+        await area.prepare(clients)
+        steps = requests(area) + watches(area)
+        steps += [step for feature in features for kv in run.clients for step in feature(run, kv)]
         tasks = [group.create_task(_repeat(run, step), name=step.__name__) for step in steps]
         await disturb(run)
         run.is_over.set()

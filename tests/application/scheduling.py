@@ -13,6 +13,8 @@ from tests.application.context import Context, Step
 from tests.application.history import require
 
 JOB_RULE = "an acknowledged job is finished once, has failed, or still waits"
+CLOCK_ERROR_S = 0.05
+"""Jobs are due by the wall clock."""
 PLACES = ("mail/jobs/", "mail/jobs.delayed/", "mail/failed/")
 
 
@@ -32,6 +34,8 @@ def _check_job(run: Context, value: str) -> None:
 
 async def _work_on(run: Context, kv: AsyncClient, job) -> None:
     """`async with job` would take a violation for a failure of the job, so this uses it only for one."""
+    now = asyncio.get_running_loop().time()
+    require(now + CLOCK_ERROR_S >= run.due.get(job.text, now), "a delayed job does not begin early", job)
     match run.rng.choice(("result", "result", "done", "done", "done", "postpone", "fail", "raise")):
         case "result":
             result = f"result of {job.text}"
@@ -45,7 +49,10 @@ async def _work_on(run: Context, kv: AsyncClient, job) -> None:
             finishes.remove("unknown")
             finishes.append("acknowledged")
         case "postpone":
-            await job.postpone(run.rng.uniform(0.1, 2.0))
+            delay = run.rng.uniform(0.1, 2.0)
+            if run.setting.is_calm:  # Otherwise, this worker might have lost the job.
+                run.due[job.text] = now + delay
+            await job.postpone(delay)
         case "fail":
             await job.fail("planned", retry=run.rng.random() < 0.5)
         case "raise":
@@ -61,6 +68,7 @@ def jobs(run: Context, kv: AsyncClient) -> list[Step]:
     async def produce() -> None:
         await run.pause(2.0)
         values, delay = [run.unique() for _ in range(rng.choice((1, 1, 1, 8)))], rng.choice((None, None, 0.5))
+        run.due |= dict.fromkeys(values, asyncio.get_running_loop().time() + (delay or 0))
         if len(values) > 1:
             await queue.put_many(values, delay=delay)
         elif rng.random() < 0.3:

@@ -2,16 +2,29 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+from copy import copy
+from dataclasses import replace
 from heapq import heappop
 
+from raftkv.client.coordination import lease_validity
+from raftkv.client.coordination.lease_validity import LeaseValidity
+from raftkv.client.scheduling.job_store import JobStore
+from raftkv.net.listeners.call_headers import CallHeaders
+from raftkv.pb import rpc_pb2
 from raftkv.pb.job_keys import JOBS
+from raftkv.pb.txns import Txn
 from raftkv.server import handover
 from raftkv.server.services.batches import StoreService
 from raftkv.state.auth import authorization
 from raftkv.state.auth.key_set import KeySet
 from raftkv.state.machine import application, compound, job_claims
-from raftkv.state.mvcc import short_ranges
+from raftkv.state.mvcc import commands, reading, short_ranges
 from raftkv.state.mvcc.change_search import ChangeSearch
+from raftkv.state.mvcc.key_blocks import KeyBlocks
+from raftkv.state.mvcc.schema import VERSION
+from raftkv.state.mvcc.store import Store
+from raftkv.state.watch import Hub, cohorts
 from tests.sim.planting import Planter, bug, nothing
 
 
@@ -74,3 +87,139 @@ def the_ranges_of_a_txn_need_no_right(plant: Planter) -> None:
 @bug(0, tier=7)
 def the_head_of_a_counted_range_is_empty(plant: Planter) -> None:
     plant(short_ranges, "_first_fields", lambda *_: b"")
+
+
+@bug(0, tier=7)
+def an_unknown_queue_length_means_a_free_lock(plant: Planter) -> None:
+    length = application.queue_length
+    plant(application, "queue_length", lambda *arguments: length(*arguments) or 1)
+
+
+@bug(0, tier=7)
+def joined_blocks_keep_the_older_change(plant: Planter) -> None:
+    join = KeyBlocks._join
+
+    def forgetful(self, before, block) -> None:
+        block.changed = before.changed = min(block.changed, before.changed)
+        join(self, before, block)
+
+    plant(KeyBlocks, "_join", forgetful)
+
+
+@bug(0, tier=7)
+def a_split_block_loses_the_revision_of_its_answers(plant: Planter) -> None:
+    split = KeyBlocks._split
+
+    def forgetful(self, whole, part) -> None:
+        whole.answered = 0
+        split(self, whole, part)
+
+    plant(KeyBlocks, "_split", forgetful)
+
+
+@bug(0, tier=7, seed=1)
+def a_job_is_postponed_without_a_comparison(plant: Planter) -> None:
+    postpone = JobStore.postpone
+    plant(JobStore, "postpone", lambda *arguments: rpc_pb2.TxnRequest(success=postpone(*arguments).success))
+
+
+@bug(0, tier=7, seed=2)
+def a_claim_finishes_the_job_of_another_worker(plant: Planter) -> None:
+    plant(job_claims, "_is_held", lambda store, request: store.latest(request.prefix + request.finishes[0]) is not None)
+
+
+@bug(0, tier=7, seed=2)
+def a_changed_header_keeps_its_earlier_value(plant: Planter) -> None:
+    varied = CallHeaders.varied
+
+    def stale(self, *arguments):
+        headers = varied(self, *arguments)
+        return headers and replace(headers, metadata=self.metadata)
+
+    plant(CallHeaders, "varied", stale)
+
+
+@bug(0, tier=7, seed=1)
+def the_previous_values_of_a_deletion_in_a_txn_need_no_right(plant: Planter) -> None:
+    add = Txn._add_deletion
+
+    def forgetful(txn, *arguments) -> None:
+        before = txn.read_keys[:], txn.read_ranges[:]
+        add(txn, *arguments)
+        txn.read_keys, txn.read_ranges = before
+
+    plant(Txn, "_add_deletion", forgetful)
+
+
+@bug(0, tier=7, seed=1)
+def the_keys_that_a_nested_txn_reads_need_no_right(plant: Planter) -> None:
+    add = Txn._add_nested
+
+    def forgetful(txn, steps, nested) -> None:
+        nested.read_keys = []
+        add(txn, steps, nested)
+
+    plant(Txn, "_add_nested", forgetful)
+
+
+@bug(0, tier=7)
+def more_is_false_if_one_key_is_left(plant: Planter) -> None:
+    respond = short_ranges.short_response
+
+    def off_by_one(store, request, whole, present, *rest):
+        parts = respond(store, request, whole, present, *rest)
+        if parts and len(whole.keys) == request.limit + 1:
+            return parts[0], short_ranges.summary(present, len(whole.keys))
+        return parts
+
+    plant(reading, "short_response", off_by_one)
+
+
+@bug(0, tier=7)
+def ignore_lease_drops_the_lease(plant: Planter) -> None:
+    put = commands._put
+
+    def dropping(store, request, **options):
+        changed = copy(request)
+        changed.ignore_lease = False
+        return put(store, changed, **options)
+
+    plant(commands, "_put", dropping)
+
+
+@bug(0, tier=7)
+def a_put_without_a_lease_leaves_the_key_on_its_old_one(plant: Planter) -> None:
+    put = Store.put
+
+    def attaching(self, key, value, lease) -> None:
+        packed = self.latest(key)
+        put(self, key, value, lease)
+        if packed and not lease:
+            self._move_to_lease(key, 0, VERSION.unpack(packed)[4])
+
+    plant(Store, "put", attaching)
+
+
+@bug(0, tier=7, seed=2)
+def a_search_serves_a_cohort_with_further_ranges(plant: Planter) -> None:
+    plant(cohorts, "_is_served", lambda group, search: search is None or not search.ranges.isdisjoint(group.ranges))
+
+
+@bug(0, tier=7)
+def progress_is_reported_while_a_watch_is_behind(plant: Planter) -> None:
+    tell = Hub._tell_progress
+
+    def hasty(self) -> bool:
+        with ExitStack() as stack:
+            for outbox in self._progress_due:
+                stack.callback(setattr, outbox, "behind_count", outbox.behind_count)
+                outbox.behind_count = 0
+            return tell(self)
+
+    plant(Hub, "_tell_progress", hasty)
+
+
+@bug(0, tier=7, seed=8)
+def a_renewal_counts_from_its_response(plant: Planter) -> None:
+    renewed = LeaseValidity.renewed
+    plant(LeaseValidity, "renewed", lambda self, ttl, **_: renewed(self, ttl, sent_at=lease_validity.now()))

@@ -31,11 +31,21 @@ class _NumberedSocket(ShapedSocket):
         self._extra["peername"] = peer_host, next(network._numbers)
         self._extra["sockname"] = process.host, 0  # Without it, a member hands no client over.
 
+    def _send(self, data: bytes | None) -> None:
+        network, (sender, receiver) = self._network, self._hosts
+        if receiver == CLIENTS:
+            self._arrives_at = max(self._arrives_at, network.world.now + int(network.response_delay_s * 1e6))
+        elif sender == CLIENTS:
+            self._arrives_at = max(self._arrives_at, int(network.requests_wait_until * 1e6))
+        super()._send(data)
+
 
 class NumberingNetwork(BackoffNetwork):
-    """Each connection has its own port, by which a member counts its streams."""
+    """Each connection has its own port, by which a member counts its streams. The clients' link can be slow."""
 
     socket_type = _NumberedSocket
+    response_delay_s = 0.0
+    requests_wait_until = 0.0
 
 
 class _OrderedSet(set):

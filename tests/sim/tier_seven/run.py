@@ -18,6 +18,7 @@ from tests.rigs.production import PASSWORD, user_requests
 from tests.sim.checkers import Violation
 from tests.sim.scenario import Result
 from tests.sim.tier_four.hardware import CLIENTS
+from tests.sim.tier_seven.beliefs import checked_beliefs
 from tests.sim.tier_seven.fakes import NumberingNetwork, faked_client
 from tests.sim.tier_six import run as tier_six
 from tests.sim.tier_three.cluster import HEAL_S, POLL_INTERVAL_S, Layout
@@ -35,7 +36,8 @@ class Run(tier_six.Run):
     layouts = (*[Layout(3, 3)] * 6, Layout(2, 2, has_tie_breaker=True), Layout(5, 5))
 
     def run(self) -> Result:
-        result = super().run()
+        with checked_beliefs():
+            result = super().run()
         history = self._application.history
         fingerprint = zlib.crc32(repr([(one.key, one.item.mod_revision) for one in history.events(b"")]).encode())
         return replace(result, fingerprint=fingerprint, committed=history.revision, reads=len(self._application.checks))
@@ -51,7 +53,7 @@ class Run(tier_six.Run):
         features, is_calm = draw_features(rng), self.seed % 3 == 0
         snapshot_count = rng.choice((20, 10_000))
         for host in self._cluster.hosts:
-            host.config = replace(host.config, snapshot_count=snapshot_count)
+            host.config = replace(host.config, snapshot_count=snapshot_count, watch_progress_notify_interval_s=0.7)
         await self._start_with_default_timeouts()
         setting = Setting(
             seed=str(self.seed),
@@ -78,7 +80,8 @@ class Run(tier_six.Run):
         cluster, rng = self._cluster, self._rng
         faults = [self.restart, self.restart, self.hiccup]
         if not run.setting.is_calm:
-            faults += [self.crash, self.crash, self.crash_all, self.link_gap, self.pause_clients, self.lose_responses]
+            faults += [self.crash, self.crash, self.crash_all, self.link_gap]
+            faults += [self.pause_clients, self.lose_responses, self.congest]
         for fault in rng.choices(faults, k=3):
             await asyncio.sleep(rng.uniform(0.5, 2.5))
             if rng.random() < 0.4:
@@ -118,6 +121,15 @@ class Run(tier_six.Run):
             await asyncio.sleep(for_s)
         finally:
             self._network.resume(self._process)
+
+    async def congest(self, _host: Host, _for_s: float) -> None:
+        """Delay the responses to the application, and then hold its requests until its leases have expired."""
+        network = self._network
+        network.response_delay_s = self._rng.uniform(0.5, 1.4)
+        await asyncio.sleep(1.5)
+        network.response_delay_s = 0.0
+        network.requests_wait_until = network.time() + FAULT_S
+        await asyncio.sleep(FAULT_S)
 
     async def lose_responses(self, _host: Host, for_s: float) -> None:
         """Break the application's connections while its writes wait for the disks."""
