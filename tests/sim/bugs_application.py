@@ -89,7 +89,7 @@ def the_head_of_a_counted_range_is_empty(plant: Planter) -> None:
     plant(short_ranges, "_first_fields", lambda *_: b"")
 
 
-@bug(0, tier=7)
+@bug(0, tier=7, seed=6)
 def an_unknown_queue_length_means_a_free_lock(plant: Planter) -> None:
     length = application.queue_length
     plant(application, "queue_length", lambda *arguments: length(*arguments) or 1)
@@ -162,7 +162,7 @@ def the_keys_that_a_nested_txn_reads_need_no_right(plant: Planter) -> None:
     plant(Txn, "_add_nested", forgetful)
 
 
-@bug(0, tier=7)
+@bug(0, tier=7, seed=2)
 def more_is_false_if_one_key_is_left(plant: Planter) -> None:
     respond = short_ranges.short_response
 
@@ -175,7 +175,7 @@ def more_is_false_if_one_key_is_left(plant: Planter) -> None:
     plant(reading, "short_response", off_by_one)
 
 
-@bug(0, tier=7)
+@bug(0, tier=7, seed=2)
 def ignore_lease_drops_the_lease(plant: Planter) -> None:
     put = commands._put
 
@@ -187,7 +187,7 @@ def ignore_lease_drops_the_lease(plant: Planter) -> None:
     plant(commands, "_put", dropping)
 
 
-@bug(0, tier=7)
+@bug(0, tier=7, seed=2)
 def a_put_without_a_lease_leaves_the_key_on_its_old_one(plant: Planter) -> None:
     put = Store.put
 
@@ -205,7 +205,7 @@ def a_search_serves_a_cohort_with_further_ranges(plant: Planter) -> None:
     plant(cohorts, "_is_served", lambda group, search: search is None or not search.ranges.isdisjoint(group.ranges))
 
 
-@bug(0, tier=7)
+@bug(0, tier=7, seed=2)
 def progress_is_reported_while_a_watch_is_behind(plant: Planter) -> None:
     tell = Hub._tell_progress
 
