@@ -8,6 +8,7 @@ import random
 import secrets
 import socket
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
@@ -77,6 +78,8 @@ def faked_client(rng: random.Random, now: Callable[[], float]) -> Iterator[None]
         for replacement in (
             *(patch.object(module, "set", _OrderedSet, create=True) for module in modules),
             patch.multiple(random, random=rng.random, uniform=rng.uniform, randrange=rng.randrange),
+            patch.object(random, "SystemRandom", lambda: rng),
+            patch.object(time, "perf_counter", now),
             patch.object(secrets, "token_bytes", rng.randbytes),
             patch.object(socket, "gethostname", lambda: CLIENTS),
             patch.object(signatures, "os", SimpleNamespace(getpid=lambda: 1)),
