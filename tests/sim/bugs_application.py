@@ -95,7 +95,7 @@ def an_unknown_queue_length_means_a_free_lock(plant: Planter) -> None:
     plant(application, "queue_length", lambda *arguments: length(*arguments) or 1)
 
 
-@bug(0, tier=7)
+@bug(0, tier=7, seed=4)
 def joined_blocks_keep_the_older_change(plant: Planter) -> None:
     join = KeyBlocks._join
 
@@ -106,7 +106,7 @@ def joined_blocks_keep_the_older_change(plant: Planter) -> None:
     plant(KeyBlocks, "_join", forgetful)
 
 
-@bug(0, tier=7)
+@bug(0, tier=7, seed=4)
 def a_split_block_loses_the_revision_of_its_answers(plant: Planter) -> None:
     split = KeyBlocks._split
 

@@ -62,8 +62,14 @@ def requests(area: Area) -> list[Step]:
         for _ in range(BURSTS):
             await together(send(channel) for _ in range(rng.choice(BURST_SIZES)))
 
+    async def send_and_reread(channel: GrpcChannel) -> None:
+        await send_bursts(channel)
+        root = area.users[0]
+        for request in Draw(area).rereads():
+            await _record(area, calls, root, request, _ask(area, channel, root, operation.RANGE, request))
+
     async def send_unary() -> None:
-        await area.on_connection(send_bursts)
+        await area.on_connection(send_and_reread)
 
     async def administer() -> None:
         with suppress(*OUTAGES):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from google.protobuf.message import Message
 
 from raftkv import KeyValue
@@ -51,6 +53,15 @@ class Draw:
             lacking = sum(not rights.allow(*need) for need in needs)
             if (lacking <= 1 and not flaw_of(request)) or self._chance(0.1):
                 return request
+
+    def rereads(self) -> list[rpc.RangeRequest]:
+        """Return reads that make a member cache a folder, and then use parts and earlier revisions of it."""
+        start, end = below(self._folder())
+        whole = partial(rpc.RangeRequest, key=start, range_end=end, **self.flags(keys_only=0.2))
+        last = max(self._stored(start, end), key=lambda item: item.mod_revision)
+        key = last.key.removeprefix(self._area.namespace) or start
+        earlier = whole(revision=max(self._run.history.first, last.mod_revision - 1))
+        return [whole(), whole(), whole(key=key), whole(range_end=key), earlier]
 
     def past(self) -> int:
         """Return an acknowledged revision, sometimes at the edge of a compaction."""
