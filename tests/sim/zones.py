@@ -6,6 +6,7 @@ import random
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from raftkv.node.health.health import LAGS_WINDOW_S
 from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft import RoleName
 from tests.sim.checkers import Violation
@@ -58,6 +59,7 @@ def lose_each_zone(run: Scenario) -> None:
     for member in run.members.values():
         if member.is_up:
             member.raft.set_severity(0)
+    _wait_for_health(run)
     if not _come_to_rest(run):
         return
     for zone in sorted(set(zones.values()) - {""}):
@@ -71,6 +73,17 @@ def lose_each_zone(run: Scenario) -> None:
         if run.record is not None:
             run.record.unreachable_by.clear()
         _come_to_rest(run)
+
+
+def _wait_for_health(run: Scenario) -> None:
+    """A node that was paused repeatedly reports for a while that it is unhealthy, and gets no vote meanwhile."""
+    world = run.world
+    end = world.now + int(LAGS_WINDOW_S * 1e6) + run.settling_time
+    while world.now < end:
+        world.run_until(world.now + 3 * ELECTION_TIMEOUT)
+        statuses = [member.raft.status() for member in run.members.values() if member.is_up]
+        if not any(follower.severity for status in statuses for follower in status.followers.values()):
+            return
 
 
 def _come_to_rest(run: Scenario) -> bool:
