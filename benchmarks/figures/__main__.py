@@ -83,8 +83,8 @@ def main(
 ) -> None:
     """Measure the figures of the manual, or only some parts, and write them into README.md and docs/.
 
-    The parts `sustained`, `lasting`, `fleet` and `fleet-faults` run only if named, or with --series. The host should be
-    quiet. After a failed part, the others still run, and the exit status is 1.
+    The parts `sustained`, `lasting`, `fleet`, `fleet-faults`, `zone-outage` and `zone-latency` run only if named, or with
+    --series. The host should be quiet. After a failed part, the others still run, and the exit status is 1.
     """
     if names and only_renders:
         raise click.UsageError("--render writes all saved results: name no part")

@@ -14,6 +14,7 @@ from typing import Final
 from benchmarks.figures import tables
 from benchmarks.figures.parts import DISTANCES, PARTS
 from benchmarks.figures.tables import Json
+from benchmarks.zones import report as zones
 
 PAGES: Final = ("README.md", "docs/benchmarks.md")
 MARKED: Final = re.compile(r"^<!-- figures: (\S+) -->\n.*?^<!-- end -->$", re.MULTILINE | re.DOTALL)
@@ -42,6 +43,8 @@ BLOCKS: Final = {
     "outages": Block(("outages",), tables.outages, tables.draw_outages),
     "hiccups": Block(("hiccups",), tables.hiccups),
     "lasting": Block(("lasting",), tables.lasting),
+    "zone-outage": Block(("zone-outage",), lambda results: zones.outage_rows(results["zone-outage"])),
+    "zone-latency": Block(("zone-latency",), lambda results: zones.latency_rows(results["zone-latency"])),
     "latency": Block(DISTANCES, tables.latency),
     "cpu-time": Block(DISTANCES, tables.cpu_time, shows_commands=False),
     "workers": Block(("workers",), tables.workers),

@@ -18,6 +18,7 @@ import click
 
 from benchmarks.failover import minority
 from benchmarks.hiccups import rows as hiccups
+from tests.rigs.distant_zones import missing_for_zones
 
 REPEATS: Final = 5
 STOP_S: Final = 15.0
@@ -57,6 +58,7 @@ _SHOWN_HICCUPS: Final = "pause-leader pause-two disk-follower disk-leader disk-a
 _HICCUPS: Final = each("--row", _SHOWN_HICCUPS)
 OTHER_HICCUPS: Final = " ".join(f"--row={name}" for name in hiccups.ROWS if name not in _SHOWN_HICCUPS.split())
 _FLEET_FAULTS: Final = each("--scenario", "history password rolling all-killed idle")
+_ACROSS_ZONES: Final = f"zones {each('--column', 'raftkv etcd')} {each('--layout', 'distant five')}"
 _SMALL_FLEET: Final = "--clients=10 --history=1000"
 
 PARTS: Final = {
@@ -85,6 +87,10 @@ PARTS: Final = {
     "fleet-faults": Part(
         650, f"fleet {each('--column', 'raftkv release etcd')}", _FLEET_FAULTS, f"--scenario=idle {_SMALL_FLEET}"
     ),
+    "zone-outage": Part(130, f"{_ACROSS_ZONES} --trial=outage --layout=tie-breaker", "", "--seconds=0.5"),
+    "zone-latency": Part(
+        520, f"{_ACROSS_ZONES} --trial=latency --parallel=2", "", "--event=kill --seconds=0.5 --settle-seconds=0"
+    ),
     "throughput": Part(
         45,
         "throughput --against=etcd --operation=put --operation=get --generator=client --repeats=1",
@@ -99,7 +105,8 @@ PARTS: Final = {
     "keys": Part(85, "growth --against=etcd --seconds=1", "--keys=300000", "--keys=1000"),
 }
 """The most important ones come first, in case the time runs out."""
-DEFAULT_PARTS: Final = [name for name in PARTS if name not in ("sustained", "lasting", "fleet", "fleet-faults")]
+_ON_REQUEST: Final = ("sustained", "lasting", "fleet", "fleet-faults", "zone-outage", "zone-latency")
+DEFAULT_PARTS: Final = [name for name in PARTS if name not in _ON_REQUEST]
 """These fit into an hour."""
 PAIRED_PARTS: Final = ("outages", "steady", "zones", "sustained", "workers", "many-workers")
 """In a series, the last release also runs these. The fleet, hiccups and mixes have a column for it instead."""
@@ -128,6 +135,8 @@ def check_host(names: Sequence[str]) -> None:
     if "lasting" in names:
         missing.update(filter(None, map(minority.lacks, _LASTING.split())))
     if "hiccups" in names and (lacking := hiccups.lacks()):
+        missing.add(lacking)
+    if {"zone-outage", "zone-latency"} & {*names} and (lacking := missing_for_zones()):
         missing.add(lacking)
     if missing:
         raise click.ClickException(f"these parts need {', '.join(sorted(missing))}: see benchmarks/README.md")

@@ -33,10 +33,14 @@ def _cells(result: Json, kind: str) -> Iterator[tuple[str, Json]]:
 
 
 def outage_rows(result: Json) -> Rows:
+    """With etcd, the Python client cannot repeat a write. The figures that depend on this are left out."""
     yield "seconds without a result", *OUTAGES.values(), "errors", "lost locks"
     for title, cell in _cells(result, "outage"):
         if "failure" in cell:
             yield title, _FAILED, *[None] * (len(OUTAGES) + 1)
+        elif cell["system"] == "etcd":
+            seconds = {name: cell["seconds"][name] for name in ("get", "go", "new")}
+            yield title, *map(seconds.get, OUTAGES), None, None
         else:
             yield title, *map(cell["seconds"].get, OUTAGES), cell["errors"], cell["lost_locks"]
 
