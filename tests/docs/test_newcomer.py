@@ -6,6 +6,7 @@ They install raftkv into an empty home directory, and run in a network namespace
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -63,6 +64,16 @@ def checkout(tmp_path):
     return tmp_path / "raftkv"
 
 
+def lose_a_zone(bash):
+    up, kill = block(README, "cluster up").lines
+    try:
+        endpoints = re.search(r"RAFTKV_ENDPOINTS=\S+", "\n".join(run(bash, up)))[0]
+        run(bash, kill)
+        run(bash, f"{endpoints} {WAIT}")
+    finally:
+        run(bash, "raftkv cluster down")
+
+
 def test_a_newcomer_installs_raftkv_and_uses_it_from_another_shell(checkout, environment, inside):
     create, install, serve = block(README, "-m venv").lines
     assert list(map(str.split, block(GETTING_STARTED, "-m venv").lines)) == [create.split(), install.split()[:3]]
@@ -76,6 +87,7 @@ def test_a_newcomer_installs_raftkv_and_uses_it_from_another_shell(checkout, env
                 assert not other.try_out(example, example.command)
             for page in (README, GETTING_STARTED):
                 run(other, shlex.join(["python", "-c", block(page, "raftkv.connect").text]))
+            lose_a_zone(other)
 
     with shell(checkout.parent, environment, inside) as hosts:
         run(hosts, create.partition("&&")[2])
