@@ -6,7 +6,7 @@ import pytest
 
 import raftkv
 from raftkv.errors import RequestError
-from raftkv.lab.cluster import LocalCluster
+from raftkv.lab.cluster import SERVE, LocalCluster
 from tests.failover.conftest import PATIENT, Start
 from tests.failover.load import REQUEST_S, answer_of, load, term_of, write
 from tests.support import wait_for
@@ -88,8 +88,14 @@ def test_a_one_way_partition_of_the_leader_causes_exactly_one_election(start_clu
 
 
 def test_a_leader_cut_off_from_one_of_two_followers_stays_leader(start_cluster: Start) -> None:
-    """The other follower is connected to both and keeps its leader."""
+    """The other follower is connected to both and keeps its leader. Without its priority, the leader would hand over
+    to that follower if the cut lasts.
+    """
     cluster = start_cluster(*PATIENT, proxy=True)
+    cluster.use_command("n1", [*SERVE, "--leader-priority=1"])
+    cluster.restart("n1")
+    with raftkv.connect(list(cluster.endpoints.values()), timeout=REQUEST_S) as kv:
+        kv.move_leader(answer_of(cluster, "n1").member_id, endpoint=cluster.endpoint(cluster.wait_for_leader()))
     with load(cluster) as traffic:
         leader = cluster.wait_for_leader()
         term = term_of(cluster, leader)

@@ -1,6 +1,8 @@
 """Where leadership goes, and when it stays: whole nodes in virtual time, beside a client whose writes must not fail."""
 
 import asyncio
+import itertools
+import math
 from dataclasses import replace
 
 import pytest
@@ -229,5 +231,26 @@ def test_a_transfer_waits_for_the_end_of_a_snapshot():
         behind.start()
         assert await scene.leaders(SETTLED_S) == ["n1"]
         assert await scene.leaders(SETTLED_S) == ["n1", "n2"]
+
+    play(script, priorities=(0, 1))
+
+
+@pytest.mark.before_release
+@pytest.mark.parametrize("fault", ["disk", "link"])
+def test_a_preferred_member_that_is_too_slow_to_lead_is_tried_less_and_less_often(fault):
+    """It is slow only while it leads, so nothing warns the others. Tier eight plays whole hours."""
+
+    async def script(scene):
+        hardware, times_s = scene.network.hardware["n2"], {}
+        while len(times_s) < 6:
+            leads = scene.cluster.leader() is scene.hosts["n2"]
+            if leads:
+                times_s.setdefault(scene.hosts["n2"].node.raft.term, scene.network.time())
+            hardware.sync_s = 1.0 if leads and fault == "disk" else 0.002
+            hardware.outgoing.bytes_per_s = 30e3 if leads and fault == "link" else math.inf
+            await scene.clients.ask(scene.hosts["n1"], paths.PUT, key=b"k", value=bytes(20_000 * leads))
+            await asyncio.sleep(0 if leads else 1)
+        pauses_s = [later - earlier for earlier, later in itertools.pairwise(times_s.values())]
+        assert pauses_s[-1] > pauses_s[0] + 20
 
     play(script, priorities=(0, 1))
