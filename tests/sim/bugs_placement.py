@@ -6,12 +6,12 @@ from raftkv.node.membership import placement
 from tests.sim.planting import Planter, bug
 
 
-@bug(0, tier=8)
+@bug(0, tier=8, seed=6)
 def leadership_stays_in_the_distant_zone(plant: Planter) -> None:
     plant(placement, "NEAR_MARGIN_S", 1.0)
 
 
-@bug(0, tier=8)
+@bug(0, tier=8, seed=45, is_rare=True)
 def reaching_more_voters_beats_priority_and_distance(plant: Planter) -> None:
     original = placement.better_leader
 
