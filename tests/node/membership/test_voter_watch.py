@@ -9,6 +9,7 @@ from raftkv.node.membership.spares import SETTLE_S, STEADY_S
 from raftkv.node.membership.voter_watch import VoterWatch
 from raftkv.pb.peer_pb2 import Profile
 from raftkv.pb.settings_pb2 import ClusterSettings
+from raftkv.raft.lag import Lag
 from raftkv.raft.tie_breaker import TieBreakerRecord
 from raftkv.state.machine import promised_votes
 from tests.node.support import peers_after
@@ -45,16 +46,17 @@ STEP_S = 0.25
 class Watched:
     """The leader n1 of a cluster that should have `wanted` voters, with a clock that the test advances."""
 
-    def __init__(self, group: Group, *, wanted: int | None, zones=(), profiles=None) -> None:
+    def __init__(self, group: Group, *, wanted: int | None, zones=(), profiles=None, lags=None) -> None:
         self.group, self.now_s = group.elect(1), 0.0
         settings = ClusterSettings(voters=wanted)
+        measured = Lags(group[1], peers_after(), 0).measured
         self.watch = VoterWatch(
             group[1],
             settings=lambda: settings,
             connected=lambda: group.up,
             zones=lambda: dict(enumerate(zones, 1)),
             profiles=lambda: profiles or {},
-            lags=Lags(group[1], peers_after(), 0).measured,
+            lags=lambda: {**measured(), **(lags or {})},
             now_s=0.0,
             step_s=STEP_S,
         )
@@ -183,3 +185,24 @@ def test_two_sites_are_safe_only_if_both_can_read_the_tie_breaker(lacks):
     leader.promoted_after(1)
 
     assert leader.watch.survives_any_zone() != lacks
+
+
+@pytest.mark.parametrize(("lacking", "is_safe"), [([2, 3], True), ([3, 4], False)])
+def test_one_reader_of_the_tie_breaker_at_each_site_is_enough(lacking, is_safe):
+    profiles = dict.fromkeys(lacking, Profile(lacks_tie_breaker=True))
+    leader = Watched(cluster(4), wanted=4, zones="aabb", profiles=profiles)
+    leader.promoted_after(1)
+    assert not leader.watch.survives_any_zone()
+
+    leader.group[1].tie_breaker_read(TieBreakerRecord(term=1, half=frozenset()))
+
+    assert leader.watch.survives_any_zone() == is_safe
+
+
+@pytest.mark.parametrize(("lag_s", "is_safe"), [(0.1, True), (30, False)])
+def test_a_voter_that_is_far_behind_does_not_help_to_survive_a_zone(lag_s, is_safe):
+    leader = Watched(cluster(5), wanted=5, zones="aabbc", lags={5: Lag(seconds=lag_s)})
+
+    leader.promoted_after(1)
+
+    assert leader.watch.survives_any_zone() == is_safe
