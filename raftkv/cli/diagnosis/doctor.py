@@ -96,6 +96,8 @@ def _examine(cluster: Cluster, of_grpcio: list[Finding], as_json: bool) -> int:
         more = "1 more may fail" if cluster.spare == 1 else f"{cluster.spare} more may fail"
         if zones := zone_loss.in_words(cluster):
             more += f"; {zones}"
+        elif cluster.zones:
+            more += f"; all are in zone {cluster.zones[0]}"
         click.echo(f"healthy: {cluster.name_of(cluster.leader)} leads {len(cluster.members)} members, {more}")
     else:
         for finding in findings:

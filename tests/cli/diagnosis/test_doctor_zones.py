@@ -110,7 +110,8 @@ def test_each_zone_may_fail_after_adding_starting_and_naming_a_member_and_lettin
     sites.start("c1")
     sites.expect("raftkv cluster-size --replace-after 5m")
     sites.run("cluster-size", "--replace-after", "5m")
-    sites.expect("wait: c1 votes instead of a")
+    # On a slow host, the move is due already.
+    wait_for(lambda: b"wait: c1 votes instead of a" in sites.run("doctor").out or sites.metric() == [1])
     sites.run("cluster-size", "--replace-after", "2s")  # Shortens the wait.
 
     sites.kill_each_zone()

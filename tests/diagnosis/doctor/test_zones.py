@@ -8,6 +8,7 @@ from itertools import combinations, product
 
 import pytest
 
+from raftkv.cli.diagnosis.doctor import _examine
 from raftkv.diagnosis.doctor import zone_advice
 from raftkv.diagnosis.doctor.quorum import may_stop
 from raftkv.diagnosis.doctor.summary import examine, summary
@@ -52,6 +53,19 @@ def test_cluster_without_zones_or_in_one_zone_is_not_judged_by_zones():
 
     assert summary(cluster_of(healthy()))["zones"] is summary(one_zone)["zones"] is None
     assert [one.what for one in examine(one_zone)] == ["a1, a2 and a3 are in the same zone (a)"]
+
+
+@pytest.mark.parametrize(
+    ("names", "code", "text"), [("a1 a2 a3", 0, "all are in zone a"), ("a1 a2 b1", 2, "loss of zone a would stop")]
+)
+def test_pods_of_the_manifest_get_a_finding_only_if_they_have_several_zones(capsys, names, code, text):
+    reports = Zoned.of(names).reports()
+    for report in reports.values():
+        for member in report.members:
+            member.clientURLs[:] = [f"http://{member.name}.raftkv-peers.default.svc:2379"]
+
+    assert _examine(cluster_of(reports), [], as_json=False) == code
+    assert text in capsys.readouterr().out
 
 
 def test_letter_case_and_outer_spaces_make_no_other_zone():

@@ -14,7 +14,7 @@ export function colourOf(name) {
 }
 
 export function showState(cluster) {
-  const dependsOnZone = cluster.zones ? !cluster.zones.any_may_fail : cluster.findings.some((finding) => finding.check === "zone");
+  const dependsOnZone = cluster.zones && !cluster.zones.any_may_fail;
   byId("state").dataset.level = cluster.has_quorum && cluster.spare > 0 && !dependsOnZone ? "good" : "critical";
   const zones = byId("zones");
   zones.hidden = !cluster.zones?.summary;
