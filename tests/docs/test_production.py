@@ -57,6 +57,7 @@ def test_the_production_guide_leads_from_empty_hosts_to_a_restored_cluster(tmp_p
         # The backup host also sees the processes of the members.
         assert output(bash, "ps -C python3 -o user=") == ["raftkv"] * 4
         assert output(bash, "raftkv member list | grep -c ', started, .*, false$'") == ["3"]
+        assert output(bash, "ssh n3 grep ZONE /etc/raftkv/raftkv.env") == ["RAFTKV_ZONE=munich"]
         assert output(bash, "stat -c '%U %a' /etc/raftkv; ssh n1 \"stat -c '%U %a' /etc/raftkv\"") == ["root 700"] * 2
         _, refusal = bash.run("raftkv --cert certs/shop/client.pem --key certs/shop/client.key get other")
         assert "permission denied" in refusal[-1]
