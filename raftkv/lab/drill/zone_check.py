@@ -11,7 +11,7 @@ from raftkv.diagnosis.doctor.spares import next_change
 from raftkv.diagnosis.why.explanation import listed
 from raftkv.lab.cluster.zone_layout import nodes_in
 from raftkv.lab.drill.options import DrillError
-from raftkv.zones import canonical_zone, survives_zone
+from raftkv.zones import canonical_zone
 
 SETTLED_S = 2.0
 """Time in which the leader plans a change of the voters, if one would help."""
@@ -62,11 +62,9 @@ def obstacle_to(cluster: Cluster, zones: Sequence[str], *, voters_min: int = 0) 
 
 def zone_warnings(cluster: Cluster) -> list[str]:
     """Describe each zone whose loss would stop this healthy cluster. A drill of the leader cannot find those."""
-    voting = [one.zone for one in cluster.members if one.is_voter]
     return [
         f"the cluster would stop if it lost zone {zone}{_of_missing_zones(cluster)}; `raftkv doctor` says what to do"
-        for zone in cluster.zones
-        if not survives_zone(zone, voting, len(voting), has_tie_breaker=bool(cluster.successors))
+        for zone in cluster.fatal_zones
     ]
 
 

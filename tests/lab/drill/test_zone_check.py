@@ -26,7 +26,6 @@ def zoned(names, *, tie_breaker=False):
         ("a1 b1 c1", False, ""),
         ("a1 a2 b1 b2 c1", False, ""),
         ("a1 A2 b1", False, "a"),
-        ("a1 a2 a3", False, "a"),
         ("a1 x1 b1", False, "ab"),
         ("x1 x2 x3", False, ""),
         ("a1 a2 b1 b2", False, "ab"),
@@ -39,6 +38,13 @@ def test_a_drill_refuses_and_warns_of_exactly_the_zones_that_the_quorum_needs(na
 
     assert [zone for zone in cluster.zones if obstacle_to(cluster, [zone])] == list(fatal)
     assert [text.partition("lost zone ")[2][0] for text in zone_warnings(cluster)] == list(fatal)
+
+
+def test_the_only_zone_of_a_cluster_is_not_hit_and_causes_no_warning():
+    cluster = cluster_of(zoned("a1 a2 a3"))
+
+    assert "no voter would remain" in obstacle_to(cluster, ["a"]).why
+    assert zone_warnings(cluster) == []
 
 
 def test_a_zone_is_not_hit_while_a_voter_elsewhere_is_behind():
