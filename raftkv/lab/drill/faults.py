@@ -215,7 +215,8 @@ class LocalBreaker:
         return f"stopped {leader} (SIGTERM)"
 
     def _partition(self, *names: str) -> str:
-        self._cluster.partition([names])
+        # Each is alone. Together, they could win the tie-breaker, and the round would test the loss of the other zone.
+        self._cluster.partition([[name] for name in names])
         return f"cut {', '.join(names)} off from {'its' if len(names) == 1 else 'their'} peers"
 
     def _one_way(self, leader: str, number: int) -> str:

@@ -22,7 +22,7 @@ FAULTS: dict[str, str] = {
 ZONE_FAULTS: dict[str, str] = {
     "crash": "the zone's processes are killed",
     "hang": "the zone's processes are paused with their sockets open",
-    "partition": "the zone is cut off from the other members, but not from clients",
+    "partition": "the zone's members are cut off from all peers, but not from clients",
 }
 """The faults that can hit a whole zone. None touches a disk, so none can destroy several copies of a write."""
 

@@ -87,6 +87,17 @@ def test_a_drill_of_two_sites_passes_with_tls_and_users(run, make_cluster, envir
     assert all(sites.log_path(name).read_text().count(", for at most") == 1 for name in sites.names)
 
 
+@pytest.mark.rotated
+def test_the_other_site_takes_over_when_a_drill_cuts_off_that_of_the_leader(run, make_cluster):
+    sites = make_cluster(nodes=5, zones="ab", tie_breaker="", proxy=True, flags=["--voters=4"])
+    zone = sites.zones[sites.up()]
+
+    (found,) = result_of(run(*local(sites), "--zone", zone, "--fault", "partition", "--json"))["rounds"]
+
+    successor = next(mark["text"].split()[0] for mark in found["marks"] if mark["kind"] == "leader")
+    assert sites.zones[successor] != zone
+
+
 def test_no_member_of_a_zone_is_hit_if_one_does_not_allow_drills(run, zones):
     breaker = RemoteBreaker(discover(list(zones.endpoints.values())))
 
