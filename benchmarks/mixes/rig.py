@@ -30,6 +30,7 @@ MIXES: Final = {
     "register": "grant, put, revoke",
     "random-range": "ranges with random options",
     "random-txn": "random transactions",
+    "mutex": "one mutex, after 20,000 uses",
 }
 """The title of each mix in load/mixes.go."""
 CALLERS_MAX: Final = 200

@@ -119,7 +119,8 @@ func connect(files transport.TLSInfo, endpoints ...string) *clientv3.Client {
 func fill(client *clientv3.Client, files transport.TLSInfo) (listed, changed *folder) {
 	ctx, cancel := context.WithTimeout(context.Background(), setUpDeadline)
 	defer cancel()
-	fillItems(ctx, client)
+	wearLock(ctx, client)
+	putAll(ctx, client, itemCount, item, value)
 	listed = newFolder(ctx, client, "shop/listed/")
 	changed = newFolder(ctx, client, "shop/changed/")
 	for _, endpoint := range client.Endpoints() {

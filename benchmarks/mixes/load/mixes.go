@@ -19,7 +19,7 @@ const (
 
 var value = strings.Repeat("0123456789abcdef", 16)
 
-// A mix runs one operation, which has up to three calls, and checks the answers.
+// A mix runs one operation, which has a few calls, and checks the answers.
 type mix func(context.Context, *caller) error
 
 var mixes = map[string]mix{
@@ -34,6 +34,7 @@ var mixes = map[string]mix{
 	"register":      register,
 	"random-range":  sometimes(listsPerPut, putListed, randomRange),
 	"random-txn":    randomTxn,
+	"mutex":         useMutex,
 }
 
 func sometimes(oneIn int, rare, usual mix) mix {
@@ -53,11 +54,11 @@ func unchanged(key string, revision int64) clientv3.Cmp {
 	return clientv3.Compare(clientv3.ModRevision(key), "=", revision)
 }
 
-func fillItems(ctx context.Context, client *clientv3.Client) {
-	for first := 0; first < itemCount; first += putsPerFill {
+func putAll(ctx context.Context, client *clientv3.Client, count int, key func(int) string, value string) {
+	for first := 0; first < count; first += putsPerFill {
 		puts := make([]clientv3.Op, putsPerFill)
 		for i := range puts {
-			puts[i] = clientv3.OpPut(item(first+i), value)
+			puts[i] = clientv3.OpPut(key(first+i), value)
 		}
 		must(client.Txn(ctx).Then(puts...).Commit())
 	}
