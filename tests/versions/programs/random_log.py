@@ -121,6 +121,9 @@ class Requests:
 
         if "put" in kinds and self.rng.random() < 0.005:
             return {"success": [{"request_delete_range": {"key": b"k", "range_end": b"k9"}}] * 3}
+        if self.rng.random() < 0.04:
+            compare = {"key": self.key(), "target": "VALUE", "result": "NOT_EQUAL", "value": b"other"}
+            return {"compare": [compare] * 3, "success": branch()}
         compares = [self.compare() for _ in range(self.rng.choice([0, 1, 1, 3]))]
         return {"compare": compares, "success": branch(), "failure": branch()}
 
@@ -188,6 +191,8 @@ class Requests:
         if self.rng.random() < 0.1:
             value = self.rng.choice([b"b1.", b"d1.", b"-0", b"+1", b"9" * 20, b"9" * 21])
             return Command(put={"key": self.counter(), "value": value})
+        if self.rng.random() < 0.05:  # All workers lose their claims.
+            return Command(delete_range={"key": b"k~q/taken/", "range_end": b"k~q/taken0"})
         part = self.rng.choice([b"jobs"] * 6 + [b"jobs.notes", b"jobs.notes", b"jobs.due"])
         return Command(put={"key": b"k~q/%b/%016x" % (part, self.rng.randrange(40)), "value": self.value()})
 
