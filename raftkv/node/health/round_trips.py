@@ -20,6 +20,10 @@ from raftkv.raft.types import NO_NODE, Membership, NodeId
 REMOTE_S: Final = 0.05
 REMOTE_RATIO: Final = 3.0
 """A peer is *remote* if its round trip exceeds `REMOTE_S`, and this multiple of the round trip to a quorum."""
+AVOIDED_S: Final = 0.01
+"""Takes the place of `REMOTE_S` where the leader chooses among its followers, such as those that confirm a read.
+Choosing a nearer one costs nothing.
+"""
 
 
 def to_quorum(times_s: Mapping[NodeId, float], membership: Membership, own: NodeId, without: NodeId = NO_NODE) -> float:
@@ -51,7 +55,9 @@ def needed(
     return min(max(least_s, to_quorum(voters_s, membership, own, lost)), max(voters_s.values(), default=0.0))
 
 
-def remote(times_s: Mapping[NodeId, float], membership: Membership, own: NodeId) -> frozenset[NodeId]:
+def remote(
+    times_s: Mapping[NodeId, float], membership: Membership, own: NodeId, beyond_s: float = REMOTE_S
+) -> frozenset[NodeId]:
     """Return the peers whose links are much slower than those to a quorum."""
-    limit_s = max(REMOTE_S, REMOTE_RATIO * to_quorum(times_s, membership, own))
+    limit_s = max(beyond_s, REMOTE_RATIO * to_quorum(times_s, membership, own))
     return frozenset(node for node, time_s in times_s.items() if time_s > limit_s)
