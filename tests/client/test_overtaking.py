@@ -8,7 +8,7 @@ import pytest
 
 import raftkv
 from raftkv.client.threads import direct_line
-from raftkv.client.transport import engine
+from raftkv.client.transport import engine, session
 from raftkv.errors import ANSWER_NOT_KEPT
 from tests.client.bad_network import network_to
 from tests.client.test_direct_line import warm
@@ -77,6 +77,20 @@ async def test_the_asyncio_client_gets_a_late_large_response(relay, spare, overt
         relay.holds_responses = False
 
         assert [item.value for item in (await call).previous] == [LARGE]
+
+
+async def test_later_writes_do_not_wait_for_a_late_response(relay, spare, overtaken, monkeypatch):
+    monkeypatch.setattr(session, "OUTSTANDING_MAX", 1)
+    async with raftkv.aio.connect(relay.endpoints + spare.endpoints, **OPTIONS) as kv:
+        await kv.put("warm", "")
+        delay(relay, spare)
+        call = asyncio.ensure_future(kv.put("overtaken", "new", previous=True))
+        assert await asyncio.to_thread(overtaken.wait, WAIT_S)
+
+        await kv.put("later", "")
+        relay.holds_responses = False
+
+        assert (await call).previous.value == LARGE
 
 
 def test_a_write_at_a_hanging_member_is_applied_once_and_says_so_before_its_deadline(delayed):

@@ -598,6 +598,7 @@ class Engine:
         error = failure.error(operation)
         name_rights_of(operation, error, call.connection.access)
         if operation.left_attempts and failure.message in STORED_INSTEAD:
+            operation.sequence = 0  # It was applied. Its number would hold back `settled_below`, and fill the session.
             self.spawn(fail_unless_answered(operation, error))
         else:
             operation.fail(error)
