@@ -46,6 +46,7 @@ from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.certificates import open_peer_tls, open_tls
 from raftkv.server.drill_faults import DrillFaults, free_space, from_peers, log_files, to_peers
 from raftkv.server.handover import FEW_CONNECTIONS, HANDOVER_MAX_S, hand_over_clients
+from raftkv.server.last_drill import LastDrill
 from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.membership import (
     connected_peers,
@@ -291,7 +292,12 @@ class Server:
         )
         self.voters = voters.watch
         self._leader: LeaderKeeper = LeaderKeeper(
-            self.node, self._transport, priority=config.leader_priority, current=voters.watch.current
+            self.node,
+            self._transport,
+            priority=config.leader_priority,
+            current=voters.watch.current,
+            last_drill=LastDrill(self.node, self._machine),
+            in_background=self.in_background,
         )
         self.node.successor = self._leader.successor
         return Parts(

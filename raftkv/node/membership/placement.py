@@ -127,6 +127,10 @@ class Placement:
         self._fit_since[move.target] = self._now_s
         return move
 
+    def forget_transfers(self) -> None:
+        """Stop counting the transfers so far against their targets."""
+        self._transfers.clear()
+
     def successor(self, current: Collection[NodeId]) -> NodeId:
         """Return the voter with the best place to follow a leader that steps down; 0 if all are equally good.
 

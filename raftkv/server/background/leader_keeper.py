@@ -5,14 +5,15 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
 
 from raftkv.node import Node
 from raftkv.node.membership.placement import Move, Placement, Reason
 from raftkv.pb.peer_pb2 import Candidacy, Profile
 from raftkv.raft import RoleName
-from raftkv.raft.types import NodeId
+from raftkv.raft.types import NO_NODE, NodeId
+from raftkv.server.last_drill import LastDrill
 from raftkv.transport import PeerTransport
 from raftkv.transport.pace import Distance
 
@@ -22,17 +23,28 @@ SILENT_S: Final = 2.5
 """After this silence, a link counts as broken. With `LASTING_LOOKS`, a transfer follows after at least 5.5 s, whereas a
 cut of two seconds stalls TCP for about 3.3 s.
 """
+DRILL_CHECK_S: Final = 5.0
 
 
 class LeaderKeeper:
-    """Keeps leadership in its place. It has no task, so that an idle node does not wake up for it.
+    """Keeps leadership in its place. It has a task only after a transfer, so that an idle node does not wake up.
 
     `current` returns the followers that are healthy and have caught up.
     """
 
     def __init__(
-        self, node: Node, transport: PeerTransport, *, priority: int, current: Callable[[], set[NodeId]]
+        self,
+        node: Node,
+        transport: PeerTransport,
+        *,
+        priority: int,
+        current: Callable[[], set[NodeId]],
+        last_drill: LastDrill,
+        in_background: Callable[[Coroutine[Any, Any, None], str], asyncio.Task[None]],
     ) -> None:
+        self._last_drill = last_drill
+        self._in_background = in_background
+        self._forgetting: asyncio.Task[None] | None = None
         self._current = current
         self._node = node
         self._transport = transport
@@ -71,11 +83,30 @@ class LeaderKeeper:
             log.info("transferring leadership: %s", reason)
             node.flight.note("placement", target=name, reason=reason)
             node.transfer_leadership(move.target)
+            if self._forgetting is None:
+                self._forgetting = self._in_background(self._forget_after_drills(), "placement")
+
+    async def _forget_after_drills(self) -> None:
+        """A drill hits the best leader again and again. That must not count as a member that fails whenever it leads."""
+        known = await self._last_drill.look()
+        while True:
+            await asyncio.sleep(DRILL_CHECK_S)
+            if (result := await self._last_drill.look()) != known:
+                known = result
+                self._placement.forget_transfers()
 
     def successor(self) -> NodeId:
-        """See `Placement.successor`."""
-        willing = {peer for peer, one in self._reports().items() if not one.declines}
-        return self._placement.successor(self._current() & willing & self._working_links().keys())
+        """See `Placement.successor`. Among equals, the Raft core chooses, unless it might take one that has withdrawn."""
+        raft, reports = self._node.raft, self._reports()
+        declining = {peer for peer, one in reports.items() if one.declines} & raft.membership.voters
+        willing = (self._current() & raft.membership.voters & self._working_links().keys()) - declining
+        matches = {peer: one.match_index for peer, one in raft.status().followers.items() if peer in willing}
+        # A member that has just failed still counts as current, but lacks the last committed entries.
+        best = self._placement.successor({peer for peer, index in matches.items() if index >= raft.commit_index})
+        # One that has just started declines, too, but has no steady quorum yet. It might be the only near one.
+        if not best and any(reports[peer].quorum_s_max < math.inf for peer in declining):
+            return min(matches, key=lambda peer: (-matches[peer], peer), default=NO_NODE)
+        return best
 
     def _reports(self) -> dict[NodeId, Candidacy]:
         return {peer: one.candidacy for peer, one in self._transport.profiles().items() if one.HasField("candidacy")}

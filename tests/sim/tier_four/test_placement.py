@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from raftkv.diagnosis import drill_result
 from raftkv.node.membership.transfer import hand_over
 from raftkv.pb import paths
 from tests.sim.tier_four.clients import Clients
@@ -39,6 +40,12 @@ class Scene:
     async def move_to(self, name, *, temporary=True):
         target = self.hosts[name].node.raft.node_id
         await self.clients.ask(self.cluster.leader(), paths.MOVE_LEADER, targetID=target, temporary=temporary)
+
+    async def step_down(self):
+        """Let the leader step down, and return the next one."""
+        leader = self.cluster.leader()
+        await leader.program.run(self.network.create_task, hand_over(leader.node, timeout_s=2))
+        return self.cluster.leader().name
 
     async def leaders(self, seconds, at="n1"):
         """Write for this time, and return the leader of each term."""
@@ -198,9 +205,7 @@ def test_the_choice_of_an_operator_holds_until_the_next_election(chosen):
 def test_a_leader_that_steps_down_passes_over_the_distant_member(distances_ms, near):
     async def script(scene):
         await asyncio.sleep(13)
-        leader = scene.hosts["n1"]
-        await leader.program.run(scene.network.create_task, hand_over(leader.node, timeout_s=2))
-        assert scene.cluster.leader().name == near
+        assert await scene.step_down() == near
 
     play(script, distances_ms=distances_ms)
 
@@ -219,6 +224,46 @@ def test_leadership_does_not_go_to_a_member_that_is_stopping():
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("raftkv.server.server.step_down", lambda *_, **__: asyncio.sleep(6))
         play(script, priorities=(1,))
+
+
+@pytest.mark.parametrize(("leaving", "staying"), [("n2", "n3"), ("n3", "n2")])
+def test_a_leader_that_steps_down_passes_over_a_member_that_is_stopping(leaving, staying):
+    async def script(scene):
+        await asyncio.sleep(13)
+        scene.hosts[leaving].node.serving.is_leaving = True
+        await asyncio.sleep(1.5)
+        assert await scene.step_down() == staying
+
+    play(script)
+
+
+def test_a_leader_that_steps_down_passes_over_a_preferred_member_that_has_just_hung():
+    async def script(scene):
+        await asyncio.sleep(13)
+        await scene.leaders(0.1)
+        scene.hosts["n2"].program.is_paused = True
+        await scene.clients.ask(scene.hosts["n1"], paths.PUT, key=b"k")
+        assert await scene.step_down() == "n3"
+        scene.network.resume(scene.hosts["n2"].program)
+
+    play(script, priorities=(1, 1))
+
+
+def test_a_drill_does_not_use_up_the_transfers_to_the_preferred_member(monkeypatch):
+    async def complete_drill(scene, at):
+        result = drill_result.DrillResult(at=at, passed=True)
+        await scene.clients.ask(scene.hosts["n1"], paths.PUT, key=drill_result.KEY, value=result.to_bytes())
+
+    async def script(scene):
+        await complete_drill(scene, at=1)
+        assert await scene.leaders(SETTLED_S) == ["n1", "n2"]
+        await scene.move_to("n3")
+        assert await scene.leaders(SETTLED_S, at="n3") == ["n3"]
+        await complete_drill(scene, at=2)
+        assert await scene.leaders(SETTLED_S) == ["n3", "n2"]
+
+    monkeypatch.setattr("raftkv.node.membership.placement.WAITS_S", (10, math.inf))
+    play(script, priorities=(0, 1))
 
 
 def test_a_transfer_waits_for_the_end_of_a_snapshot():
