@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from raftkv.diagnosis.doctor.absence import NOT_YET, link_remedy, reason, remedy, replacement
+from raftkv.diagnosis.doctor.absence import broken_links, link_remedy, reason, remedy, replacement
 from raftkv.diagnosis.doctor.capacity import MORE_MEMORY, memory_share
 from raftkv.diagnosis.doctor.cluster import OLDER, Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
@@ -171,14 +171,7 @@ def _space_remedy(cluster: Cluster) -> str:
 
 def _cut(cluster: Cluster) -> Iterator[Finding]:
     """Report broken links between two available members."""
-    there = {report.header.member_id for report in cluster.reports}
-    members = {member.node: member for member in cluster.members}
-    cut: dict[frozenset[int], tuple[Member, str]] = {}
-    for report in cluster.reports:
-        for link in report.links:
-            if link.trouble not in ("", NOT_YET) and link.member in there & members.keys():
-                cut.setdefault(frozenset({report.header.member_id, link.member}), (members[link.member], link.trouble))
-    for pair, (dialed, trouble) in cut.items():
+    for pair, (dialed, trouble) in broken_links(cluster).items():
         yield Finding(
             check="link",
             what=f"{listed(cluster.names(pair))} cannot reach each other: {', '.join(dialed.peer_urls)}: {trouble}",

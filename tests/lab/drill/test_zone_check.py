@@ -55,6 +55,29 @@ def test_a_zone_is_not_hit_while_a_voter_elsewhere_is_behind():
     assert obstacle_to(cluster_of(reports), ["b"]) is None
 
 
+@pytest.mark.parametrize(
+    ("names", "tie_breaker", "cut", "refused"),
+    [
+        ("a1 b1 c1", False, "b1-c1", "a"),
+        ("a1 a2 b1 b2", True, "b1-b2", "a"),
+        ("a1 a2 b1 b2", True, "a2-b2", ""),
+        ("a1 a2 b1 b2 c1", False, "b1-c1", ""),
+        ("a1 a2 b1 b2 c1", False, "b1-c1 b2-c1", "a"),
+    ],
+)
+def test_a_zone_is_not_hit_if_no_other_voter_reaches_a_quorum(names, tie_breaker, cut, refused):
+    reports = zoned(names, tie_breaker=tie_breaker)
+    for one, other in (pair.split("-") for pair in cut.split()):
+        (link,) = (link for link in reports[one].links if link.member == reports[other].header.member_id)
+        link.trouble = "no response within 1 s"
+    cluster = cluster_of(reports)
+
+    found = {zone: obstacle.why for zone in cluster.zones if (obstacle := obstacle_to(cluster, [zone]))}
+
+    assert list(found) == list(refused)
+    assert all(why.endswith("cannot reach each other") for why in found.values())
+
+
 def test_a_zone_is_not_hit_while_a_member_sends_no_report():
     reports = zoned("a1 a2 b1 b2 c1")
     without("b2", reports)
