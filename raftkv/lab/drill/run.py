@@ -31,7 +31,7 @@ from raftkv.lab.drill.target import (
     wait_until_healthy,
     wait_until_redundant,
 )
-from raftkv.lab.drill.verdict import Mark, Round, hashes_in_words, judge
+from raftkv.lab.drill.verdict import INTERRUPTED, Mark, Round, hashes_in_words, judge
 from raftkv.lab.drill.writer import Writer, background_load
 from raftkv.lab.drill.zone_check import members_in, obstacle_to, zone_warnings
 from raftkv.lab.errors import LabError
@@ -205,6 +205,9 @@ class Drill:
         try:
             leader = await in_thread(self._healthy)
             await (self._zone_round(found) if found.zone else self._round(found, [leader]))
+        except asyncio.CancelledError:
+            found.problems = found.problems or [INTERRUPTED]
+            raise
         except LabError as error:
             found.problems.append(str(error))
             self._observer.finished(found)

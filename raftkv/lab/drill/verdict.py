@@ -10,6 +10,8 @@ from raftkv.lab.cluster import probe
 from raftkv.lab.drill.lasting import LEASE_TTL_S, SILENCE_MAX_S
 from raftkv.lab.drill.measuring import Bin
 
+INTERRUPTED = "the round was interrupted"
+
 
 @dataclass(frozen=True, kw_only=True)
 class Mark:

@@ -196,12 +196,17 @@ def test_an_outage_beyond_the_limit_fails_the_drill(run: Run, cluster: LocalClus
 
 
 def test_an_interrupted_drill_heals_its_fault_before_it_exits(begin: Begin, cluster: LocalCluster) -> None:
-    process = begin("--local", str(cluster.directory), "--fault", "hang", *PATIENCE)
+    process = begin("--local", str(cluster.directory), "--fault", "hang", "--json", *PATIENCE)
     wait_for_line(process, "paused")
 
     process.send_signal(signal.SIGINT)
-    _, err = process.communicate(timeout=WAIT_S)
+    out, err = process.communicate(timeout=WAIT_S)
 
+    found = json.loads(out)
+    assert (found["ok"], found["rounds"][0]["problems"]) == (False, ["the round was interrupted"])
+    with raftkv.connect(",".join(cluster.endpoints.values()), timeout=WAIT_S) as kv:
+        saved = kv.get("raftkv-drill-last")
+    assert saved is None or "interrupted" not in saved.text
     assert process.returncode == 130
     assert "interrupted: the drill has stopped" in err
     everything_is_good(cluster)
