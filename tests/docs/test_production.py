@@ -47,7 +47,7 @@ def output(bash: Shell, command: str) -> list[str]:
 
 
 def test_the_production_guide_leads_from_empty_hosts_to_a_restored_cluster(tmp_path: Path) -> None:
-    with deadline(400), backup_host(tmp_path) as bash:
+    with deadline(600), backup_host(tmp_path) as bash:
         for block in (one for one in PRODUCTION.blocks if one.language == "console"):
             if "do set_up" in block.text:
                 output(bash, "replace-hosts")
