@@ -68,6 +68,8 @@ def garbage_collected(request: pytest.FixtureRequest, caplog: pytest.LogCaptureF
     The collection is fast because it skips the frozen objects, which existed before the test.
     """
     yield
+    if request.node.funcargs is None:  # After Ctrl-C. An error here would hide the report of earlier failures.
+        return
     request.node.funcargs.clear()  # The values of the other fixtures, which have ended.
     for phase in ("setup", "call"):
         caplog.get_records(phase).clear()  # A logged traceback keeps its frames.
