@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shlex
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -22,7 +23,7 @@ from raftkv.cli.tables import printable
 from raftkv.cli.units import parse_size
 from raftkv.errors import PermissionDenied, RequestError
 from raftkv.lab.bench import html_report, summary
-from raftkv.lab.bench.allowance import size_text
+from raftkv.lab.bench.allowance import revisions_warning, size_text
 from raftkv.lab.bench.caveats import usable_cores
 from raftkv.lab.bench.inspection import Inspection, inspect
 from raftkv.lab.bench.keyspace import ROOT, remove_keys
@@ -168,6 +169,10 @@ def _get_consent(target: Target, plan: Plan, inspection: Inspection, *, is_confi
         )
     if inspection.might_have_other_keys and not (plan.rate or is_confirmed):
         risks.append("An application might use this store, and full speed would slow it down. --rate limits the load.")
+    if inspection.allowance.retained_revisions:
+        # The retention still holds, so this alone stops no script.
+        is_confirmed = is_confirmed or not (risks or sys.stdin.isatty())
+        risks.append(revisions_warning(inspection.allowance.retained_revisions))
     if risks:
         cluster = summary.cluster_text(len(inspection.member_names), target.endpoints)
         click.echo("\n".join([f"This is {printable(cluster)}.", *risks]), err=True)

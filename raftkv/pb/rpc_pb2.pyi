@@ -655,7 +655,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("header", "version", "dbSize", "leader", "raftIndex", "raftTerm", "raftAppliedIndex", "errors", "dbSizeInUse", "isLearner", "storageVersion", "dbSizeQuota", "downgradeInfo", "raftkvVersion", "clusterVersion", "raftkvHistory")
+    __slots__ = ("header", "version", "dbSize", "leader", "raftIndex", "raftTerm", "raftAppliedIndex", "errors", "dbSizeInUse", "isLearner", "storageVersion", "dbSizeQuota", "downgradeInfo", "raftkvVersion", "clusterVersion", "raftkvHistory", "raftkvRetainedRevisions")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     DBSIZE_FIELD_NUMBER: _ClassVar[int]
@@ -672,6 +672,7 @@ class StatusResponse(_message.Message):
     RAFTKVVERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTERVERSION_FIELD_NUMBER: _ClassVar[int]
     RAFTKVHISTORY_FIELD_NUMBER: _ClassVar[int]
+    RAFTKVRETAINEDREVISIONS_FIELD_NUMBER: _ClassVar[int]
     header: ResponseHeader
     version: str
     dbSize: int
@@ -688,7 +689,8 @@ class StatusResponse(_message.Message):
     raftkvVersion: str
     clusterVersion: int
     raftkvHistory: str
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., version: _Optional[str] = ..., dbSize: _Optional[int] = ..., leader: _Optional[int] = ..., raftIndex: _Optional[int] = ..., raftTerm: _Optional[int] = ..., raftAppliedIndex: _Optional[int] = ..., errors: _Optional[_Iterable[str]] = ..., dbSizeInUse: _Optional[int] = ..., isLearner: _Optional[bool] = ..., storageVersion: _Optional[str] = ..., dbSizeQuota: _Optional[int] = ..., downgradeInfo: _Optional[_Union[DowngradeInfo, _Mapping]] = ..., raftkvVersion: _Optional[str] = ..., clusterVersion: _Optional[int] = ..., raftkvHistory: _Optional[str] = ...) -> None: ...
+    raftkvRetainedRevisions: int
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., version: _Optional[str] = ..., dbSize: _Optional[int] = ..., leader: _Optional[int] = ..., raftIndex: _Optional[int] = ..., raftTerm: _Optional[int] = ..., raftAppliedIndex: _Optional[int] = ..., errors: _Optional[_Iterable[str]] = ..., dbSizeInUse: _Optional[int] = ..., isLearner: _Optional[bool] = ..., storageVersion: _Optional[str] = ..., dbSizeQuota: _Optional[int] = ..., downgradeInfo: _Optional[_Union[DowngradeInfo, _Mapping]] = ..., raftkvVersion: _Optional[str] = ..., clusterVersion: _Optional[int] = ..., raftkvHistory: _Optional[str] = ..., raftkvRetainedRevisions: _Optional[int] = ...) -> None: ...
 
 class DowngradeInfo(_message.Message):
     __slots__ = ("enabled", "targetVersion")

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import re
 import shlex
 import signal
@@ -25,7 +26,7 @@ from tests.needs import require
 from tests.rigs.delay import listeners, relaying
 from tests.rigs.production import production
 from tests.state.auth.signing_in import PASSWORD
-from tests.support import WAIT_S, wait_for
+from tests.support import PROGRAM_S, WAIT_S, wait_for
 from tests.versions.clusters import ask
 
 pytestmark = pytest.mark.long
@@ -468,8 +469,39 @@ def test_check_perf_ends_early_only_if_it_could_fill_the_store(raftkv, system):
         large = raftkv(at(kv), "check", "perf", "--load=xl")
 
         assert [b"free space" in one.err for one in (small, large)] == [False, True]
-        assert (large.code, b"PASS" in large.out, b"INCOMPLETE" in small.out) == (1, False, False)
+        assert (b"PASS" in large.out, b"INCOMPLETE" in small.out) == (False, False)
+        assert (large.code, large.out.split()[-1]) in ((0, b"INCOMPLETE"), (1, b"FAIL"))
         assert (b"Throughput" in large.out, kv.maintenance.alarms(), kv.count(prefix="")) == (True, (), 0)
+
+
+@pytest.mark.parametrize(("flags", "count", "share"), [(SHIPPED, 426, b"79 %"), (["--limit-history"], 45, b"10 %")])
+def test_check_perf_displaces_history_only_with_consent(raftkv, flags, count, share):
+    with store("raftkv", *flags, QUOTA) as (_, kv):
+        revisions = [kv.put("app", bytes(60_000)).revision for _ in range(count)]
+        line = (at(kv), "check", "perf", "--load=l")
+
+        assert [share in raftkv(*line).err for _ in range(2)] == [True, True]
+        assert kv.get("app", revision=revisions[0]) is not None
+        assert b"free space" in raftkv(*line, "--yes").err
+
+
+def test_a_retention_of_revisions_causes_a_question_or_in_a_script_a_warning(raftkv):
+    warning = b"keeps its last 1,000 revisions"
+    with store("raftkv", "--auto-compaction-mode=revision", "--auto-compaction-retention=1000") as (_, kv):
+        line = (*SMALL, at(kv), "--rate=50")
+        assert warning not in raftkv(*line).err
+        revision = kv.put("app", "").revision
+
+        keyboard, terminal = os.openpty()
+        with open(keyboard, "wb", buffering=0) as keys, open(terminal, "rb") as stdin:
+            keys.write(b"n\n")
+            command = [sys.executable, "-m", "raftkv", *line]
+            declined = subprocess.run(command, stdin=stdin, capture_output=True, timeout=PROGRAM_S, check=False)
+        assert (declined.returncode, warning in declined.stderr, kv.status().revision) == (1, True, revision)
+
+        scripted, at_full_speed = raftkv(*line), raftkv(*line, "--rate=0")
+        assert (scripted.code, warning in scripted.err, at_full_speed.code) == (0, True, 1)
+        assert warning in raftkv(at(kv), "check", "perf", "--duration=100ms").err
 
 
 def test_runs_in_a_row_do_not_spend_the_same_room(raftkv):
@@ -501,7 +533,7 @@ def test_the_line_of_the_production_guide_displaces_old_history_only_with_consen
         assert kv.get("app", revision=revisions[len(revisions) // 4]) is not None
 
 
-def test_a_run_that_may_displace_history_evicts_no_keys(measure):
+def test_a_run_that_may_displace_history_evicts_no_keys(measure, raftkv):
     with store("raftkv", *SHIPPED, QUOTA) as (cluster, kv):
         lease = EVICTABLE_LEASES[0]
         ask(
@@ -514,7 +546,9 @@ def test_a_run_that_may_displace_history_evicts_no_keys(measure):
             kv.put(f"cache/{number}", bytes(60_000), lease=lease)
 
         result = measure(at(kv), *FLOOD, "--workload=d", "--space=1GB")
+        check = raftkv(at(kv), "check", "perf", "--load=l", "--yes")
 
+        assert b"might evict keys." in check.err
         assert ("might evict keys" in result["stopped_early"], kv.count(prefix="cache/")) == (True, 410)
 
 

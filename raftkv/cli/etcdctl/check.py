@@ -5,7 +5,7 @@ etcdctl, the cluster passes if they reach 90 % of that rate, no put takes more t
 of the latency is at most 100 ms.
 
 Unlike in etcdctl, the clients share one connection, which batches requests. `--duration` exists only in raftkv,
-and so does the early end of a test that could fill the database.
+and so does the early end of a test that could fill the database, or make the store drop history or evict keys.
 """
 
 from __future__ import annotations
@@ -28,8 +28,9 @@ from raftkv.cli.options import Duration, Settings, flag
 from raftkv.cli.progress import Progress, bar
 from raftkv.cli.signals import stopping_gracefully
 from raftkv.errors import PermissionDenied
-from raftkv.lab.bench.allowance import Costs
+from raftkv.lab.bench.allowance import SIZE_DELAY_S, UNREPORTED_BYTES_MAX, Costs, revisions_warning
 from raftkv.lab.bench.generator import Call, Generator
+from raftkv.lab.bench.inspection import harmless_share
 from raftkv.lab.bench.observer import Observer
 from raftkv.lab.bench.tally import Tally
 
@@ -76,6 +77,7 @@ check = LazyGroup(
 @click.option("--duration", type=Duration(), default="60s", help="Duration of the test.  [default: 60s]")
 @flag("--auto-compact", help="Compact the history after the test.")
 @flag("--auto-defrag", help="Defragment all servers in --endpoints after the test.")
+@flag("--yes", "-y", help="Let the test displace old history, which --auto-compact also does.")
 def perf(
     ctx: click.Context,
     settings: Settings,
@@ -84,10 +86,12 @@ def perf(
     duration: float,
     auto_compact: bool,
     auto_defrag: bool,
+    yes: bool,
 ) -> None:
     """Write at a limited rate for a minute, and check throughput and latency. Prints PASS, or FAIL with exit code 1.
 
-    A test that could fill the database ends early. It then prints INCOMPLETE instead of PASS, with exit code 1.
+    A test ends early if it could fill the database, or make the store drop history or evict keys. It then prints
+    INCOMPLETE instead of PASS, with exit code 0.
     """
     chosen = LOADS[size_of(load)]
     if settings.namespace and (auto_compact or auto_defrag):
@@ -95,7 +99,9 @@ def perf(
             "--auto-compact and --auto-defrag affect the whole store; allowed: only without --namespace"
         )
     puts, seconds, is_complete = asyncio.run(
-        _run(settings, chosen, prefix.encode(), duration, auto_compact, auto_defrag)
+        _run(
+            settings, chosen, prefix.encode(), duration, auto_compact, auto_defrag, may_drop_history=yes or auto_compact
+        )
     )
     lines, is_fast_enough = judgement(puts, seconds, chosen, is_complete=is_complete)
     for line in lines:
@@ -121,7 +127,14 @@ def size_of(load: str) -> str:
 
 
 async def _run(
-    settings: Settings, load: Load, prefix: bytes, duration_s: float, auto_compact: bool, auto_defrag: bool
+    settings: Settings,
+    load: Load,
+    prefix: bytes,
+    duration_s: float,
+    auto_compact: bool,
+    auto_defrag: bool,
+    *,
+    may_drop_history: bool,
 ) -> tuple[Tally, float, bool]:
     """Return the puts of a test, the seconds that they took, and whether there was room for all."""
     value = bytes(VALUE_BYTES)
@@ -139,30 +152,42 @@ async def _run(
     loop = asyncio.get_running_loop()
     async with async_client_of(settings) as kv:
         await check_unused(kv, settings, prefix)
-        puts_left = await _puts_that_fit(settings, prefix)
+        puts_left, reason = await _puts_that_fit(settings, prefix, may_drop_history=may_drop_history)
         with stopping_gracefully(lambda: loop.call_soon_threadsafe(generator.stop)):
             seconds = await _run_with_progress(generator, duration_s)
             deleted = await kv.delete(prefix=prefix, timeout=DELETE_S)
         is_complete = puts_left >= 0
         if not is_complete:
-            click.echo(
-                f"The test ended after {seconds:.1f} s, to leave half of the database's free space. "
-                "Lower --duration or --load, or raise the quota.",
-                err=True,
-            )
+            click.echo(f"The test ended after {seconds:.1f} s, {reason}.", err=True)
         await free_space(kv, settings, deleted.revision, auto_compact, auto_defrag)
     return generator.take_lap().total(), seconds, is_complete
 
 
-async def _puts_that_fit(settings: Settings, prefix: bytes) -> int:
-    """A minute of a large load can exceed the default quota. A full store gets one put, whose error is the verdict."""
+async def _puts_that_fit(settings: Settings, prefix: bytes, *, may_drop_history: bool) -> tuple[int, str]:
+    """Return their number, and the reason for it.
+
+    A minute of a large load can exceed the default quota. A full store gets one put, whose error is the verdict.
+    """
     target = target_of(settings)
     async with aclosing(Observer(target, {})) as observer:
         await observer.refresh()
+        share = await harmless_share(target, observer, may_drop_history=may_drop_history)
+        if share < 1 and share * observer.limit_bytes - observer.size_bytes < UNREPORTED_BYTES_MAX:
+            await asyncio.sleep(SIZE_DELAY_S)  # A test that has just ended might have spent the same room.
+            await observer.refresh()
+    if observer.retained_revisions and not may_drop_history:
+        click.echo(revisions_warning(observer.retained_revisions), err=True)
     if not observer.knows_limit:
-        return sys.maxsize
+        return sys.maxsize, ""
+    room_bytes = (observer.limit_bytes - observer.size_bytes) // 2
+    reason = "to leave half of the database's free space. Lower --duration or --load, or raise the quota"
+    harmless_bytes = int(share * observer.limit_bytes) - observer.size_bytes
+    if share < 1 and harmless_bytes < room_bytes:
+        room_bytes = harmless_bytes
+        risk = "evict keys" if may_drop_history else "evict keys or drop history. --yes allows the latter"
+        reason = f"because above {100 * share:.0f} % of its limit, the store might {risk}"
     costs = Costs.of(len(target.stored_key(prefix)) + KEY_BYTES, VALUE_BYTES)
-    return max(1, (observer.limit_bytes - observer.size_bytes) // 2 // costs.key_bytes)
+    return max(1, room_bytes // costs.key_bytes), reason
 
 
 async def _run_with_progress(generator: Generator, duration_s: float) -> float:
@@ -212,11 +237,12 @@ def judgement(puts: Tally, seconds: float, load: Load, *, is_complete: bool = Tr
         lines.append("FAIL: too many errors")
         lines += [f"FAIL: ERROR({text}) -> {count}" for (_, text), count in puts.errors.items()]
     rate = puts.succeeded / seconds
+    is_rate_unknown = not is_complete and puts.count < load.puts_per_s  # The wait for the last answer would decide.
     slowest_s = puts.longest_s
     deviation_s = puts.deviation_s
     for is_good, good, bad in (
         (
-            rate / load.puts_per_s > RATE_MIN,
+            rate / load.puts_per_s > RATE_MIN or is_rate_unknown,
             f"PASS: Throughput is {int(rate) + 1} writes/s",
             f"FAIL: Throughput too low: {int(rate) + 1} writes/s",
         ),
@@ -231,6 +257,6 @@ def judgement(puts: Tally, seconds: float, load: Load, *, is_complete: bool = Tr
         is_fast_enough &= is_good
     if not is_complete:
         lines = [line.removeprefix("PASS: ") for line in lines]
-        return [*lines, "INCOMPLETE" if is_fast_enough else "FAIL"], False
+        return [*lines, "INCOMPLETE" if is_fast_enough else "FAIL"], is_fast_enough
     lines.append("PASS" if is_fast_enough else "FAIL")
     return lines, is_fast_enough

@@ -60,6 +60,8 @@ class Allowance:
     ceiling_share: float
     reason: str
     displaces_history: bool = False
+    retained_revisions: int = 0
+    """If not 0, the store keeps only this many, so each write displaces an application's revision at any size."""
 
 
 def allowance_of(size_bytes: int, limit_bytes: int, *, might_halve: bool, wanted_bytes: int | None) -> Allowance:
@@ -123,6 +125,10 @@ def _is_slow_enough(plan: Plan, costs: Costs, room_bytes: int, limit_bytes: int)
     unreported_bytes = plan.rate * SIZE_DELAY_S * costs.put_bytes
     do_keys_fit = plan.keys * costs.put_bytes + unreported_bytes <= room_bytes
     return do_keys_fit and unreported_bytes <= (URGENT_SHARE - DISPLACING_SHARE) * limit_bytes
+
+
+def revisions_warning(retained_revisions: int) -> str:
+    return f"The store keeps its last {retained_revisions:,} revisions, so each write can displace an older one."
 
 
 def _state(size_bytes: int, limit_bytes: int) -> str:

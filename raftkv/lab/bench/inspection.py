@@ -8,6 +8,8 @@ from dataclasses import dataclass, replace
 
 from raftkv.errors import RequestError
 from raftkv.lab.bench.allowance import (
+    EVICTING_SHARE,
+    HALVING_SHARE,
     SIZE_DELAY_S,
     UNREPORTED_BYTES_MAX,
     Allowance,
@@ -74,7 +76,19 @@ async def _allowance(
         )
     else:
         allowance = allowance_of(size_bytes, limit_bytes, might_halve=might_halve, wanted_bytes=wanted_bytes)
+    if is_used:
+        allowance = replace(allowance, retained_revisions=observer.retained_revisions)
     return allowance, allowance.ceiling_share * limit_bytes - size_bytes - allowance.budget_bytes
+
+
+async def harmless_share(target: Target, observer: Observer, *, may_drop_history: bool) -> float:
+    """Return the share of its limit up to which a store deletes nothing to make room, as far as it reports that."""
+    histories = observer.histories - {"", "kept"}
+    if histories - {"default"} and not may_drop_history:
+        async with replace(target, namespace=None).client() as whole_store:
+            if await might_have_other_keys(whole_store, ROOT):
+                return HALVING_SHARE if "short" in histories else EVICTING_SHARE
+    return EVICTING_SHARE if histories and await _might_have_evictable_keys(target) else 1.0
 
 
 async def _might_have_evictable_keys(target: Target) -> bool:

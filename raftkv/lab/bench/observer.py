@@ -126,9 +126,19 @@ class Observer:
         return any(probe.limit_bytes for probe in self._probes)
 
     @property
+    def histories(self) -> set[str]:
+        """How the history makes room, for all endpoints that have answered. etcd and 0.9 report an empty string."""
+        return {probe.status.raftkvHistory for probe in self._probes if probe.status.version}
+
+    @property
+    def retained_revisions(self) -> int:
+        """The retention of `--auto-compaction-mode revision`; 0 if no endpoint reports one."""
+        return max(probe.status.raftkvRetainedRevisions for probe in self._probes)
+
+    @property
     def makes_room(self) -> bool:
         """Whether all endpoints that have answered have `--limit-history` with a retention."""
-        return {probe.status.raftkvHistory for probe in self._probes if probe.status.version} == {"limited"}
+        return self.histories == {"limited"}
 
     def servers(self) -> list[Server]:
         return [

@@ -10,6 +10,7 @@ from raftkv.net.grpc_messages import GRPC_OVERHEAD_BYTES
 from raftkv.pb import paths
 from raftkv.server.auth.authentication import gate_of
 from raftkv.server.auth.password_work import PasswordWork
+from raftkv.server.background.compaction import Retention
 from raftkv.server.background.corruption import binding, outvoted
 from raftkv.server.backup_reports import BackupReports
 from raftkv.server.calls.counts import CallCounts
@@ -86,6 +87,7 @@ class AllServices:
             parts.snapshot_dir,
             quota_bytes=lambda: parts.capacity.quota_bytes,
             history=lambda: history_of(parts.profiles),
+            retained_revisions=lambda: Retention.of(parts.profiles).revisions,
         )
         turns = LongReadLimit(lambda: self._batches.unread_bytes + unread_bytes())
         ttl_s = min_ttl_s(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import AsyncGenerator, Callable
+from math import inf
 from pathlib import Path
 from typing import Any
 
@@ -49,10 +50,12 @@ class MaintenanceService:
         *,
         quota_bytes: Callable[[], int] = lambda: 0,
         history: Callable[[], History] = lambda: History.DEFAULT,
+        retained_revisions: Callable[[], float] = lambda: inf,
     ) -> None:
         self._node = node
         self._quota_bytes = quota_bytes
         self._history = history
+        self._retained_revisions = retained_revisions
         self._snapshots = SnapshotStreams(node, snapshot_dir)
         self._directory = snapshot_dir
         self._defragmenting: asyncio.Task[None] | None = None
@@ -86,6 +89,7 @@ class MaintenanceService:
             ),
             timeout_s=context.timeout_s,
         )
+        retained = self._retained_revisions()
         return rpc_pb2.StatusResponse(
             header=header(node, revision),
             version=ETCD_API_VERSION,
@@ -105,6 +109,7 @@ class MaintenanceService:
             raftkvVersion=__version__,
             clusterVersion=version,
             raftkvHistory=self._history().name.lower(),
+            raftkvRetainedRevisions=int(retained) if retained < inf else 0,
         )
 
     async def alarm(self, request: rpc_pb2.AlarmRequest, context: Context) -> rpc_pb2.AlarmResponse:

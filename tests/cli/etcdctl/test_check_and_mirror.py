@@ -120,14 +120,18 @@ def test_check_perf_passes_only_if_throughput_and_latency_suffice(latencies, err
     assert is_fast_enough == (lines[-1] == "PASS")
 
 
-@pytest.mark.parametrize(("latency_s", "verdict"), [(0.001, "INCOMPLETE"), (1, "FAIL")])
-def test_check_perf_does_not_pass_a_test_that_ended_early(latency_s, verdict):
+@pytest.mark.parametrize(
+    ("count", "latency_s", "verdict"),
+    [(300, 0.001, "INCOMPLETE"), (300, 1, "FAIL"), (200, 0.001, "FAIL"), (1, 0.001, "INCOMPLETE")],
+)
+def test_check_perf_does_not_pass_a_test_that_ended_early(count, latency_s, verdict):
     puts = Tally()
-    puts.add(latency_s)
+    for _ in range(count):
+        puts.add(latency_s)
 
-    lines, has_passed = judgement(puts, 0.001, LOADS["s"], is_complete=False)
+    lines, is_fast_enough = judgement(puts, 2, LOADS["s"], is_complete=False)
 
-    assert (lines[-1], has_passed, "PASS" in "".join(lines)) == (verdict, False, False)
+    assert (lines[-1], is_fast_enough, "PASS" in "".join(lines)) == (verdict, verdict != "FAIL", False)
 
 
 # make-mirror
