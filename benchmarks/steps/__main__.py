@@ -227,7 +227,7 @@ def sessions(node: Node) -> Iterator[str]:
 
 def permissions(node: Node) -> Iterator[str]:
     """Make requests as a user with many roles, and with a lease that has many keys."""
-    auth, count, keys, lease = Auth(node.channel), max(2, node.many(1_000)), node.many(100_000), 3_000_000
+    auth, count, keys, lease = Auth(node.channel), max(3, node.many(1_000)), node.many(100_000), 3_000_000
     auth.add_users(roles=count, ranges=1)
     yield f"add {count:,} roles"
     everything = auth_pb2.Permission(key=b"owned/", range_end=b"owned0", permType=auth_pb2.Permission.READWRITE)
