@@ -90,6 +90,8 @@ def test_the_client_imports_no_dependency_of_the_server_or_the_command() -> None
     ours = {part_of(tuple(name.split(".")[1:])) for name in loaded if name.startswith("raftkv.")}
     assert ours - {"net"} == {
         "net.blocking_channel",
+        "net.tcp_info",
+        "replicated_limits",
         "version",
         "aio",
         "client",
