@@ -29,7 +29,10 @@ class LeaderReport:
 class LeaderTracker:
     """Requests the status of all nodes continuously, until the tracker is closed."""
 
-    def __init__(self, endpoints: Mapping[str, str], tls: ClientTls | None = None) -> None:
+    def __init__(
+        self, endpoints: Mapping[str, str], tls: ClientTls | None = None, *, period_s: float = PERIOD_S
+    ) -> None:
+        self._period_s = period_s
         self._work = [asyncio.create_task(self._ask(name, at, tls)) for name, at in endpoints.items()]
         self._terms: dict[str, int] = {}
         self.reports: list[LeaderReport] = []
@@ -52,7 +55,7 @@ class LeaderTracker:
         channel: Channel | None = None
         try:
             while True:
-                await asyncio.sleep(PERIOD_S)
+                await asyncio.sleep(self._period_s)
                 try:
                     if channel is None or not channel.is_open:
                         async with asyncio.timeout(DEADLINE_S):

@@ -15,10 +15,10 @@ from raftkv.errors import RequestError
 from raftkv.lab.cluster.access import client_of
 from raftkv.lab.cluster.probe import KvHash
 from raftkv.lab.drill import measuring
-from raftkv.lab.drill.canary import Canary
+from raftkv.lab.drill.canary import PAUSE_S, Canary
 from raftkv.lab.drill.faults import Breaker
 from raftkv.lab.drill.lasting import LeaseHolder, ResumedWatch
-from raftkv.lab.drill.leader_tracker import LeaderTracker
+from raftkv.lab.drill.leader_tracker import PERIOD_S, LeaderTracker
 from raftkv.lab.drill.lock import KEY, DrillLock
 from raftkv.lab.drill.options import HALF, IDLE, DrillError, Options
 from raftkv.lab.drill.report import keep_result
@@ -45,6 +45,10 @@ CALM_S = 1.0
 """Time to wait before each fault and after each recovery, in seconds, so that the cluster can settle."""
 HOLD_S = 1.5
 HOLD_MAX_S = 10.0
+ZONE_PAUSE_S = 0.08
+"""Pause of the test clients in the drill of a zone. The remaining members must accept all clients of that zone at once,
+so the drill must not keep them busy. A measured outage can be too long by this time.
+"""
 HEALTHY_DEADLINE_S = 30.0
 HASH_DEADLINE_S = 20.0
 CHECK_LIMITS = CheckLimits(seconds=30.0)
@@ -228,8 +232,8 @@ class Drill:
         """Measure one fault. The lease begins at a member that it will hit, and the watch resumes at another one."""
         target, prefix = self._target, self._prefix_of(found)
         victims_first = [target.endpoints[name] for name in dict.fromkeys([*victims, *target.names])]
-        canary = Canary(victims_first, prefix, tls=target.tls)
-        tracker = LeaderTracker(target.endpoints, target.tls)
+        canary = Canary(victims_first, prefix, tls=target.tls, pause_s=ZONE_PAUSE_S if found.zone else PAUSE_S)
+        tracker = LeaderTracker(target.endpoints, target.tls, period_s=2 * ZONE_PAUSE_S if found.zone else PERIOD_S)
         holder = LeaseHolder(victims_first, prefix, target.tls)
         watch = ResumedWatch(victims_first[::-1], prefix, target.tls)
         showing = asyncio.create_task(self._show_rates(canary))
