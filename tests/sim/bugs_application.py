@@ -200,7 +200,7 @@ def a_put_without_a_lease_leaves_the_key_on_its_old_one(plant: Planter) -> None:
     plant(Store, "put", attaching)
 
 
-@bug(0, tier=7, seed=2)
+@bug(0, tier=7, seed=13)
 def a_search_serves_a_cohort_with_further_ranges(plant: Planter) -> None:
     plant(cohorts, "_is_served", lambda group, search: search is None or not search.ranges.isdisjoint(group.ranges))
 
