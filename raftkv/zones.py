@@ -36,7 +36,16 @@ def survives_zone(lost: str, working: Collection[str], voters: int, *, has_tie_b
     return left >= (voters // 2 if has_tie_breaker and voters in VOTERS_TIED else majority(voters))
 
 
-def survives_any_zone(working: Collection[str], voters: int, *, has_tie_breaker: bool) -> bool:
-    """Whether `survives_zone` holds for every zone. Such voters are called *safe*. Voters without zones never are."""
+def survives_any_zone(
+    working: Collection[str], voters: int, *, has_tie_breaker: bool, reading: Collection[str] | None = None
+) -> bool:
+    """Whether `survives_zone` holds for every zone. Such voters are called *safe*. Voters without zones never are.
+
+    The tie-breaker helps only if one of the zones remains that are `reading` its record; by default, all are.
+    """
     zones = named_zones(working)
-    return bool(zones) and all(survives_zone(zone, working, voters, has_tie_breaker=has_tie_breaker) for zone in zones)
+    readers = set(zones if reading is None else named_zones(reading))
+    return bool(zones) and all(
+        survives_zone(lost, working, voters, has_tie_breaker=has_tie_breaker and bool(readers - {lost}))
+        for lost in zones
+    )
