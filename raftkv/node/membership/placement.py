@@ -127,6 +127,11 @@ class Placement:
         self._fit_since[move.target] = self._now_s
         return move
 
+    @property
+    def has_transfers(self) -> bool:
+        """Whether a transfer that this member has begun still counts against its target."""
+        return bool(self._transfers)
+
     def forget_transfers(self) -> None:
         """Stop counting the transfers so far against their targets."""
         self._transfers.clear()

@@ -27,7 +27,7 @@ DRILL_CHECK_S: Final = 5.0
 
 
 class LeaderKeeper:
-    """Keeps leadership in its place. It has a task only after a transfer, so that an idle node does not wake up.
+    """Keeps leadership in its place. It has a task only while a transfer counts, so that an idle node does not wake up.
 
     `current` returns the followers that are healthy and have caught up.
     """
@@ -83,16 +83,15 @@ class LeaderKeeper:
             log.info("transferring leadership: %s", reason)
             node.flight.note("placement", target=name, reason=reason)
             node.transfer_leadership(move.target)
-            if self._forgetting is None:
+            if self._forgetting is None or self._forgetting.done():
                 self._forgetting = self._in_background(self._forget_after_drills(), "placement")
 
     async def _forget_after_drills(self) -> None:
         """A drill hits the best leader again and again. That must not count as a member that fails whenever it leads."""
         known = await self._last_drill.look()
-        while True:
+        while self._placement.has_transfers:
             await asyncio.sleep(DRILL_CHECK_S)
-            if (result := await self._last_drill.look()) != known:
-                known = result
+            if await self._last_drill.look() != known:
                 self._placement.forget_transfers()
 
     def successor(self) -> NodeId:
