@@ -84,28 +84,30 @@ def doctor(
 def _examine(cluster: Cluster, of_grpcio: list[Finding], as_json: bool) -> int:
     """Print the problems that were found, and return the exit code."""
     from raftkv.diagnosis.doctor import backups, zone_loss
-    from raftkv.diagnosis.doctor.finding import Level
+    from raftkv.diagnosis.doctor.finding import Level, is_healthy
     from raftkv.diagnosis.doctor.summary import examine, finding_as_json, summary
 
     findings = examine(cluster) + of_grpcio
     if as_json:
         click.echo(
-            json.dumps(summary(cluster) | {"healthy": not findings, "findings": [*map(finding_as_json, findings)]})
+            json.dumps(
+                summary(cluster) | {"healthy": is_healthy(findings), "findings": [*map(finding_as_json, findings)]}
+            )
         )
-    elif not findings:
+    elif is_healthy(findings):
         more = "1 more may fail" if cluster.spare == 1 else f"{cluster.spare} more may fail"
         if zones := zone_loss.in_words(cluster):
             more += f"; {zones}"
         elif cluster.zones:
             more += f"; all are in zone {cluster.zones[0]}"
         click.echo(f"healthy: {cluster.name_of(cluster.leader)} leads {len(cluster.members)} members, {more}")
-    else:
+    if not as_json:
         for finding in findings:
             click.echo(click.style(finding.what, fg="red" if finding.level is Level.CRITICAL else "yellow", bold=True))
             click.echo(f"    {finding.why}")
             click.echo(f"    {click.style(finding.mend, fg='cyan')}")
-    if not as_json and (backup := backups.in_words(cluster)):
-        click.echo(backup)
+        if backup := backups.in_words(cluster):
+            click.echo(backup)
     return max((finding.level for finding in findings), default=0)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import IntEnum
 
@@ -9,6 +10,8 @@ from enum import IntEnum
 class Level(IntEnum):
     """Severity of a finding, and exit code of `raftkv doctor`."""
 
+    NOTE = 0
+    """Worth knowing, but the cluster is healthy."""
     WARNING = 1
     """The next failure would have consequences, but would not stop the service."""
     CRITICAL = 2
@@ -31,3 +34,7 @@ class Finding:
     what: str
     why: str
     mend: str
+
+
+def is_healthy(findings: Iterable[Finding]) -> bool:
+    return all(finding.level is Level.NOTE for finding in findings)

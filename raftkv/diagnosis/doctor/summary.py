@@ -22,7 +22,7 @@ from raftkv.diagnosis.doctor import (
     zone_loss,
 )
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
-from raftkv.diagnosis.doctor.finding import Finding
+from raftkv.diagnosis.doctor.finding import Finding, is_healthy
 from raftkv.diagnosis.doctor.spares import next_change, spares_of
 from raftkv.diagnosis.doctor.symptoms import symptoms
 from raftkv.diagnosis.doctor.tie_breaker import described_as_json
@@ -36,7 +36,7 @@ def summary(cluster: Cluster) -> dict[str, Any]:
     """Return the state of the cluster and all findings as a dictionary, which can be encoded as JSON."""
     findings = examine(cluster)
     return {
-        "healthy": not findings,
+        "healthy": is_healthy(findings),
         "has_quorum": cluster.has_quorum,
         "spare": max(0, cluster.spare) if cluster.has_quorum else 0,
         "voters": len(cluster.membership.voters),

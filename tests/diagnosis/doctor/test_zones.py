@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from copy import deepcopy
 from itertools import combinations, product
@@ -155,6 +156,23 @@ def test_doctor_says_which_votes_are_held_back(spares, down, advice):
 
     assert mentions(finding.what, "only 3", "not 5", "a2 and a3")
     assert finding.mend == advice
+
+
+@pytest.mark.parametrize(
+    ("labels", "held", "told", "code"),
+    [({}, [4], "held back", 0), ({"a2": ""}, [], "a2 has no zone", 0), ({"c1": ""}, [], "c1 has no zone", 2)],
+)
+def test_notes_about_zones_fail_no_script_while_each_zone_may_fail(labels, held, told, code, capsys):
+    reports = Zoned.of("a1 b1 c1", "a2", wanted=3 + len(held), labels=labels).reports()
+    reports["a1"].spares.held_back[:] = held
+    cluster = cluster_of(reports)
+
+    assert _examine(cluster, [], as_json=False) == code
+    text = capsys.readouterr().out
+    assert told in text
+    assert text.startswith("healthy") == (code == 0)
+    assert _examine(cluster, [], as_json=True) == code
+    assert json.loads(capsys.readouterr().out)["healthy"] == summary(cluster)["healthy"] == (code == 0)
 
 
 def small_clusters(layout):
