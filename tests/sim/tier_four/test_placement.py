@@ -257,10 +257,11 @@ def test_a_drill_does_not_use_up_the_transfers_to_the_preferred_member(monkeypat
     async def script(scene):
         await complete_drill(scene, at=1)
         assert await scene.leaders(SETTLED_S) == ["n1", "n2"]
-        await scene.move_to("n3")
-        assert await scene.leaders(SETTLED_S, at="n3") == ["n3"]
-        await complete_drill(scene, at=2)
-        assert await scene.leaders(SETTLED_S) == ["n3", "n2"]
+        for at in (2, 3, 4):
+            await scene.move_to("n3")
+            assert await scene.leaders(SETTLED_S, at="n3") == ["n3"]
+            await complete_drill(scene, at=at)
+            assert await scene.leaders(SETTLED_S) == ["n3", "n2"]
 
     monkeypatch.setattr("raftkv.node.membership.placement.WAITS_S", (10, math.inf))
     play(script, priorities=(0, 1))
