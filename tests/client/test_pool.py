@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 
 import pytest
 
@@ -14,6 +15,7 @@ from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.outcomes import CallFailed
 from raftkv.client.transport.pool import Pool
 from tests.client.fakes import FakeStore
+from tests.lab.bench.test_generator import JumpingLoop
 from tests.support import WAIT_S
 
 
@@ -65,3 +67,51 @@ async def test_a_closed_pool_does_not_connect(store: FakeStore) -> None:
 
     with pytest.raises(CallFailed, match="the client is closed"):
         await pool.connect()
+
+
+SIX = tuple(f"127.0.0.1:{port}" for port in range(1, 7))
+
+
+@pytest.mark.parametrize("hanging_count", [0, 1])
+async def test_a_client_with_a_busy_event_loop_dials_only_past_endpoints_that_hang(monkeypatch, hanging_count):
+    dialed = []
+
+    async def connect(connection):
+        dialed.append(connection.address)
+        if len(dialed) <= hanging_count:
+            await asyncio.Event().wait()
+        for _ in range(15):
+            time.sleep(0.02)  # noqa: ASYNC251 - as by the handshakes of other clients in this process
+            await asyncio.sleep(0)
+        return True
+
+    monkeypatch.setattr(Connection, "connect", connect)
+    monkeypatch.setattr(Connection, "is_ready", True)
+    monkeypatch.setattr("raftkv.client.transport.endpoint.REDIAL_SEVERAL_S", WAIT_S)
+    pool = Pool(Access(SIX), Limits(connect_timeout_s=WAIT_S))
+
+    await pool.connect()
+    await pool.close()
+
+    assert tuple(dialed) == SIX[: hanging_count + 1]
+
+
+@pytest.mark.parametrize(("is_refused", "staggers"), [(False, [0, 1, 2, 4, 7, 11]), (True, [0] * 6)])
+def test_dials_become_rarer_while_endpoints_are_silent_but_not_while_they_refuse(monkeypatch, is_refused, staggers):
+    times = []
+
+    async def connect(_):
+        times.append(asyncio.get_running_loop().time())
+        return not is_refused and await asyncio.Event().wait()
+
+    async def search():
+        pool = Pool(Access(SIX), Limits())
+        pool.usable()
+        await asyncio.sleep(1.9)
+        await pool.close()
+
+    monkeypatch.setattr(Connection, "connect", connect)
+    with asyncio.Runner(loop_factory=JumpingLoop) as runner:
+        runner.run(search())
+
+    assert [round((at - times[0]) / pool_module.STAGGER_S) for at in times] == staggers

@@ -6,7 +6,7 @@
           other one answers
 
 A doubt only starts attempts to connect, one for each endpoint. The next endpoint is tried when the previous one has
-refused, or has not answered within `STAGGER_S`. The doubted address comes last, because a load balancer can lead it to
+refused, or has had its `_head_start`. The doubted address comes last, because a load balancer can lead it to
 another member. `silence.py` decides when to doubt, and `endpoint.py` paces the attempts and their dials.
 
 After a GOAWAY, a connection is *draining*: it takes no new calls, but its open streams are used until another connection
@@ -39,6 +39,8 @@ log.addHandler(logging.NullHandler())
 
 STAGGER_S: Final = 0.15
 """If an endpoint has not answered after this time, the client tries the next endpoint in parallel."""
+STAGGER_STEPS: Final = 10
+"""That time passes in steps of at least two turns of the event loop. Together, they suffice for a TLS handshake."""
 HOLD_S: Final = 0.25
 """Maximum time for which new calls wait for the result of a doubt. A write to a hanging server might stay unknown."""
 DIALS_MAX: Final = 3
@@ -128,7 +130,7 @@ class Pool:
 
     async def connect_to_first(self) -> None:
         """Before the first call, try the first endpoint alone, so that a nearer one cannot overtake it."""
-        await self._attempt(self._endpoints[self.addresses[0]], (), takes_turns=True)
+        await self._attempt(self._endpoints[self.addresses[0]], (), asyncio.Lock(), takes_turns=True)
 
     def doubt(self, connection: Connection, *, holds: bool = True) -> None:
         """Try once to replace a silent connection, unless it sends data first. With `holds`, new calls wait a moment."""
@@ -219,18 +221,21 @@ class Pool:
         if self._is_closed:
             return
         earlier: list[asyncio.Task[None]] = []
+        in_order = asyncio.Lock()
         # A client's first watch does not wait until the connection for its first call is ready.
         takes_turns, self._has_tried = self._has_tried, True
         for address in self.addresses[self._next :] + self.addresses[: self._next]:
             if address not in self._attempts:
-                attempt = self._attempt(self._endpoints[address], tuple(earlier), takes_turns=takes_turns)
+                attempt = self._attempt(self._endpoints[address], tuple(earlier), in_order, takes_turns=takes_turns)
                 task = self._attempts[address] = asyncio.create_task(attempt)
                 task.add_done_callback(self._attempt_ended)
                 earlier.append(task)
 
-    async def _attempt(self, endpoint: Endpoint, earlier: Sequence[asyncio.Task[None]], *, takes_turns: bool) -> None:
-        if earlier:
-            await asyncio.wait(earlier, timeout=STAGGER_S * len(earlier))
+    async def _attempt(
+        self, endpoint: Endpoint, earlier: Sequence[asyncio.Task[None]], in_order: asyncio.Lock, *, takes_turns: bool
+    ) -> None:
+        async with in_order:
+            await _head_start(earlier)
         async with endpoint.turn if takes_turns or not endpoint.turn.locked() else nullcontext():
             await asyncio.sleep(endpoint.pause_s())
             if not self._wants_another:
@@ -361,6 +366,19 @@ class Pool:
     def _await_at_close(self, task: asyncio.Task[Any]) -> None:
         self._ending.add(task)
         task.add_done_callback(self._ending.discard)
+
+
+async def _head_start(attempts: Sequence[asyncio.Task[None]]) -> None:
+    """Give these attempts time to end before another one begins.
+
+    After the loss of a zone, many clients connect at once. If each dialed all endpoints, the handshakes would delay each
+    other until leases expire. The wait therefore grows on a busy event loop, and if more than two endpoints are silent.
+    """
+    for _ in range(STAGGER_STEPS):
+        silent = [attempt for attempt in attempts if not attempt.done()]
+        if not silent:
+            return
+        await asyncio.wait(silent, timeout=STAGGER_S * max(1, len(silent) - 1) / STAGGER_STEPS)
 
 
 async def _decisive(dials: _Dials, wait_s: float) -> asyncio.Task[bool] | None:
