@@ -151,6 +151,8 @@ async def _distance_s(connection: Connection) -> float | None:
         if times_s[-1] < FAR_S:
             return None
         own_times_s.append(await _own_time_s())
+        if min(times_s) - statistics.median(own_times_s) < FAR_S:
+            return 0.0  # The event loop explains the time. Further checks would only add to its work.
         await asyncio.sleep(SAMPLE_PAUSE_S)
     return steady_part_s(times_s) - statistics.median(own_times_s)
 
