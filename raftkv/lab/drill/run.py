@@ -33,7 +33,7 @@ from raftkv.lab.drill.target import (
 )
 from raftkv.lab.drill.verdict import INTERRUPTED, Mark, Round, hashes_in_words, judge
 from raftkv.lab.drill.writer import Writer, background_load
-from raftkv.lab.drill.zone_check import members_in, obstacle_to, zone_warnings
+from raftkv.lab.drill.zone_check import members_in, obstacle_to, outdated_evidence, zone_warnings
 from raftkv.lab.errors import LabError
 from raftkv.lab.linearizability import CheckLimits, check
 from raftkv.raft.tie_breaker import VOTERS_TIED
@@ -133,13 +133,20 @@ class Drill:
         zones: Sequence[str],
         *,
         voters_min: int = 0,
+        is_last_check: bool = False,
         failure: str = "the fault could stop the cluster, and was not injected",
     ) -> Cluster:
         """Wait until each of these zones may fail, and return the cluster's state. Raises DrillError with `failure`."""
         began, patience_s = time.monotonic(), 0.0
+        first_safe: Cluster | None = None
         while True:
             cluster = await in_thread(require_state, self._target)
             obstacle = obstacle_to(cluster, zones, voters_min=voters_min)
+            if obstacle is None and is_last_check:
+                if first_safe is None:
+                    first_safe = cluster
+                    began = time.monotonic()
+                obstacle = outdated_evidence(cluster, zones[0], first_safe)
             if obstacle is None:
                 return cluster
             if obstacle.patience_s > patience_s:
@@ -267,7 +274,8 @@ class Drill:
         if not found.zone:
             self._say(found, f"breaking {found.leader_before}")
             return partial(self._breaker.make, found.fault, found.leader_before, found.number)
-        cluster = await self._until_safe([found.zone])
+        cluster = await self._until_safe([found.zone], is_last_check=True)
+        found.leader_before = next(iter(cluster.names({cluster.leader})), found.leader_before)
         # The leader is hit last, so that no member of its zone can succeed it for a moment.
         names = sorted(members_in(cluster, found.zone), key=lambda name: name == found.leader_before)
         self._say(found, f"breaking {', '.join(names)}")

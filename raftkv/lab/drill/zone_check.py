@@ -11,6 +11,7 @@ from raftkv.diagnosis.doctor.spares import next_change
 from raftkv.diagnosis.why.explanation import listed
 from raftkv.lab.cluster.zone_layout import nodes_in
 from raftkv.lab.drill.options import DrillError
+from raftkv.raft.quorum import majority
 from raftkv.zones import canonical_zone
 
 SETTLED_S = 2.0
@@ -19,6 +20,8 @@ CATCH_UP_S = 15.0
 """Time for a member to catch up, or to read the tie-breaker record again."""
 VOTES_MOVED_S = 90.0
 """Time for a change of the voters, which can wait for a minute after the previous one."""
+LINK_SILENT_S = 1.5
+"""Members ping each other every second, but report a silent link as broken only after several."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +60,26 @@ def obstacle_to(cluster: Cluster, zones: Sequence[str], *, voters_min: int = 0) 
         if not verdict.may_stop:
             why = f"without zone {zone}, {verdict.why}{_of_missing_zones(cluster)}"
             return Obstacle(why, SETTLED_S if verdict.is_final else CATCH_UP_S)
+    return None
+
+
+def outdated_evidence(cluster: Cluster, zone: str, earlier: Cluster) -> Obstacle | None:
+    """Return what the voters outside this zone need, and might have lost without noticing it yet.
+
+    They read the tie-breaker record only every ten seconds, so only reads since the `earlier` reports count.
+    """
+    rest = cluster.serving - cluster.lost_with(zone)
+    needs_record = len(rest) < majority(len(cluster.membership.voters))
+    earlier_reads = {report.name: report.tie_breaker.read_at for report in earlier.reports}
+    for report in cluster.reports:
+        node = report.header.member_id
+        if node not in rest:
+            continue
+        silent = {link.member for link in report.links if not link.trouble and link.heard > LINK_SILENT_S} & rest
+        if silent:
+            return Obstacle(f"{report.name} receives nothing from {listed(cluster.names(silent))}", CATCH_UP_S)
+        if needs_record and node in cluster.successors and report.tie_breaker.read_at == earlier_reads.get(report.name):
+            return Obstacle(f"{report.name} has not read the tie-breaker record again", CATCH_UP_S)
     return None
 
 

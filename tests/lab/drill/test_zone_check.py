@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.lab.drill.zone_check import VOTES_MOVED_S, chosen_zones, obstacle_to, zone_warnings
+from raftkv.lab.drill.zone_check import VOTES_MOVED_S, chosen_zones, obstacle_to, outdated_evidence, zone_warnings
 from raftkv.lab.errors import LabError
 from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy, without
 
@@ -115,3 +115,24 @@ def test_zones_of_a_drill_are_chosen_regardless_of_case():
 def test_a_drill_refuses_a_zone_that_does_not_exist(names, zones, complaint):
     with pytest.raises(LabError, match=complaint):
         chosen_zones(cluster_of(zoned(names)), zones)
+
+
+@pytest.mark.parametrize(
+    ("names", "readers", "waiting"),
+    [("a1 a2 b1 b2", "", "ab"), ("a1 a2 b1 b2", "a1 b1 b2", "b"), ("a1 a2 b1 c1", "", "a"), ("a1 b1 c1", "", "")],
+)
+def test_a_fault_waits_for_a_new_read_by_the_voters_that_would_need_the_tie_breaker(names, readers, waiting):
+    earlier, reports = cluster_of(zoned(names, tie_breaker=True)), zoned(names, tie_breaker=True)
+    for name in readers.split():
+        reports[name].tie_breaker.read_at += 10
+
+    assert [zone for zone in earlier.zones if outdated_evidence(cluster_of(reports), zone, earlier)] == list(waiting)
+
+
+@pytest.mark.parametrize(("silent_s", "waiting"), [(1.0, ""), (2.0, "a")])
+def test_a_fault_waits_while_a_link_between_the_remaining_voters_is_silent(silent_s, waiting):
+    reports = zoned("a1 b1 c1")
+    reports["b1"].links[-1].heard = silent_s
+    cluster = cluster_of(reports)
+
+    assert [zone for zone in cluster.zones if outdated_evidence(cluster, zone, cluster)] == list(waiting)

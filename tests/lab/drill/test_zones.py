@@ -166,3 +166,16 @@ def test_a_drill_checks_the_zones_again_before_each_round(run, make_cluster):
 
     assert (done.returncode, starts(cluster)) == (1, [1, 1, 2])
     assert "without zone a, only n2 would remain" in last_line(done)
+
+
+@pytest.mark.rotated
+def test_a_site_is_not_hit_if_the_tie_breaker_fails_during_the_warm_up(begin, make_cluster):
+    sites = make_cluster(nodes=2, zones="ab", tie_breaker="")
+    sites.up()
+    process = begin(*local(sites), "--zone", "a")
+    wait_for_line(process, "before the fault")
+
+    (sites.directory / "tie-breaker").rename(sites.directory / "burnt")
+
+    assert "n2 cannot use the tie-breaker record" in wait_for_line(process, "was not injected")
+    assert (process.wait(WAIT_S), starts(sites)) == (1, [1, 1])
