@@ -197,6 +197,19 @@ async def test_a_client_of_a_run_does_not_search_for_a_nearer_member(kv):
             assert client.sender.engine().address == far
 
 
+async def test_a_hung_endpoint_is_waited_for_only_once(kv, monkeypatch):
+    (healthy,) = kv.endpoints
+    with listeners(1) as (listener,):
+        hung = f"127.0.0.1:{listener.getsockname()[1]}"
+        async with aclosing(Observer(Target((hung, healthy), 3 * WAIT_S), {})) as observer:
+            await observer.refresh()
+            monkeypatch.setattr("raftkv.lab.bench.observer.STRAGGLER_S", 3 * WAIT_S)
+
+            await asyncio.wait_for(observer.refresh(), WAIT_S)
+
+            assert observer.connected_endpoints() == {healthy}
+
+
 def test_an_endpoint_without_calls_is_named(kv, measure, dead_endpoint):
     result = measure(f"{at(kv)},{dead_endpoint}")
 

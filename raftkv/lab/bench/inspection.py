@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 
@@ -44,25 +45,26 @@ async def inspect(target: Target, plan: Plan, wanted_bytes: int | None) -> Inspe
         RequestError: the store cannot be reached, or the user may not read below `ROOT`.
         LabError: there is no way to choose a safe budget.
     """
+    size_known_at = time.monotonic() + SIZE_DELAY_S
     async with target.client() as kv, replace(target, namespace=None).client() as whole_store:
         other_runs = await prefixes_of_runs(kv)
         is_used = await might_have_other_keys(whole_store, target.stored_key(ROOT))
         names = {member.id: member.name for member in await kv.members(linearizable=False)}
     costs = Costs.of(len(target.stored_key(b"")) + KEY_BYTES, plan.value_bytes)
-    allowance, spare_bytes = await _allowance(target, plan, costs, wanted_bytes, is_used=is_used)
-    if spare_bytes < UNREPORTED_BYTES_MAX:  # A run that has just ended might have spent the same room.
-        await asyncio.sleep(SIZE_DELAY_S)
-        allowance, _ = await _allowance(target, plan, costs, wanted_bytes, is_used=is_used)
+    async with aclosing(Observer(target, {})) as observer:
+        allowance, spare_bytes = await _allowance(target, observer, plan, costs, wanted_bytes, is_used=is_used)
+        if spare_bytes < UNREPORTED_BYTES_MAX:  # A run that has just ended might have spent the same room.
+            await asyncio.sleep(size_known_at - time.monotonic())
+            allowance, _ = await _allowance(target, observer, plan, costs, wanted_bytes, is_used=is_used)
     return Inspection(is_used, other_runs, names, costs, allowance)
 
 
 async def _allowance(
-    target: Target, plan: Plan, costs: Costs, wanted_bytes: int | None, *, is_used: bool
+    target: Target, observer: Observer, plan: Plan, costs: Costs, wanted_bytes: int | None, *, is_used: bool
 ) -> tuple[Allowance, float]:
     """Return the allowance at the reported size, and the bytes that its whole budget would leave below its ceiling."""
-    async with aclosing(Observer(target, {})) as observer:
-        await observer.refresh()
-        might_halve = is_used and await observer.might_halve_history()
+    await observer.refresh()
+    might_halve = is_used and await observer.might_halve_history()
     if not observer.knows_limit and wanted_bytes is None:
         raise LabError(
             "no endpoint reports its quota, in its status or at /metrics; "

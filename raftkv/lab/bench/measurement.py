@@ -70,8 +70,8 @@ class Measurement:
             LabError: a worker has failed.
         """
         async with aclosing(self._observer), AsyncExitStack() as stack:
-            await self._observer.refresh()
             workers = [await stack.enter_async_context(running_worker()) for _ in range(self._plan.processes)]
+            await self._observer.refresh()
             await self._fill()
             if self._stop_reason:
                 return None
@@ -103,7 +103,8 @@ class Measurement:
 
     def _share(self, process: int) -> Share:
         budget_bytes = (self._allowance.budget_bytes - self._keys_bytes) // self._plan.processes
-        return Share(self._target, self._plan, self.prefix, process, self._costs, budget_bytes)
+        reachable = self._observer.connected_endpoints()
+        return Share(self._target, self._plan, self.prefix, process, self._costs, budget_bytes, reachable)
 
     async def _collect(self, workers: list[Worker]) -> None:
         for worker in workers:

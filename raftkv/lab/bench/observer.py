@@ -48,6 +48,10 @@ class Probe:
         self._kv = self._target.client()
         self._limit_holds_below_bytes = 0.0
 
+    @property
+    def is_connected(self) -> bool:
+        return bool(self._kv.sender.engine().address)
+
     async def refresh(self) -> None:
         """Update the attributes. They stay as they are while the server is down."""
         with suppress(RequestError):
@@ -140,6 +144,9 @@ class Observer:
         """Whether all endpoints that have answered have `--limit-history` with a retention."""
         return self.histories == {"limited"}
 
+    def connected_endpoints(self) -> frozenset[str]:
+        return frozenset(probe.endpoint for probe in self._probes if probe.is_connected)
+
     def servers(self) -> list[Server]:
         return [
             Server(probe.endpoint, self._name_of(probe.status.header.member_id), _version_of(probe.status))
@@ -150,9 +157,11 @@ class Observer:
         return any(await asyncio.gather(*(probe.might_halve_history() for probe in self._probes)))
 
     async def refresh(self) -> None:
+        """Ask all endpoints. A later call skips those without a connection, so that a hung one delays only the first."""
+        probes = [probe for probe in self._probes if probe.is_connected] or self._probes
         async with asyncio.TaskGroup() as group:
-            pending = {group.create_task(probe.refresh()) for probe in self._probes}
-            while pending and not self.knows_limit:
+            pending = {group.create_task(probe.refresh()) for probe in probes}
+            while pending and (len(pending) == len(probes) or not self.knows_limit):
                 _, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
             if pending:
                 await asyncio.wait(pending, timeout=STRAGGLER_S)

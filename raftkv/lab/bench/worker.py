@@ -47,6 +47,8 @@ class Share:
     process: int
     costs: Costs
     budget_bytes: int
+    reachable_endpoints: frozenset[str]
+    """Their callers wait for them. Those of other endpoints, which might hang, take the first one that answers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -168,7 +170,8 @@ async def _work(share: Share, selector: _TimedSelector) -> None:
     )
     async with AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(target.client(at, limits)) for at in range(len(target.endpoints))]
-        await asyncio.gather(*(kv.sender.engine().connect_to_first() for kv in clients))
+        patient = [kv for kv, own in zip(clients, target.endpoints, strict=True) if own in share.reachable_endpoints]
+        await asyncio.gather(*(kv.sender.engine().connect_to_first() for kv in patient))
         for kv in clients:
             await kv.get(share.prefix)
         has_batches = all(kv.sender.engine().cluster_version for kv in clients)  # Only batches report the version.
