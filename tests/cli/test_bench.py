@@ -488,14 +488,19 @@ def test_check_perf_ends_early_only_if_it_could_fill_the_store(raftkv, system):
 
 
 @pytest.mark.parametrize(("flags", "count", "share"), [(SHIPPED, 426, b"79 %"), (["--limit-history"], 45, b"10 %")])
-def test_check_perf_displaces_history_only_with_consent(raftkv, flags, count, share):
+def test_check_perf_warns_that_it_displaces_history_and_gives_its_verdict(raftkv, flags, count, share):
     with store("raftkv", *flags, QUOTA) as (_, kv):
-        revisions = [kv.put("app", bytes(60_000)).revision for _ in range(count)]
-        line = (at(kv), "check", "perf", "--load=l")
+        line = (at(kv), "check", "perf", "--duration=1s")
+        kv.put("app", "")
+        assert b"history" not in raftkv(*line).err
+        for _ in range(count):
+            kv.put("app", bytes(60_000))
+        wait_for(lambda: kv.status().db_size_in_use > count * 61_440)
 
-        assert [share in raftkv(*line).err for _ in range(2)] == [True, True]
-        assert kv.get("app", revision=revisions[0]) is not None
-        assert b"free space" in raftkv(*line, "--yes").err
+        done = raftkv(*line)
+
+        assert (share in done.err, b"ended" in done.err) == (True, False)
+        assert done.out.split()[-1] in (b"PASS", b"FAIL")
 
 
 def test_a_retention_of_revisions_causes_a_question_or_in_a_script_a_warning(raftkv):
@@ -559,10 +564,11 @@ def test_a_run_that_may_displace_history_evicts_no_keys(measure, raftkv):
             kv.put(f"cache/{number}", bytes(60_000), lease=lease)
 
         result = measure(at(kv), *FLOOD, "--workload=d", "--space=1GB")
-        check = raftkv(at(kv), "check", "perf", "--load=l", "--yes")
+        check = raftkv(at(kv), "check", "perf", "--load=l")
 
         assert b"might evict keys." in check.err
         assert ("might evict keys" in result["stopped_early"], kv.count(prefix="cache/")) == (True, 410)
+        assert b"free space" in raftkv(at(kv), "check", "perf", "--load=l", "--yes").err
 
 
 def test_a_run_stops_when_an_application_fills_the_store():

@@ -5,7 +5,7 @@ etcdctl, the cluster passes if they reach 90 % of that rate, no put takes more t
 of the latency is at most 100 ms.
 
 Unlike in etcdctl, the clients share one connection, which batches requests. `--duration` exists only in raftkv,
-and so does the early end of a test that could fill the database, or make the store drop history or evict keys.
+and so does the early end of a test that could fill the database, or make the store evict keys.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from raftkv.cli.options import Duration, Settings, flag
 from raftkv.cli.progress import Progress, bar
 from raftkv.cli.signals import stopping_gracefully
 from raftkv.errors import PermissionDenied
-from raftkv.lab.bench.allowance import SIZE_DELAY_S, UNREPORTED_BYTES_MAX, Costs, revisions_warning
+from raftkv.lab.bench.allowance import EVICTING_SHARE, SIZE_DELAY_S, UNREPORTED_BYTES_MAX, Costs, revisions_warning
 from raftkv.lab.bench.generator import Call, Generator
-from raftkv.lab.bench.inspection import harmless_share
+from raftkv.lab.bench.inspection import history_share, might_evict_keys
 from raftkv.lab.bench.observer import Observer
 from raftkv.lab.bench.tally import Tally
 
@@ -77,7 +77,7 @@ check = LazyGroup(
 @click.option("--duration", type=Duration(), default="60s", help="Duration of the test.  [default: 60s]")
 @flag("--auto-compact", help="Compact the history after the test.")
 @flag("--auto-defrag", help="Defragment all servers in --endpoints after the test.")
-@flag("--yes", "-y", help="Let the test displace old history, which --auto-compact also does.")
+@flag("--yes", "-y", help="Continue even if the store might evict keys of a cache.")
 def perf(
     ctx: click.Context,
     settings: Settings,
@@ -90,8 +90,8 @@ def perf(
 ) -> None:
     """Write at a limited rate for a minute, and check throughput and latency. Prints PASS, or FAIL with exit code 1.
 
-    A test ends early if it could fill the database, or make the store drop history or evict keys. It then prints
-    INCOMPLETE instead of PASS, with exit code 0.
+    A test ends early if it could fill the database, or make the store evict keys. It then prints INCOMPLETE instead of
+    PASS, with exit code 0. It warns if its writes can displace old history.
     """
     chosen = LOADS[size_of(load)]
     if settings.namespace and (auto_compact or auto_defrag):
@@ -99,9 +99,7 @@ def perf(
             "--auto-compact and --auto-defrag affect the whole store; allowed: only without --namespace"
         )
     puts, seconds, is_complete = asyncio.run(
-        _run(
-            settings, chosen, prefix.encode(), duration, auto_compact, auto_defrag, may_drop_history=yes or auto_compact
-        )
+        _run(settings, chosen, prefix.encode(), duration, auto_compact, auto_defrag, may_evict=yes)
     )
     lines, is_fast_enough = judgement(puts, seconds, chosen, is_complete=is_complete)
     for line in lines:
@@ -134,7 +132,7 @@ async def _run(
     auto_compact: bool,
     auto_defrag: bool,
     *,
-    may_drop_history: bool,
+    may_evict: bool,
 ) -> tuple[Tally, float, bool]:
     """Return the puts of a test, the seconds that they took, and whether there was room for all."""
     value = bytes(VALUE_BYTES)
@@ -152,7 +150,7 @@ async def _run(
     loop = asyncio.get_running_loop()
     async with async_client_of(settings) as kv:
         await check_unused(kv, settings, prefix)
-        puts_left, reason = await _puts_that_fit(settings, prefix, may_drop_history=may_drop_history)
+        puts_left, reason = await _puts_that_fit(settings, prefix, load.puts_per_s * duration_s, may_evict=may_evict)
         with stopping_gracefully(lambda: loop.call_soon_threadsafe(generator.stop)):
             seconds = await _run_with_progress(generator, duration_s)
             deleted = await kv.delete(prefix=prefix, timeout=DELETE_S)
@@ -163,31 +161,35 @@ async def _run(
     return generator.take_lap().total(), seconds, is_complete
 
 
-async def _puts_that_fit(settings: Settings, prefix: bytes, *, may_drop_history: bool) -> tuple[int, str]:
-    """Return their number, and the reason for it.
+async def _puts_that_fit(settings: Settings, prefix: bytes, planned: float, *, may_evict: bool) -> tuple[int, str]:
+    """Return their number, and the reason for it. Warn if those of the `planned` puts can displace history.
 
     A minute of a large load can exceed the default quota. A full store gets one put, whose error is the verdict.
     """
     target = target_of(settings)
     async with aclosing(Observer(target, {})) as observer:
         await observer.refresh()
-        share = await harmless_share(target, observer, may_drop_history=may_drop_history)
-        if share < 1 and share * observer.limit_bytes - observer.size_bytes < UNREPORTED_BYTES_MAX:
+        spares_keys = not may_evict and await might_evict_keys(target, observer)
+        if spares_keys and EVICTING_SHARE * observer.limit_bytes - observer.size_bytes < UNREPORTED_BYTES_MAX:
             await asyncio.sleep(SIZE_DELAY_S)  # A test that has just ended might have spent the same room.
             await observer.refresh()
-    if observer.retained_revisions and not may_drop_history:
+    if observer.retained_revisions:
         click.echo(revisions_warning(observer.retained_revisions), err=True)
     if not observer.knows_limit:
         return sys.maxsize, ""
     room_bytes = (observer.limit_bytes - observer.size_bytes) // 2
     reason = "to leave half of the database's free space. Lower --duration or --load, or raise the quota"
-    harmless_bytes = int(share * observer.limit_bytes) - observer.size_bytes
-    if share < 1 and harmless_bytes < room_bytes:
+    harmless_bytes = int(EVICTING_SHARE * observer.limit_bytes) - observer.size_bytes
+    if spares_keys and harmless_bytes < room_bytes:
         room_bytes = harmless_bytes
-        risk = "evict keys" if may_drop_history else "evict keys or drop history. --yes allows the latter"
-        reason = f"because above {100 * share:.0f} % of its limit, the store might {risk}"
-    costs = Costs.of(len(target.stored_key(prefix)) + KEY_BYTES, VALUE_BYTES)
-    return max(1, room_bytes // costs.key_bytes), reason
+        reason = f"because above {100 * EVICTING_SHARE:.0f} % of its limit, the store might evict keys. --yes allows it"
+    put_bytes = Costs.of(len(target.stored_key(prefix)) + KEY_BYTES, VALUE_BYTES).key_bytes
+    share = await history_share(target, observer)
+    if share < 1 and observer.size_bytes + min(room_bytes, planned * put_bytes) > share * observer.limit_bytes:
+        click.echo(
+            f"This test can displace old history, which gives way above {100 * share:.0f} % of the limit.", err=True
+        )
+    return max(1, room_bytes // put_bytes), reason
 
 
 async def _run_with_progress(generator: Generator, duration_s: float) -> float:

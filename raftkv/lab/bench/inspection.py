@@ -83,14 +83,18 @@ async def _allowance(
     return allowance, allowance.ceiling_share * limit_bytes - size_bytes - allowance.budget_bytes
 
 
-async def harmless_share(target: Target, observer: Observer, *, may_drop_history: bool) -> float:
-    """Return the share of its limit up to which a store deletes nothing to make room, as far as it reports that."""
-    histories = observer.histories - {"", "kept"}
-    if histories - {"default"} and not may_drop_history:
+async def history_share(target: Target, observer: Observer) -> float:
+    """Return the share of its limit above which a store might drop an application's history; 1 if it reports none."""
+    if observer.histories & {"short", "limited"}:
         async with replace(target, namespace=None).client() as whole_store:
             if await might_have_other_keys(whole_store, ROOT):
-                return HALVING_SHARE if "short" in histories else EVICTING_SHARE
-    return EVICTING_SHARE if histories and await _might_have_evictable_keys(target) else 1.0
+                return HALVING_SHARE if "short" in observer.histories else EVICTING_SHARE
+    return 1.0
+
+
+async def might_evict_keys(target: Target, observer: Observer) -> bool:
+    """Return whether a store might evict keys above `EVICTING_SHARE`, as far as it reports that."""
+    return bool(observer.histories - {"", "kept"}) and await _might_have_evictable_keys(target)
 
 
 async def _might_have_evictable_keys(target: Target) -> bool:
