@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import shlex
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -170,9 +169,8 @@ def _get_consent(target: Target, plan: Plan, inspection: Inspection, *, is_confi
     if inspection.might_have_other_keys and not (plan.rate or is_confirmed):
         risks.append("An application might use this store, and full speed would slow it down. --rate limits the load.")
     if inspection.allowance.retained_revisions:
-        # The retention still holds, so this alone stops no script.
-        is_confirmed = is_confirmed or not (risks or sys.stdin.isatty())
-        risks.append(revisions_warning(inspection.allowance.retained_revisions))
+        # The retention still holds, so this is no question. One would stop a script that runs in a terminal.
+        click.echo(revisions_warning(inspection.allowance.retained_revisions), err=True)
     if risks:
         cluster = summary.cluster_text(len(inspection.member_names), target.endpoints)
         click.echo("\n".join([f"This is {printable(cluster)}.", *risks]), err=True)

@@ -503,19 +503,19 @@ def test_check_perf_warns_that_it_displaces_history_and_gives_its_verdict(raftkv
         assert done.out.split()[-1] in (b"PASS", b"FAIL")
 
 
-def test_a_retention_of_revisions_causes_a_question_or_in_a_script_a_warning(raftkv):
+def test_a_retention_of_revisions_causes_a_warning_but_no_question(raftkv):
     warning = b"keeps its last 1,000 revisions"
     with store("raftkv", "--auto-compaction-mode=revision", "--auto-compaction-retention=1000") as (_, kv):
         line = (*SMALL, at(kv), "--rate=50")
         assert warning not in raftkv(*line).err
-        revision = kv.put("app", "").revision
+        kv.put("app", "")
 
         keyboard, terminal = os.openpty()
         with open(keyboard, "wb", buffering=0) as keys, open(terminal, "rb") as stdin:
             keys.write(b"n\n")
             command = [sys.executable, "-m", "raftkv", *line]
-            declined = subprocess.run(command, stdin=stdin, capture_output=True, timeout=PROGRAM_S, check=False)
-        assert (declined.returncode, warning in declined.stderr, kv.status().revision) == (1, True, revision)
+            typed = subprocess.run(command, stdin=stdin, capture_output=True, timeout=PROGRAM_S, check=False)
+        assert (typed.returncode, warning in typed.stderr) == (0, True)
 
         scripted, at_full_speed = raftkv(*line), raftkv(*line, "--rate=0")
         assert (scripted.code, warning in scripted.err, at_full_speed.code) == (0, True, 1)

@@ -91,8 +91,8 @@ def allowance_of(size_bytes: int, limit_bytes: int, *, might_halve: bool, wanted
 def must_displace(size_bytes: int, limit_bytes: int, keys_bytes: int, wanted_bytes: int | None) -> bool:
     """Return whether a store is too near `FULL_SHARE`, or above it, for a run whose keys cost `keys_bytes`."""
     room_bytes = FULL_SHARE * limit_bytes - size_bytes
-    wants_more = wanted_bytes is None or wanted_bytes > room_bytes
-    return size_bytes >= _ALMOST_FULL_SHARE * limit_bytes and room_bytes < 2 * keys_bytes and wants_more
+    is_too_tight = room_bytes < (2 * keys_bytes if wanted_bytes is None else min(keys_bytes, wanted_bytes))
+    return size_bytes >= _ALMOST_FULL_SHARE * limit_bytes and is_too_tight
 
 
 def displacing_allowance(

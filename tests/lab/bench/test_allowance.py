@@ -41,7 +41,15 @@ def test_a_server_frees_no_space_at_the_ceiling_but_soon_above_it(history, share
 
 @pytest.mark.parametrize(
     ("size", "keys", "wanted", "must"),
-    [(780, 1, None, True), (695, 10, 50, True), (685, 10, 12, False), (650, 10, 900, False), (0, 600, 900, False)],
+    [
+        (780, 1, None, True),
+        (695, 10, 50, True),
+        (685, 10, 12, False),
+        (685, 10, 50, False),
+        (685, 10, None, True),
+        (650, 10, 900, False),
+        (0, 600, 900, False),
+    ],
 )
 def test_history_is_displaced_only_if_the_room_below_70_percent_is_used_up(size, keys, wanted, must):
     assert must_displace(size, 1000, keys, wanted) is must
