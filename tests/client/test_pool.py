@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 
 import pytest
 
@@ -73,27 +72,48 @@ SIX = tuple(f"127.0.0.1:{port}" for port in range(1, 7))
 
 
 @pytest.mark.parametrize("hanging_count", [0, 1])
-async def test_a_client_with_a_busy_event_loop_dials_only_past_endpoints_that_hang(monkeypatch, hanging_count):
-    dialed = []
+async def test_many_clients_on_a_busy_event_loop_dial_only_past_endpoints_that_hang(monkeypatch, hanging_count):
+    dialed = set()
 
     async def connect(connection):
-        dialed.append(connection.address)
-        if len(dialed) <= hanging_count:
+        dialed.add(connection.address)
+        if connection.address in SIX[:hanging_count]:
             await asyncio.Event().wait()
-        for _ in range(15):
-            time.sleep(0.02)  # noqa: ASYNC251 - as by the handshakes of other clients in this process
+        for _ in range(15):  # The turns of a handshake.
             await asyncio.sleep(0)
         return True
 
     monkeypatch.setattr(Connection, "connect", connect)
     monkeypatch.setattr(Connection, "is_ready", True)
     monkeypatch.setattr("raftkv.client.transport.endpoint.REDIAL_SEVERAL_S", WAIT_S)
-    pool = Pool(Access(SIX), Limits(connect_timeout_s=WAIT_S))
+    monkeypatch.setattr(pool_module, "STAGGER_S", 0.0)  # Only turns count, so the clients stay in step on any host.
+    pools = [Pool(Access(SIX), Limits(connect_timeout_s=WAIT_S)) for _ in range(10)]
 
-    await pool.connect()
-    await pool.close()
+    await asyncio.gather(*(pool.connect() for pool in pools))
+    await asyncio.gather(*(pool.close() for pool in pools))
 
-    assert tuple(dialed) == SIX[: hanging_count + 1]
+    assert dialed == set(SIX[: hanging_count + 1])
+
+
+async def test_a_single_client_on_a_busy_event_loop_soon_dials_past_endpoints_that_hang(monkeypatch):
+    async def connect(connection):
+        return connection.address not in SIX[:2] or await asyncio.Event().wait()
+
+    monkeypatch.setattr(Connection, "connect", connect)
+    monkeypatch.setattr(Connection, "is_ready", True)
+    monkeypatch.setattr(pool_module, "STAGGER_S", 0.0)  # Each turn takes longer.
+    monkeypatch.setattr(pool_module, "_searching", set())
+    connected = [Pool(Access(SIX[2:]), Limits()) for _ in range(10)]
+    await asyncio.gather(*(other.connect() for other in connected))
+    pool = Pool(Access(SIX), Limits())
+
+    turns = 0
+    while pool.usable() is None:
+        turns += 1
+        await asyncio.sleep(0)
+    await asyncio.gather(*(one.close() for one in [pool, *connected]))
+
+    assert turns < 20
 
 
 @pytest.mark.parametrize(("is_refused", "staggers"), [(False, [0, 1, 2, 4, 7, 11]), (True, [0] * 6)])

@@ -22,6 +22,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
 from typing import Any, Final
+from weakref import WeakSet
 
 from raftkv.client.limits import Limits
 from raftkv.client.operation import Operation, T
@@ -52,6 +53,9 @@ GRACE_TURNS: Final = 12
 
 _Dials = dict[asyncio.Task[bool], Connection]
 """The connections of an attempt, oldest first, by the tasks that return whether they have answered."""
+
+_searching: Final[WeakSet[Pool]] = WeakSet()
+"""The pools of this process that have attempts to connect."""
 
 
 class Pool:
@@ -220,6 +224,7 @@ class Pool:
         """Begin an attempt for each endpoint that has none."""
         if self._is_closed:
             return
+        _searching.add(self)
         earlier: list[asyncio.Task[None]] = []
         in_order = asyncio.Lock()
         # A client's first watch does not wait until the connection for its first call is ready.
@@ -338,6 +343,7 @@ class Pool:
         self._end_search()
 
     def _end_search(self) -> None:
+        _searching.discard(self)
         attempts, self._attempts, self._doubted_at = self._attempts, {}, -math.inf
         self._end_hold()
         for task in attempts.values():
@@ -373,12 +379,18 @@ async def _head_start(attempts: Sequence[asyncio.Task[None]]) -> None:
 
     After the loss of a zone, many clients connect at once. If each dialed all endpoints, the handshakes would delay each
     other until leases expire. The wait therefore grows on a busy event loop, and if more than two endpoints are silent.
+
+    A loop can also be busy with other work, which fewer dials would not reduce. So once the time is over, the wait takes
+    only one step for each pool that is connecting.
     """
-    for _ in range(STAGGER_STEPS):
+    loop = asyncio.get_running_loop()
+    began = loop.time()
+    for step in range(STAGGER_STEPS):
         silent = [attempt for attempt in attempts if not attempt.done()]
-        if not silent:
+        wait_s = STAGGER_S * max(1, len(silent) - 1)
+        if not silent or (step >= len(_searching) and loop.time() - began >= wait_s):
             return
-        await asyncio.wait(silent, timeout=STAGGER_S * max(1, len(silent) - 1) / STAGGER_STEPS)
+        await asyncio.wait(silent, timeout=wait_s / STAGGER_STEPS)
 
 
 async def _decisive(dials: _Dials, wait_s: float) -> asyncio.Task[bool] | None:
