@@ -41,6 +41,19 @@ def test_the_choice_of_a_client_whose_member_is_30_ms_away(others_ms, chosen):
     assert nearest(0.03, ResponseTimes(0.031, 0.062), others) == chosen
 
 
+async def test_a_process_checks_few_connections_at_once_but_always_trusts_the_kernel(monkeypatch):
+    class Link:
+        def __init__(self, round_trip_s):
+            self.round_trip_s = round_trip_s
+
+    monkeypatch.setattr(near_search, "_checked", {})
+    monkeypatch.setattr(near_search, "time_of", lambda *_: asyncio.sleep(0, result=0.001))
+    links = [Link(round_trip_s) for round_trip_s in [0.0] * 5 + [0.03]]
+
+    assert await asyncio.gather(*map(near_search._distance_s, links)) == [None] * 4 + [0.0, 0.03]
+    assert await near_search._distance_s(links[4]) is None
+
+
 def test_steady_response_times_show_a_distance_and_waits_in_a_queue_do_not():
     assert steady_part_s([0.031, 0.030, 0.090, 0.032, 0.031]) > 0.025
     assert steady_part_s([0.030, 0.055, 0.041, 0.090, 0.036]) < near_search.FAR_S

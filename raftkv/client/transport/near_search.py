@@ -13,12 +13,14 @@ from __future__ import annotations
 
 import asyncio
 import math
+import os
 import random
 import statistics
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
+from weakref import WeakSet
 
 from raftkv.client.operation import MEMBERS, STATUS, Kind
 from raftkv.client.transport.candidates import LINEARIZABLE, STEP_S, open_batches, status_of, time_of, trying
@@ -40,6 +42,8 @@ QUIET_PAUSE_MAX_S: Final = 300.0
 SAMPLES: Final = 5
 SAMPLE_PAUSE_S: Final = 0.25
 """Spreads the health checks of the current member, so that a burst of work does not delay all of them."""
+CHECKED_MAX: Final = 4
+"""Connections of a process that get health checks at once. Those of 100 blocking clients halved a busy one's calls."""
 CALL_TURNS: Final = 8
 """A call takes fewer turns of the event loop."""
 SAME_ZONE_S: Final = 0.0005
@@ -48,6 +52,9 @@ SAME_ZONE_S: Final = 0.0005
 _HEALTH: Final = Kind(name="health", path=HEALTH_CHECK, parse=bytes, reads=True, otherwise=STATUS)
 _NOT_SERVING: Final = b"\x08\x02"
 """An encoded `HealthCheckResponse`. Its module could clash with the program's own copy of health.proto."""
+
+_checked: Final[dict[int, WeakSet[Connection]]] = {}
+"""The connections that are getting health checks, by process ID, because a forked child does not continue them."""
 
 Move = Callable[[Connection, Connection, float], Awaitable[None]]
 """Replaces the first connection by the second. The number is the first one's distance in seconds."""
@@ -145,6 +152,17 @@ async def _distance_s(connection: Connection) -> float | None:
     """Return a time that the round trip takes at least; None if the member is certainly near."""
     if (round_trip_s := connection.round_trip_s) >= FAR_S:
         return round_trip_s
+    checked = _checked.setdefault(os.getpid(), WeakSet())
+    if len(checked) >= CHECKED_MAX:
+        return 0.0  # The next search tries again.
+    checked.add(connection)
+    try:
+        return await _distance_by_checks_s(connection)
+    finally:
+        checked.discard(connection)
+
+
+async def _distance_by_checks_s(connection: Connection) -> float | None:
     times_s, own_times_s = [], []
     for _ in range(SAMPLES):
         times_s.append(await time_of(connection, _HEALTH))
