@@ -116,8 +116,8 @@ async def test_a_single_client_on_a_busy_event_loop_soon_dials_past_endpoints_th
     assert turns < 20
 
 
-@pytest.mark.parametrize(("is_refused", "staggers"), [(False, [0, 1, 2, 4, 7, 11]), (True, [0] * 6)])
-def test_dials_become_rarer_while_endpoints_are_silent_but_not_while_they_refuse(monkeypatch, is_refused, staggers):
+@pytest.mark.parametrize(("is_refused", "staggers"), [(False, [0, 1, 2, 3, 4, 5]), (True, [0] * 6)])
+def test_each_silent_endpoint_delays_the_next_dial_and_a_refusal_does_not(monkeypatch, is_refused, staggers):
     times = []
 
     async def connect(_):

@@ -378,7 +378,7 @@ async def _head_start(attempts: Sequence[asyncio.Task[None]]) -> None:
     """Give these attempts time to end before another one begins.
 
     After the loss of a zone, many clients connect at once. If each dialed all endpoints, the handshakes would delay each
-    other until leases expire. The wait therefore grows on a busy event loop, and if more than two endpoints are silent.
+    other until leases expire. The wait therefore grows on a busy event loop.
 
     A loop can also be busy with other work, which fewer dials would not reduce. So once the time is over, the wait takes
     only one step for each pool that is connecting.
@@ -387,10 +387,9 @@ async def _head_start(attempts: Sequence[asyncio.Task[None]]) -> None:
     began = loop.time()
     for step in range(STAGGER_STEPS):
         silent = [attempt for attempt in attempts if not attempt.done()]
-        wait_s = STAGGER_S * max(1, len(silent) - 1)
-        if not silent or (step >= len(_searching) and loop.time() - began >= wait_s):
+        if not silent or (step >= len(_searching) and loop.time() - began >= STAGGER_S):
             return
-        await asyncio.wait(silent, timeout=wait_s / STAGGER_STEPS)
+        await asyncio.wait(silent, timeout=STAGGER_S / STAGGER_STEPS)
 
 
 async def _decisive(dials: _Dials, wait_s: float) -> asyncio.Task[bool] | None:
