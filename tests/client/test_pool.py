@@ -135,3 +135,20 @@ def test_each_silent_endpoint_delays_the_next_dial_and_a_refusal_does_not(monkey
         runner.run(search())
 
     assert [round((at - times[0]) / pool_module.STAGGER_S) for at in times] == staggers
+
+
+@pytest.mark.parametrize("has_leases", [True, False])
+async def test_watches_connect_after_the_calls_only_if_those_renew_leases(store, has_leases):
+    calls = Pool(Access((store.address,)), Limits(connect_timeout_s=WAIT_S, stall_s=WAIT_S))
+    calls.has_leases = has_leases
+    watches = calls.another()
+    for pool in (calls, watches):
+        await pool.connection()
+    for pool in (calls, watches):
+        await pool.current.close()
+
+    await watches.connection()
+
+    assert calls.current.is_ready == has_leases
+    await watches.close()
+    await calls.close()

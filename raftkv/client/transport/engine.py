@@ -92,7 +92,6 @@ class Engine:
         self._watch_pool: WatchPool | None = None
         self._session: Session | None = None
         self._is_opening_session = False
-        self._has_leases = False
         self._has_had_batches = False
         self._in_flight: set[InFlightCall] = set()
         self._others: set[asyncio.Task[Any]] = set()
@@ -245,7 +244,7 @@ class Engine:
 
     def expect_renewals(self) -> None:
         """Prepare to renew leases while a member hands its clients over; see `renewal_stream.py`."""
-        self._has_leases = True
+        self._pool.has_leases = True
         current = self._pool.current
         # An open stream would delay a stop of etcd by seconds, and can occupy a thread of grpcio.
         if current is not None and self._has_had_batches and current.access.channels is None:
@@ -373,7 +372,7 @@ class Engine:
                 await better.call_unary(MEMBERS, LINEARIZABLE, limit_s)
             if self._pool.current is current:
                 self._pool.move_to(better, is_leader=is_leader)
-                if self._has_leases:
+                if self._pool.has_leases:
                     self.expect_renewals()
         finally:
             current.is_held = False
@@ -502,7 +501,7 @@ class Engine:
     def _batch_answered(self, call: InFlightCall, response: store_pb2.BatchResponse) -> None:
         if not call.connection.batches:
             self._has_had_batches = True
-            if self._has_leases:
+            if self._pool.has_leases:
                 self.expect_renewals()
         call.connection.batches, call.connection.cluster_version = True, response.cluster_version
         operations, answers = call.operations, response.answers

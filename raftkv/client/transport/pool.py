@@ -67,23 +67,28 @@ class Pool:
         current: the connection in use; None before the first one, and after it has broken.
         draining: the previous connection while there is no current one, if it had open streams when it was left.
         is_reachable: whether there is a connection, or no attempt has failed since the last one.
+        has_leases: whether the connection renews leases. If it is broken, the pools from `another` wait for a new one.
         on_change: called when `usable` might have another result.
         on_replaced: called with a doubted connection when another one has answered, and with whether it was silent.
     """
 
-    def __init__(self, access: Access, limits: Limits, endpoints: Mapping[str, Endpoint] | None = None) -> None:
+    def __init__(self, access: Access, limits: Limits, parent: Pool | None = None) -> None:
         self.addresses = access.endpoints
         self.may_move = access.prefer_leader and len(self.addresses) > 1
         self.current: Connection | None = None
         self.draining: Connection | None = None
         self.is_reachable = False
+        self.has_leases = False
         self.silence = Silence(limits.stall_s, len(self.addresses))
         self.on_change: Callable[[], None] = lambda: None
         self.on_replaced: Callable[[Connection, bool], None] = lambda *_: None
         self._limits = limits
         self._access = access
         is_only = len(self.addresses) == 1
-        self._endpoints = endpoints or {address: Endpoint(address, is_only=is_only) for address in self.addresses}
+        self._parent = parent
+        self._endpoints: dict[str, Endpoint] = (
+            parent._endpoints if parent else {address: Endpoint(address, is_only=is_only) for address in self.addresses}
+        )
         self._next = 0
         self._attempts: dict[str, asyncio.Task[None]] = {}
         self._has_tried = False
@@ -102,7 +107,7 @@ class Pool:
 
     def another(self) -> Pool:
         """Return a pool for the same endpoints with its own connections."""
-        return Pool(self._access, self._limits, self._endpoints)
+        return Pool(self._access, self._limits, self)
 
     def usable(self) -> Connection | None:
         """Return the connection for new calls. After None, ask again at the next change."""
@@ -240,6 +245,9 @@ class Pool:
         self, endpoint: Endpoint, earlier: Sequence[asyncio.Task[None]], in_order: asyncio.Lock, *, takes_turns: bool
     ) -> None:
         async with in_order:
+            if self._parent is not None and self._parent.has_leases and not earlier:
+                # Watches notice a broken connection first, but only a late renewal loses anything.
+                await self._parent.connect()
             await _head_start(earlier)
         async with endpoint.turn if takes_turns or not endpoint.turn.locked() else nullcontext():
             await asyncio.sleep(endpoint.pause_s())
