@@ -123,6 +123,8 @@ def production(
     flags: Sequence[str] = (),
     parent: Path | None = None,
     proxy: bool = False,
+    nodes: int = 3,
+    zones: Sequence[str] = (),
 ) -> Iterator[Site]:
     """Run the installation until the block ends.
 
@@ -132,8 +134,9 @@ def production(
         flags: further flags of every member.
         parent: the directory for the data, by default that for temporary files.
         proxy: whether the links between the members can be cut.
+        nodes, zones: as for `LocalCluster.create`.
     """
-    with LocalCluster.temporary(proxy=proxy, tls=True, flags=flags, parent=parent) as cluster:
+    with LocalCluster.temporary(nodes=nodes, zones=zones, proxy=proxy, tls=True, flags=flags, parent=parent) as cluster:
         site = Site(cluster)
         site.create_certificates()
         wrapper = [sys.executable, "-IS", str(_NODE), str(cluster.directory / "certificates")]
