@@ -152,3 +152,27 @@ async def test_watches_connect_after_the_calls_only_if_those_renew_leases(store,
     assert calls.current.is_ready == has_leases
     await watches.close()
     await calls.close()
+
+
+async def test_watches_follow_the_leases_to_an_endpoint_that_returns_while_another_is_silent(monkeypatch):
+    silent, returning = SIX[:2]
+    dialed = []
+
+    async def connect(connection):
+        dialed.append(connection.address)
+        if connection.address == silent:
+            await asyncio.Event().wait()
+        return dialed.count(returning) > 2
+
+    monkeypatch.setattr(Connection, "connect", connect)
+    monkeypatch.setattr(Connection, "is_ready", True)
+    monkeypatch.setattr("raftkv.client.transport.endpoint.REDIAL_SEVERAL_S", 2 * WAIT_S)
+    calls = Pool(Access((silent, returning)), Limits(connect_timeout_s=2 * WAIT_S))
+    calls.has_leases = True
+    watches = calls.another()
+
+    await asyncio.wait_for(watches.connection(), WAIT_S)
+    await watches.close()
+    await calls.close()
+
+    assert dialed[:5] == [silent] + [returning] * 4

@@ -121,6 +121,10 @@ class Pool:
 
     async def connection(self) -> Connection:
         """Wait for the connection for new calls. Raises CallFailed if the pool is closed."""
+        parent = self._parent
+        if parent is not None and parent.has_leases and not (self._is_connected or parent._is_connected):
+            # Watches notice a broken connection first, but only a late renewal loses anything.
+            self._next = self.addresses.index((await parent.connection()).address)
         while (connection := self.usable()) is None:
             self._require_open()
             self._changed.clear()
@@ -130,7 +134,7 @@ class Pool:
     async def connect(self) -> Connection | None:
         """Return the current connection. If there is none, try each endpoint once. Raises as `connection` does."""
         self._require_open()
-        if self.current is None or not self.current.is_ready:
+        if not self._is_connected:
             self.usable()
         while self.current is None and self._attempts:
             self._changed.clear()
@@ -221,6 +225,10 @@ class Pool:
     # Attempts to connect.
 
     @property
+    def _is_connected(self) -> bool:
+        return self.current is not None and self.current.is_ready
+
+    @property
     def _wants_another(self) -> bool:
         current = self.current
         return current is None or not current.is_ready or current.answered_at <= self._doubted_at
@@ -245,9 +253,6 @@ class Pool:
         self, endpoint: Endpoint, earlier: Sequence[asyncio.Task[None]], in_order: asyncio.Lock, *, takes_turns: bool
     ) -> None:
         async with in_order:
-            if self._parent is not None and self._parent.has_leases and not earlier:
-                # Watches notice a broken connection first, but only a late renewal loses anything.
-                await self._parent.connect()
             await _head_start(earlier)
         async with endpoint.turn if takes_turns or not endpoint.turn.locked() else nullcontext():
             await asyncio.sleep(endpoint.pause_s())
