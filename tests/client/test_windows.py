@@ -16,7 +16,8 @@ pair = socket.socketpair
 socket.socketpair = lambda family=socket.AF_UNIX: pair(family)
 sys.platform = "win32"
 sys.modules.update(dict.fromkeys(["fcntl", "grp", "pwd", "resource", "termios", "uvloop"]))
-del os.fork, os.register_at_fork, os.memfd_create, os.getuid, os.O_CLOEXEC, os.O_DIRECTORY, os.O_NOFOLLOW
+vars(os).pop("memfd_create", None)  # Builds with old C headers lack it, too.
+del os.fork, os.register_at_fork, os.getuid, os.O_CLOEXEC, os.O_DIRECTORY, os.O_NOFOLLOW
 del select.poll, signal.SIGKILL, signal.SIGHUP, socket.AF_UNIX, socket.TCP_INFO, time.clock_gettime, time.CLOCK_BOOTTIME
 
 import raftkv, raftkv.aio
