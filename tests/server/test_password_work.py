@@ -21,15 +21,20 @@ class Hashes:
         self.passwords = []
         self.may_end = threading.Event()
         self.may_end.set()
+        self._loop = asyncio.get_running_loop()
 
     def __call__(self, password, kept):
         self.passwords.append(password)
+        # Outlast the caller's turn, as a real hash does. Otherwise, Python 3.14 returns before the callbacks have run.
+        next_turn = threading.Event()
+        self._loop.call_soon_threadsafe(next_turn.set)
+        assert next_turn.wait(PROGRAM_S)
         assert self.may_end.wait(PROGRAM_S)
         return password == kept
 
 
 @pytest.fixture
-def hashes(monkeypatch):
+async def hashes(monkeypatch):
     hashes = Hashes()
     monkeypatch.setattr(password_work.passwords, "is_right", hashes)
     yield hashes
