@@ -116,9 +116,11 @@ def wait_until_ready(program: subprocess.Popen[str]) -> None:
     assert program.stdout.readline() == "ready\n", "the program has failed: see its standard error"
 
 
-def unpack(release: Release, directory: Path, *, repository: Path = ROOT) -> Version:
+def unpack(
+    release: Release, directory: Path, *, repository: Path = ROOT, folders: tuple[str, ...] = ("raftkv",)
+) -> Version:
     """Write the package of a release into a directory. The test ends if the repository lacks the commit."""
-    command = ["git", "-C", str(repository), "archive", release.commit, "raftkv"]
+    command = ["git", "-C", str(repository), "archive", release.commit, *folders]
     archive = subprocess.run(command, capture_output=True, check=False)
     if archive.returncode != 0:
         reason = archive.stderr.decode().partition("\n")[0]
