@@ -52,7 +52,7 @@ ROWS: dict[int, set[str]] = {
         "diagnosis.drill_result",
         "diagnosis.why",
     },
-    0: {"build_version", "errors", "extras", "immutable", "pb", "replicated_limits", "system"},
+    0: {"build_version", "errors", "extras", "immutable", "pb", "replicated_limits", "system", "wording"},
 }
 ROW_OF = {name: row for row, names in ROWS.items() for name in names}
 
@@ -103,8 +103,10 @@ SIDEWAYS = {("cli", "lab"), ("state.lease", "state.mvcc"), ("system", "errors")}
 their keys, and disk errors become exceptions of raftkv.
 """
 
-APART = [("embedded", "lab"), ("backup", "server")]
-"""Imports that are forbidden in any order of the layers: an application needs no test tools, and a backup no node."""
+APART = [("embedded", "lab"), ("backup", "server"), ("node", "diagnosis.why")]
+"""Imports that are forbidden in any order of the layers: an application needs no test tools, a backup no node, and a
+node no reports.
+"""
 
 FORBIDDEN_OUTSIDE: dict[str, set[str]] = {
     "client": {"lmdb", "uvloop", "click", "rich", "grpc"},

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 
 from raftkv.diagnosis.why.timeline import Placed, Timeline
+from raftkv.wording import listed as listed
 
 BEFORE_S = 60.0
 """Problems that were recorded more than this number of seconds before an outage do not count as its cause."""
@@ -571,8 +572,3 @@ class _Explanation:
 
     def _campaigns(self, cause: str) -> Sequence[Placed]:
         return [event for event in self._before if event.kind == "campaign" and event.get("cause") == cause]
-
-
-def listed(names: list[str]) -> str:
-    """Join names to a text such as `n1, n2 and n3`."""
-    return " and ".join([", ".join(names[:-1]), names[-1]] if len(names) > 1 else names)
