@@ -228,20 +228,22 @@ class Machine(_message.Message):
     def __init__(self, id: _Optional[str] = ..., open_files_max: _Optional[int] = ..., processor_time: _Optional[float] = ..., resident_bytes: _Optional[int] = ...) -> None: ...
 
 class Settings(_message.Message):
-    __slots__ = ("zone", "heartbeat_interval", "election_timeout", "drills", "compacts", "spreads_votes")
+    __slots__ = ("zone", "heartbeat_interval", "election_timeout", "drills", "compacts", "spreads_votes", "founds_alone")
     ZONE_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_INTERVAL_FIELD_NUMBER: _ClassVar[int]
     ELECTION_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     DRILLS_FIELD_NUMBER: _ClassVar[int]
     COMPACTS_FIELD_NUMBER: _ClassVar[int]
     SPREADS_VOTES_FIELD_NUMBER: _ClassVar[int]
+    FOUNDS_ALONE_FIELD_NUMBER: _ClassVar[int]
     zone: str
     heartbeat_interval: float
     election_timeout: float
     drills: bool
     compacts: bool
     spreads_votes: bool
-    def __init__(self, zone: _Optional[str] = ..., heartbeat_interval: _Optional[float] = ..., election_timeout: _Optional[float] = ..., drills: _Optional[bool] = ..., compacts: _Optional[bool] = ..., spreads_votes: _Optional[bool] = ...) -> None: ...
+    founds_alone: bool
+    def __init__(self, zone: _Optional[str] = ..., heartbeat_interval: _Optional[float] = ..., election_timeout: _Optional[float] = ..., drills: _Optional[bool] = ..., compacts: _Optional[bool] = ..., spreads_votes: _Optional[bool] = ..., founds_alone: _Optional[bool] = ...) -> None: ...
 
 class Storage(_message.Message):
     __slots__ = ("disk", "file_system", "free_bytes", "total_bytes", "database_bytes", "database_bytes_in_use", "quota_bytes", "log_syncs", "history_share", "set_aside", "own_quota_bytes", "index_bytes", "memory_bytes", "own_memory_bytes")
@@ -338,15 +340,17 @@ class Memories(_message.Message):
     def __init__(self, events: _Optional[int] = ..., since: _Optional[float] = ..., backup_at: _Optional[float] = ..., crashes: _Optional[int] = ...) -> None: ...
 
 class Drill(_message.Message):
-    __slots__ = ("at", "passed", "passed_at", "outage", "summary")
+    __slots__ = ("at", "passed", "passed_at", "outage", "summary", "other")
     AT_FIELD_NUMBER: _ClassVar[int]
     PASSED_FIELD_NUMBER: _ClassVar[int]
     PASSED_AT_FIELD_NUMBER: _ClassVar[int]
     OUTAGE_FIELD_NUMBER: _ClassVar[int]
     SUMMARY_FIELD_NUMBER: _ClassVar[int]
+    OTHER_FIELD_NUMBER: _ClassVar[int]
     at: float
     passed: bool
     passed_at: float
     outage: float
     summary: str
-    def __init__(self, at: _Optional[float] = ..., passed: _Optional[bool] = ..., passed_at: _Optional[float] = ..., outage: _Optional[float] = ..., summary: _Optional[str] = ...) -> None: ...
+    other: Drill
+    def __init__(self, at: _Optional[float] = ..., passed: _Optional[bool] = ..., passed_at: _Optional[float] = ..., outage: _Optional[float] = ..., summary: _Optional[str] = ..., other: _Optional[_Union[Drill, _Mapping]] = ...) -> None: ...
