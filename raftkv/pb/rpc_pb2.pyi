@@ -573,18 +573,22 @@ class DefragmentResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class MoveLeaderRequest(_message.Message):
-    __slots__ = ("targetID", "temporary")
+    __slots__ = ("targetID", "temporary", "anySuccessor")
     TARGETID_FIELD_NUMBER: _ClassVar[int]
     TEMPORARY_FIELD_NUMBER: _ClassVar[int]
+    ANYSUCCESSOR_FIELD_NUMBER: _ClassVar[int]
     targetID: int
     temporary: bool
-    def __init__(self, targetID: _Optional[int] = ..., temporary: _Optional[bool] = ...) -> None: ...
+    anySuccessor: bool
+    def __init__(self, targetID: _Optional[int] = ..., temporary: _Optional[bool] = ..., anySuccessor: _Optional[bool] = ...) -> None: ...
 
 class MoveLeaderResponse(_message.Message):
-    __slots__ = ("header",)
+    __slots__ = ("header", "successor")
     HEADER_FIELD_NUMBER: _ClassVar[int]
+    SUCCESSOR_FIELD_NUMBER: _ClassVar[int]
     header: ResponseHeader
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ...) -> None: ...
+    successor: int
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., successor: _Optional[int] = ...) -> None: ...
 
 class AlarmRequest(_message.Message):
     __slots__ = ("action", "memberID", "alarm")

@@ -21,12 +21,12 @@ if TYPE_CHECKING:
     from raftkv.cli.printers import EndpointStatus
 
 EXAMPLES = """
-raftkv move-leader                              choose the most up-to-date healthy follower
+raftkv move-leader                              the leader chooses its successor
 raftkv move-leader --to n2
 raftkv move-leader 8e9e05c52164694d             the syntax of etcdctl, with a member ID
 """
 POLL_INTERVAL_S = 0.5
-"""Timeout for connecting to a member. A member that takes longer is not chosen as the new leader."""
+"""Timeout for connecting to a member."""
 
 
 @command("move-leader", examples=EXAMPLES)
@@ -41,7 +41,8 @@ POLL_INTERVAL_S = 0.5
 def move_leader(settings: Settings, arguments: tuple[str, ...], successor: str | None) -> None:
     """Transfer leadership to another member. Client requests wait during the transfer, and do not fail.
 
-    By default, the most up-to-date healthy follower becomes the leader.
+    By default, the leader chooses its successor as it does when it stops, and leadership can return to a preferred or
+    nearer member. A member that you name leads until the next election.
     """
     if len(arguments) > 1 or (arguments and successor):
         raise bad_arguments("move-leader command needs 1 argument")
@@ -61,8 +62,10 @@ def move_leader(settings: Settings, arguments: tuple[str, ...], successor: str |
         raise Failure("the cluster has no leader; try again in a moment")
     wanted = id_of(successor, members) if successor else most_up_to_date(statuses)
     with caller_of(settings, [leader.endpoint]) as caller:
-        response = caller.call(paths.MOVE_LEADER, targetID=wanted)
-    show(LeaderMoved(leader=leader.response.header.member_id, successor=wanted, response=response))
+        response = caller.call(paths.MOVE_LEADER, targetID=wanted, temporary=not successor, anySuccessor=not successor)
+    chosen = response.successor or wanted
+    response.ClearField("successor")  # Print the same response as etcdctl.
+    show(LeaderMoved(leader=leader.response.header.member_id, successor=chosen, response=response))
 
 
 def statuses_of(settings: Settings, members: Sequence[rpc_pb2.Member]) -> list[EndpointStatus]:
@@ -77,7 +80,7 @@ def statuses_of(settings: Settings, members: Sequence[rpc_pb2.Member]) -> list[E
 
 
 def most_up_to_date(statuses: Sequence[EndpointStatus]) -> int:
-    """Return the ID of the healthy follower with the most up-to-date log.
+    """Return the ID of the healthy follower with the most up-to-date log, for etcd and for leaders up to 0.10.
 
     Raises:
         Failure: there is no healthy follower.

@@ -35,7 +35,7 @@ from raftkv.errors import (
     Unimplemented,
 )
 from raftkv.net.addresses import are_urls
-from raftkv.node.membership.transfer import move_leader
+from raftkv.node.membership.transfer import move_to_successor
 from raftkv.node.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import MembershipChange, MembershipChangeRefused, NotLeader, RoleName
@@ -234,15 +234,12 @@ class Members:
         the new leader. Returns normally if no other voter takes over, or if the leadership has come back at once,
         because the successor is being removed, too.
         """
-        status = self._node.raft.status()
-        voters = {node: one for node, one in status.followers.items() if not one.is_learner and one.recent_active}
         now = asyncio.get_running_loop().time()
-        if not voters or now < self._handed_over_at + HAND_OVER_S:
+        if now < self._handed_over_at + HAND_OVER_S:
             return
         self._handed_over_at = now
-        successor = max(voters, key=lambda node: (voters[node].match_index, node))
         try:
-            await move_leader(self._node, successor, timeout_s=HAND_OVER_S)
+            await move_to_successor(self._node, timeout_s=HAND_OVER_S)
         except RequestError:
             if self._node.raft.role is RoleName.LEADER:
                 return  # The transfer failed. Remove the leader anyway.

@@ -46,6 +46,16 @@ async def move_leader(node: Node, target: NodeId, *, timeout_s: float) -> None:
         await asyncio.sleep(RECHECK_INTERVAL_S)
 
 
+async def move_to_successor(node: Node, *, timeout_s: float) -> NodeId:
+    """Like `move_leader`, to the voter that `step_down` would choose. Returns that voter."""
+    if node.raft.role is not RoleName.LEADER:
+        raise FailedPrecondition(NOT_LEADER)
+    node.transfer_leadership(node.successor())
+    target = node.raft.status().transfer_target
+    await move_leader(node, target, timeout_s=timeout_s)
+    return target
+
+
 async def step_down(node: Node, *, timeout_s: float) -> bool:
     """If this node leads, transfer leadership to another voter. Returns whether it gave up leadership in time."""
     raft = node.raft

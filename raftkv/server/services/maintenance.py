@@ -19,7 +19,7 @@ from raftkv.errors import (
 )
 from raftkv.node import Node
 from raftkv.node.health.watchdogs import free_bytes
-from raftkv.node.membership.transfer import hand_over, move_leader
+from raftkv.node.membership.transfer import hand_over, move_leader, move_to_successor
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server.calls.call_groups import GroupHandler, same_answer
 from raftkv.server.calls.context import Context
@@ -191,6 +191,9 @@ class MaintenanceService:
 
     async def move_leader(self, request: rpc_pb2.MoveLeaderRequest, context: Context) -> rpc_pb2.MoveLeaderResponse:
         """Respond when the requested member has become the leader. The response has no header, as in etcd."""
+        if request.anySuccessor:
+            successor = await move_to_successor(self._node, timeout_s=context.timeout_s)
+            return rpc_pb2.MoveLeaderResponse(successor=successor)
         if not request.temporary:
             self._node.peers.choose(request.targetID)
         await move_leader(self._node, request.targetID, timeout_s=context.timeout_s)

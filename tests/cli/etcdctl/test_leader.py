@@ -49,6 +49,7 @@ def test_move_leader_without_an_argument_moves_leadership(cluster: LocalCluster,
     assert (done.code, done.err) == (0, b"")
     assert done.out.startswith(b"Leadership transferred from ")
     assert cluster.wait_for_leader() != before
+    assert int(done.out.split()[-1], 16) in {node.answer.leader_id for node in cluster.status()}
 
 
 @pytest.mark.long

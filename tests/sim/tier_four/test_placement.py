@@ -210,6 +210,32 @@ def test_a_leader_that_steps_down_passes_over_the_distant_member(distances_ms, n
     play(script, distances_ms=distances_ms)
 
 
+@pytest.mark.parametrize("is_removed", [False, True], ids=["move-leader", "member remove"])
+@pytest.mark.parametrize(("priorities", "best", "other"), [((1, 1, 0), "n2", "n3"), ((1, 0, 1), "n3", "n2")])
+def test_a_command_that_names_no_successor_reaches_the_best_one_in_one_election(is_removed, priorities, best, other):
+    async def script(scene):
+        await asyncio.sleep(13)
+        ids = {name: host.node.raft.node_id for name, host in scene.hosts.items()}
+        raft = scene.hosts[best].node.raft
+        term = raft.term
+        if is_removed:
+            await scene.clients.ask(scene.hosts[best], paths.MEMBER_REMOVE, ID=ids["n1"])
+        else:
+            await scene.clients.ask(scene.hosts["n1"], paths.MOVE_LEADER, targetID=ids[other], anySuccessor=True)
+        assert (raft.leader, raft.term) == (ids[best], term + 1)
+
+    play(script, priorities=priorities)
+
+
+def test_a_leader_whose_only_follower_is_distant_can_be_removed():
+    async def script(scene):
+        await asyncio.sleep(13)
+        await scene.clients.ask(scene.hosts["n2"], paths.MEMBER_REMOVE, ID=scene.hosts["n1"].node.raft.node_id)
+        assert await scene.leaders(1, at="n2") == ["n2"]
+
+    play(script, Layout(2, 2), priorities=(1,), distances_ms=(2, 30))
+
+
 def test_leadership_does_not_go_to_a_member_that_is_stopping():
     async def script(scene):
         await asyncio.sleep(13)
