@@ -47,6 +47,7 @@ ROWS: dict[int, set[str]] = {
         "net.lookup",
         "net.namespace",
         "net.pem",
+        "net.redial",
         "net.tcp_info",
         "net.http2",
         "diagnosis.drill_result",

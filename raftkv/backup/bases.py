@@ -215,7 +215,7 @@ class BaseKeeper:
         """Download a snapshot from a member that has not failed, and return its endpoint and the size."""
         with self._connect() as caller, self._path.open("wb") as file:
             endpoint = (
-                next(one for one in (preferred, *caller.endpoints, "") if one not in self._blamed) or self._blamed[0]
+                next(one for one in (preferred, *caller.in_turn(), "") if one not in self._blamed) or self._blamed[0]
             )
             whole = SnapshotFile(file)
             with self._blaming(endpoint), caller.stream(endpoint, paths.SNAPSHOT) as stream:

@@ -71,10 +71,8 @@ class Source:
             Gap, OtherHistory
             BackupError: no member responds.
         """
-        endpoints = self._caller.endpoints
-        at = endpoints.index(self.endpoint)
         failures, is_compacted = [], False
-        for endpoint in (*endpoints[at:], *endpoints[:at]):
+        for endpoint in self._caller.in_turn():
             request, began = (
                 ReadRequest(after=after.index, bytes_max=self._bytes_max, reader=self._id),
                 time.monotonic(),
@@ -82,6 +80,7 @@ class Source:
             try:
                 found: ReadResponse = ask(self._caller, endpoint, paths.BACKUP_READ, request, self._timeout_s)
             except RequestError as error:
+                self._caller.order.put_last(endpoint)
                 self._bytes_max = 0
                 failures.append(f"{endpoint}: {_reason_of(error)}")
                 continue
@@ -97,6 +96,7 @@ class Source:
                 self._gap_rounds = 0
                 self._adapt(sum(map(len, found.entries)), time.monotonic() - began)
                 return found
+            self._caller.order.put_last(endpoint)
             is_compacted = True
         self._gap_rounds += is_compacted
         if is_compacted and (not failures or self._gap_rounds >= GAP_ROUNDS):

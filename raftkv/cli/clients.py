@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from raftkv.net.namespace import Namespace
 
 FLAGS = ("--cacert", "--cert", "--key")
+DIALS = 3
+"""A load balancer without health checks can choose both members of a lost zone in a row."""
 
 
 def caller_of(settings: Settings, endpoints: Sequence[str] = ()) -> Caller:
@@ -41,6 +43,7 @@ def caller_of(settings: Settings, endpoints: Sequence[str] = ()) -> Caller:
         Timeouts(
             call_s=settings.command_timeout,
             dial_s=settings.dial_timeout,
+            dials=DIALS,
             ping_after_s=settings.keepalive_time,
             ping_s=settings.keepalive_timeout,
         ),
@@ -50,6 +53,7 @@ def caller_of(settings: Settings, endpoints: Sequence[str] = ()) -> Caller:
         token=settings.auth_jwt_token,
         log=(lambda line: click.echo(f"debug: {line}", err=True)) if settings.debug else None,
         namespace=namespace_of_settings(settings),
+        order=settings.order,
     )
 
 
@@ -63,7 +67,7 @@ def client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> Client
 
     tls = tls_of_settings(settings, names)
     return Client(
-        addresses_of(settings),
+        _addresses_in_turn(settings),
         timeout=settings.command_timeout,
         tls=tls,
         login=login_of_settings(settings),
@@ -77,7 +81,7 @@ def async_client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> 
 
     tls = tls_of_settings(settings, names)
     return AsyncClient(
-        addresses_of(settings),
+        _addresses_in_turn(settings),
         timeout=settings.command_timeout,
         tls=tls,
         login=login_of_settings(settings),
@@ -146,6 +150,10 @@ def is_tls_default(settings: Settings) -> bool:
     """Return whether endpoints without a scheme use TLS."""
     is_asked_for = bool(settings.cacert or settings.cert) or not settings.insecure_transport
     return is_asked_for or any(endpoint.lower().startswith(SECURE) for endpoint in settings.endpoints)
+
+
+def _addresses_in_turn(settings: Settings) -> tuple[str, ...]:
+    return parse_endpoints(settings.order.of(settings.endpoints), tls=is_tls_default(settings))
 
 
 def addresses_of(settings: Settings) -> tuple[str, ...]:

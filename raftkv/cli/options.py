@@ -10,7 +10,7 @@ import math
 import os
 import sys
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import click
@@ -19,7 +19,7 @@ from raftkv.cli import goformat
 from raftkv.cli.exits import unsupported_format
 from raftkv.durations import parse_time
 from raftkv.errors import ConfigError
-from raftkv.net.endpoints import LOGIN_IGNORED, PATH_IGNORED, has_path, parse_endpoints, without_login
+from raftkv.net.endpoints import LOGIN_IGNORED, PATH_IGNORED, EndpointOrder, has_path, parse_endpoints, without_login
 
 ENVIRONMENT_PREFIXES = ("RAFTKV_", "ETCDCTL_")
 FORMATS = ("simple", "json", "table", "fields", "protobuf")
@@ -286,6 +286,7 @@ class Settings:
         user, password: name and password for the login; empty: no login.
         auth_jwt_token: token to use instead of a login; empty: no token.
         debug: whether to log requests on stderr.
+        order: not a flag, but the order of endpoints that all callers of the command share.
     """
 
     endpoints: tuple[str, ...] = ("127.0.0.1:2379",)
@@ -305,6 +306,7 @@ class Settings:
     password: str = ""
     auth_jwt_token: str = ""
     debug: bool = False
+    order: EndpointOrder = field(default_factory=EndpointOrder, compare=False, repr=False)
 
     @property
     def program(self) -> str:
@@ -335,7 +337,7 @@ def settings_of(ctx: click.Context) -> Settings:
         values |= {"user": "", "password": ""}
     user = values.get("user", "")
     values["password"] = password_of(ctx, user, values.get("password") or _password_in_environment(user))
-    return Settings(**values)
+    return Settings(**values, order=ctx.meta.setdefault("raftkv.order", EndpointOrder()))
 
 
 def _password_in_environment(user: str) -> str:

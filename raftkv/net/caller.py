@@ -5,10 +5,12 @@ import asyncio.
 
 A request goes to another endpoint only if it cannot be applied twice: it is a read, or its outcome is NOT_APPLIED. If no
 server can be reached, all endpoints are tried again until the dial timeout, so that a short restart does no harm.
+An endpoint that fails moves to the end of the order, so later requests begin with the one that has answered.
 """
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -29,8 +31,9 @@ from raftkv.errors import (
     request_error,
 )
 from raftkv.net.blocking_channel import Call, Channel, Metadata
-from raftkv.net.endpoints import parse_endpoint
+from raftkv.net.endpoints import EndpointOrder, parse_endpoint
 from raftkv.net.grpc_status import CallEnded, End, NotConnected
+from raftkv.net.redial import first_channel
 from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.services import method_at
 
@@ -70,11 +73,13 @@ class Timeouts:
     Attributes:
         call_s: for `Caller.call`, at all endpoints together.
         dial_s: for connecting, to all endpoints together.
+        dials: attempts to connect within `dial_s`. If there are fewer endpoints, a silent one is dialed again.
         ping_after_s, ping_s: the silence after which a waiting call pings the server, and the limit for its response.
     """
 
     call_s: float
     dial_s: float
+    dials: int = 1
     ping_after_s: float = 0.0
     ping_s: float = 6.0
 
@@ -85,6 +90,7 @@ class Caller:
     Attributes:
         login: user name and password with which a token is requested if there is none; None: no login.
         token: sent with every request, unless it is empty.
+        order: records which endpoints have failed.
     """
 
     def __init__(
@@ -98,6 +104,7 @@ class Caller:
         token: str = "",
         log: Callable[[str], None] | None = None,
         namespace: Namespace | None = None,
+        order: EndpointOrder | None = None,
     ) -> None:
         """Create a caller without connecting.
 
@@ -110,11 +117,13 @@ class Caller:
             token: see the attribute.
             log: receives a line for each failed attempt of `call`.
             namespace: the prefix of all keys in the calls; None: the whole store.
+            order: one to share with other callers.
         """
         self.endpoints = tuple(endpoints)
         self.timeouts = timeouts
         self.login = login
         self.token = token
+        self.order = order or EndpointOrder()
         self._tls = tls
         self._is_tls_default = is_tls_default
         self._log = log
@@ -133,6 +142,10 @@ class Caller:
             channel.close()
         self._channels.clear()
 
+    def in_turn(self) -> list[str]:
+        """Return the endpoints in the order in which the next request should try them."""
+        return self.order.of(self.endpoints)
+
     def call(self, path: str, request: Message | None = None, /, **fields: Any) -> Any:
         """Send a request, or one made of `fields`, to the endpoints in turn, and return the first response.
 
@@ -144,22 +157,19 @@ class Caller:
         writes = path not in REPEATABLE
         started = time.monotonic()
         deadline = started + self.timeouts.call_s
-        may_log_in_again = True
+        endpoints = self.in_turn()
         refusals: list[RequestError] = []
         while True:
             earlier, refusals = refusals, []
-            for at, endpoint in enumerate(self.endpoints):
+            for at, endpoint in enumerate(endpoints):
+                # A server might not answer a read, so each remaining endpoint gets an equal share of the time.
+                share_s = (deadline - time.monotonic()) / (len(endpoints) - at)
                 try:
-                    # A server might not answer a read, so each remaining endpoint gets an equal share of the time.
-                    share_s = (deadline - time.monotonic()) / (len(self.endpoints) - at)
-                    self.log_in(endpoint, share_s)
-                    return self.call_at(endpoint, path, request, deadline - time.monotonic() if writes else share_s)
+                    return self._attempt(endpoint, path, request, share_s, deadline)
                 except RequestError as error:
                     if self._log is not None:
                         self._log(f"{method.name} at {endpoint}: {error}")
-                    if may_log_in_again and self.drop_rejected_token(error.message):
-                        may_log_in_again = False
-                    elif not _may_try_elsewhere(error, writes):
+                    if not _may_try_elsewhere(error, writes):
                         raise _with_hint(error, writes) from None
                     # The timeout of an attempt that had almost no time must not hide the reason of the earlier ones.
                     is_hurried = share_s < PAUSE_BETWEEN_ROUNDS_S and isinstance(error, DeadlineExceeded | NoConnection)
@@ -167,8 +177,22 @@ class Caller:
             is_unreachable = all(isinstance(error, NoConnection) for error in refusals)
             end = min(deadline, started + self.timeouts.dial_s) if is_unreachable else deadline
             if time.monotonic() + PAUSE_BETWEEN_ROUNDS_S >= end:
-                raise summary(self.endpoints, refusals)
+                raise summary(endpoints, refusals)
             time.sleep(PAUSE_BETWEEN_ROUNDS_S)
+
+    def _attempt(self, endpoint: str, path: str, request: Message, share_s: float, deadline: float) -> Any:
+        """Log in and send the request. If the token is rejected, do both once more."""
+
+        def send() -> Any:
+            self.log_in(endpoint, share_s)
+            return self.call_at(endpoint, path, request, share_s if path in REPEATABLE else deadline - time.monotonic())
+
+        try:
+            return send()
+        except RequestError as error:
+            if not self.drop_rejected_token(error.message):
+                raise
+        return send()
 
     def call_at(self, endpoint: str, path: str, request: Message, timeout_s: float) -> Any:
         """Send a request once, to this endpoint, with the current token. A stream of responses is merged into one.
@@ -191,7 +215,7 @@ class Caller:
             )
             return method.response_type.FromString(response)
         except CallEnded as ended:
-            raise _error_of(ended.end) from None
+            raise self._note_failure(endpoint, ended.end) from None
         except DecodeError:
             raise _error_of(End(Code.INTERNAL, "the answer is malformed")) from None
 
@@ -207,7 +231,7 @@ class Caller:
         try:
             yield call
         except CallEnded as ended:
-            raise _error_of(ended.end) from None
+            raise self._note_failure(endpoint, ended.end) from None
         finally:
             call.cancel()
 
@@ -224,18 +248,26 @@ class Caller:
             return known
         if known is not None:
             known.close()
-        try:
-            channel = self._channels[endpoint] = Channel(
-                parse_endpoint(endpoint, (), tls=self._is_tls_default),
+        address = parse_endpoint(endpoint, (), tls=self._is_tls_default)
+
+        def dial(within_s: float) -> Channel:
+            return Channel(
+                address,
                 self._tls,
-                timeout_s=min(timeout_s, max(DIAL_ONE_MIN_S, self.timeouts.dial_s / len(self.endpoints))),
+                timeout_s=within_s,
                 lookup_s=min(timeout_s, self.timeouts.dial_s),
                 ping_after_s=self.timeouts.ping_after_s,
                 ping_timeout_s=self.timeouts.ping_s,
                 namespace=self._namespace,
             )
+
+        share_s = min(timeout_s, max(DIAL_ONE_MIN_S, self.timeouts.dial_s / len(self.endpoints)))
+        try:
+            channel = first_channel(dial, share_s, math.ceil(self.timeouts.dials / len(self.endpoints)))
         except NotConnected as error:
+            self.order.put_last(endpoint)
             raise NoConnection(str(error)) from None
+        self._channels[endpoint] = channel
         return channel
 
     def log_in(self, endpoint: str, timeout_s: float) -> None:
@@ -260,6 +292,15 @@ class Caller:
             return False
         self.token = ""
         return True
+
+    def _note_failure(self, endpoint: str, end: End) -> RequestError:
+        """Return the error of a call, and avoid its server if another one might do better."""
+        error = _error_of(end)
+        if _may_try_elsewhere(error, writes=False):
+            self.order.put_last(endpoint)
+        if error.message == TOO_LATE and endpoint in self._channels:
+            self._channels.pop(endpoint).close()  # Behind a load balancer, a new connection can reach another member.
+        return error
 
     def _token_metadata(self) -> Metadata:
         return (("token", self.token),) if self.token else ()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import time
 import warnings
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -45,6 +46,19 @@ class Target:
     host: str = "localhost"
     port: int = 0
     path: str = ""
+
+
+class EndpointOrder:
+    """The order in which to try endpoints: as given, but those that have failed come last. Threads can share it."""
+
+    def __init__(self) -> None:
+        self._failed_at: dict[str, int] = {}
+
+    def of(self, endpoints: Iterable[str]) -> list[str]:
+        return sorted(endpoints, key=lambda endpoint: self._failed_at.get(endpoint, 0))
+
+    def put_last(self, endpoint: str) -> None:
+        self._failed_at[endpoint] = time.monotonic_ns()
 
 
 def target_of(endpoint: str) -> Target:

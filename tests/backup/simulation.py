@@ -15,6 +15,7 @@ from raftkv.backup.process import StatusWriter
 from raftkv.backup.standby import StandbyKeeper
 from raftkv.backup.work_directory import WorkDirectory
 from raftkv.net.caller import Timeouts
+from raftkv.net.endpoints import EndpointOrder
 from raftkv.pb import rpc_pb2
 from raftkv.pb.backup_pb2 import Position, ReadRequest, ReadResponse, Stamp
 from raftkv.state.machine.export import exported
@@ -67,6 +68,7 @@ class Cluster:
     """
 
     endpoints = ("n1",)
+    order = EndpointOrder()
     timeouts = Timeouts(call_s=1, dial_s=1)
 
     def __init__(self, path, clocks, founder, original=None):
@@ -95,6 +97,9 @@ class Cluster:
 
     def revision_at(self, moment):
         return 1 + sum(at <= moment for at in self.written_at)
+
+    def in_turn(self):
+        return self.endpoints
 
     def log_in(self, *_):
         pass

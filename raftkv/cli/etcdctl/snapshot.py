@@ -19,7 +19,7 @@ from typing import Any, BinaryIO
 
 import click
 
-from raftkv.cli.answers import call
+from raftkv.cli.answers import call_each
 from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Exit, Failure, bad_arguments
 from raftkv.cli.lazy import LazyGroup, takes
@@ -93,9 +93,7 @@ def _save_running(path: Path, settings: Settings, progress: Progress) -> str:
     from raftkv.net.caller import PAUSE_BETWEEN_ROUNDS_S, NoConnection
 
     deadline = time.monotonic() + settings.dial_timeout
-    servers = [replace(settings, endpoints=(endpoint,)) for endpoint in settings.endpoints]
-    if len(servers) > 1:
-        servers.sort(key=_staleness)
+    servers = [replace(settings, endpoints=(endpoint,)) for endpoint in _freshest_first(settings)]
     while True:
         refusals: list[tuple[str, RequestError]] = []
         for server in servers:
@@ -112,11 +110,17 @@ def _save_running(path: Path, settings: Settings, progress: Progress) -> str:
     raise Failure(f"no server has delivered a snapshot: {'; '.join(reasons)}")
 
 
-def _staleness(settings: Settings) -> tuple[int, int]:
+def _freshest_first(settings: Settings) -> list[str]:
+    endpoints = settings.order.of(settings.endpoints)
+    if len(endpoints) == 1:
+        return endpoints
+    statuses = dict(zip(endpoints, call_each(settings, endpoints, paths.STATUS), strict=True))
+    return sorted(endpoints, key=lambda endpoint: _staleness(statuses[endpoint]))
+
+
+def _staleness(status: Any) -> tuple[int, int]:
     """Return an endpoint's sort key. Members with a leader come first, then the others by descending applied index."""
-    try:
-        status = call(settings, paths.STATUS)
-    except RequestError:
+    if isinstance(status, RequestError):
         return 2, 0
     return (0, 0) if status.leader else (1, -status.raftAppliedIndex)
 

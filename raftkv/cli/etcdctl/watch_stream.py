@@ -76,7 +76,8 @@ class Following:
         deadline = time.monotonic() + self._caller.timeouts.dial_s
         while True:
             refusals: list[RequestError] = []
-            for endpoint in self._caller.endpoints:
+            endpoints = self._caller.in_turn()
+            for endpoint in endpoints:
                 try:
                     for response in self._at(endpoint):
                         if response.canceled and self._goes_on_with_another_login(response.cancel_reason):
@@ -90,9 +91,9 @@ class Following:
                     if not isinstance(error, (Unavailable, DeadlineExceeded, Cancelled)):
                         raise
                     refusals.append(error)
-            is_by_nobody = len(refusals) == len(self._caller.endpoints) and not self._is_accepted
+            is_by_nobody = len(refusals) == len(endpoints) and not self._is_accepted
             if is_by_nobody and time.monotonic() > deadline:
-                raise summary(self._caller.endpoints, refusals)
+                raise summary(endpoints, refusals)
             time.sleep(PAUSE_BETWEEN_ROUNDS_S)
 
     def _at(self, endpoint: str) -> Iterator[rpc_pb2.WatchResponse]:

@@ -50,7 +50,6 @@ class EtcdKey:
             tls: certificates for endpoints with TLS.
             login_file: contains `NAME:PASSWORD`, and is read again for each login.
         """
-        self._endpoints = list(endpoints)
         self._key = key.encode()
         self._own_cluster_id = own_cluster_id
         self._login_file = login_file
@@ -84,14 +83,14 @@ class EtcdKey:
         Every failure is `Unavailable`, with the reason of the last endpoint.
         """
         last = Unavailable("no endpoint answers", outcome=Outcome.NOT_APPLIED)
-        for timeout_s, _ in product(ROUNDS_S, range(len(self._endpoints))):
-            endpoint = self._endpoints[0]
+        for timeout_s, _ in product(ROUNDS_S, self._caller.endpoints):
+            endpoint = self._caller.in_turn()[0]
             try:
                 answer = self._ask(endpoint, path, request, timeout_s)
             except RequestError as error:
                 if not self._caller.drop_rejected_token(error.message):
                     self.close()
-                    self._endpoints.append(self._endpoints.pop(0))
+                    self._caller.order.put_last(endpoint)
                 last = Unavailable(f"{endpoint}: {error.message}", outcome=error.outcome)
                 if path not in REPEATABLE and error.outcome is Outcome.UNKNOWN:
                     break
