@@ -24,6 +24,7 @@ from raftkv.errors import ConfigError, PeerError
 from raftkv.net.addresses import are_urls, dial_address, has_wildcard, host_of, is_loopback
 from raftkv.net.connect_reason import reason_of
 from raftkv.net.listeners.tls import Tls
+from raftkv.net.lookup import addresses_at_start
 from raftkv.pb import peer_pb2
 from raftkv.server.certificates import open_peer_tls
 from raftkv.startup.reachable import is_this_host
@@ -57,7 +58,7 @@ def address_towards(url: str) -> str:
         ConfigError: there is no route to the host, or the host does not exist.
     """
     try:
-        (family, _, _, _, address), *_ = socket.getaddrinfo(host_of(url), 9, type=socket.SOCK_DGRAM)
+        (family, address), *_ = addresses_at_start(host_of(url), 9)
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
             probe.connect(address)
             found: str = probe.getsockname()[0]

@@ -30,7 +30,7 @@ from raftkv.net.grpc_status import (
 )
 from raftkv.net.http2 import Connection, ErrorCode, Http2Error, Limits, NotHttp2, Stream, StreamError
 from raftkv.net.http2.hpack import Fields
-from raftkv.net.lookup import Addresses, addresses_of, is_ip_address, look_up
+from raftkv.net.lookup import Addresses, known_addresses
 
 if TYPE_CHECKING:
     from raftkv.net.client_tls import ClientTls
@@ -434,10 +434,8 @@ def _connect_to(family: int, address: Any, deadline: float) -> socket.socket:
 def _resolved(target: Target, timeout_s: float) -> Addresses:
     if target.path:
         return [(socket.AF_UNIX, target.path)]
-    if is_ip_address(target.host):
-        return addresses_of(target.host, target.port)
     try:
-        return look_up(target.host, target.port).result(timeout_s)
+        return known_addresses(target.host, target.port, timeout_s)
     except TimeoutError:
         raise NotConnected(f"{NO_ANSWER} from the name server") from None
 

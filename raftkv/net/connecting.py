@@ -8,18 +8,30 @@ Source: RFC 8305 (Happy Eyeballs).
 from __future__ import annotations
 
 import asyncio
+import os
 import socket
+from contextlib import suppress
 from typing import Any, Final
 
-from raftkv.net.lookup import Addresses, look_up
+from raftkv.net.lookup import Addresses, addresses_of, is_ip_address, name_of
 
 NEXT_ADDRESS_S: Final = 0.25
 """Time after which the next address is tried in parallel."""
 
 
-async def resolved(host: str, port: int) -> Addresses:
-    """Return the addresses of a host. Raises OSError, or ValueError for an invalid name."""
-    return await asyncio.wrap_future(look_up(host, port))
+async def resolved(host: str, port: int, patience_s: float | None = None) -> Addresses:
+    """Like `lookup.known_addresses`, on the event loop. The caller sets the time limit."""
+    if is_ip_address(host):
+        return addresses_of(host, port)
+    name = name_of(host)
+    lookup = name.look_up()
+    if name.answer:
+        with suppress(OSError):
+            async with asyncio.timeout(name.wait_s(patience_s)):
+                await asyncio.wrap_future(lookup)
+    if not name.answer:
+        await asyncio.wrap_future(lookup)
+    return name.addresses(lookup, port)
 
 
 async def first_to_accept(addresses: Addresses) -> socket.socket:
@@ -55,8 +67,26 @@ async def _connect(family: int, address: Any) -> socket.socket:
     try:
         connection.setblocking(False)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        await asyncio.get_running_loop().sock_connect(connection, address)
+        await _sock_connect(connection, address)
     except BaseException:
         connection.close()
         raise
     return connection
+
+
+async def _sock_connect(connection: socket.socket, address: Any) -> None:
+    """Uvloop's `sock_connect` looks up even an IP address, on a few threads that the program's own lookups can occupy."""
+    loop = asyncio.get_running_loop()
+    if isinstance(loop, asyncio.BaseEventLoop):  # That of Windows has no `add_writer`.
+        await loop.sock_connect(connection, address)
+        return
+    with suppress(BlockingIOError):
+        connection.connect(address)
+    ended = asyncio.Event()
+    loop.add_writer(connection.fileno(), ended.set)
+    try:
+        await ended.wait()
+    finally:
+        loop.remove_writer(connection.fileno())
+    if number := connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+        raise OSError(number, os.strerror(number))

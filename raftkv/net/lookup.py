@@ -1,8 +1,17 @@
-"""Looks up host names, so that a slow name server delays a connection but does not prevent it.
+"""Looks up host names, and remembers the answers, because a name server can burn together with a zone.
 
-`getaddrinfo` has no timeout, so it runs on a thread. A lookup continues when its caller gives up, and the next attempt
-to connect waits for the same lookup. Its result stays valid for as long as the lookup took: a slow name server is asked
-less often, and the answers of a fast one are never outdated.
+    new connection ─► lookup ─answers in time──────────► its addresses, which are remembered
+                         ├────is silent, or fails──────► the remembered addresses; without any, wait or fail
+                         └────"the name does not exist"► an error, and the addresses are erased
+
+Members and clients look up names only here. `getaddrinfo` has no timeout, so it runs on a thread, one for each name. A
+lookup continues when its caller gives up, and the next caller waits for the same one. Its result stays valid for as long
+as it took: a slow name server is asked less often, and the answers of a fast one are never outdated.
+
+The state belongs to the process. It has no lock, which a fork or a signal handler could leave locked: if two threads
+begin the same lookup, both run.
+
+Source: RFC 8767 (serving stale data).
 """
 
 from __future__ import annotations
@@ -12,23 +21,123 @@ import os
 import re
 import socket
 import time
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from raftkv.system.daemon_call import DaemonCall
 
 if TYPE_CHECKING:
+    import threading
     from concurrent.futures import Future
 
 Addresses = list[tuple[int, Any]]
 """Address families and socket addresses, in the order in which they should be tried."""
 
-THREAD_NAME: Final = "raftkv-lookup"
+PATIENCE_MIN_S: Final = 0.05
+PATIENCE_MAX_S: Final = 0.25
+"""A client uses the remembered addresses after a time between these, depending on how long the last lookup took."""
+SILENT_S: Final = 1.0
+"""A name server counts as silent after this time. A member waits this long, because it tells its peers from their
+clones by the address, and because an election needs no new connection.
+"""
+REFRESH_S: Final = 10.0
+"""Interval at which the names in use are looked up without a new connection. A host can move long before the fire."""
+IN_USE_S: Final = 60.0
+"""A name counts as in use for this long after the start of its last lookup."""
+FIRST_ANSWER_S: Final = 20.0
+"""Time for a command's first answer. A silent server costs five seconds for each domain of the search list."""
+NAMES_MAX: Final = 1000
+"""Beyond this, the name that was looked up least recently is dropped."""
 _IP_ADDRESS: Final = re.compile(r"[0-9]+(\.[0-9]+){3}|.*:.*")
+_NO_SUCH_NAME: Final = {socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)}
 
-_lookups: dict[tuple[str, int], _Lookup] = {}
-"""The lookups that are in progress or still valid. If two threads add the same one, both lookups run."""
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_lookups.clear)  # Their threads do not exist in the child.
+
+class Name:
+    """A host name with its last answer and its last lookup. Times are by `time.monotonic()`.
+
+    Attributes:
+        answer: the remembered addresses, without a port.
+        call: the last lookup, which might be in progress.
+        is_doubtful: whether the answer was stored before this host moved, so that it might name the host's old address.
+        recalled_at: when a caller last got an answer that no lookup had recently confirmed.
+    """
+
+    def __init__(self, host: str) -> None:
+        self.host = host
+        self.answer: Addresses = []
+        self.call: DaemonCall[Addresses] | None = None
+        self.is_doubtful = False
+        self.asked_at = self.recalled_at = -math.inf
+        self._valid_until = -math.inf
+        self._took_s = 0.0
+        self._has_failed = False
+
+    @property
+    def is_asking(self) -> bool:
+        return self.call is not None and not self.call.future.done()
+
+    @property
+    def is_unanswered(self) -> bool:
+        """Whether the name server fails, or is silent for `SILENT_S`."""
+        waited_s = time.monotonic() - self.asked_at if self.is_asking else 0.0
+        return self._has_failed or max(self._took_s, waited_s) >= SILENT_S
+
+    def look_up(self) -> Future[Addresses]:
+        """Return the future result of `addresses_of`, which other callers might share. It cannot be cancelled."""
+        call = self.call
+        if call is None or (call.future.done() and self._valid_until <= time.monotonic()):
+            self.asked_at = time.monotonic()
+            call = DaemonCall(self._ask, name="raftkv-lookup")
+            call.start()
+            self.call = call
+        return call.future
+
+    def wait_s(self, patience_s: float | None = None) -> float:
+        """Return how much longer to wait for the lookup. The patience counts from its start, so callers share it."""
+        if self.is_unanswered:
+            patience_s = PATIENCE_MIN_S
+        elif patience_s is None:
+            patience_s = min(PATIENCE_MIN_S + 2 * self._took_s, PATIENCE_MAX_S)
+        return max(0.0, self.asked_at + patience_s - time.monotonic())
+
+    def addresses(self, lookup: Future[Addresses], port: int) -> Addresses:
+        """Return the last answer with a port. Without one, raise the lookup's error, or TimeoutError."""
+        found = self.answer or lookup.result(0)
+        if time.monotonic() > self._valid_until + SILENT_S:
+            self.recalled_at = time.monotonic()
+        return [(family, (address[0], port, *address[2:])) for family, address in found]
+
+    def _ask(self) -> Addresses:
+        began = time.monotonic()
+        try:
+            found = addresses_of(self.host, 0)
+        except OSError as error:
+            self._has_failed = True
+            if isinstance(error, socket.gaierror) and error.errno in _NO_SUCH_NAME:
+                self.answer = []
+            raise
+        finally:
+            self.is_doubtful = False
+        self._took_s = time.monotonic() - began
+        self._valid_until = began + 2 * self._took_s
+        self._has_failed = False
+        self.answer = found
+        return found
+
+
+_names: dict[str, Name] = {}
+
+
+def name_of(host: str) -> Name:
+    if host not in _names and len(_names) >= NAMES_MAX:
+        _names.pop(min(_all_names(), key=lambda name: name.asked_at).host, None)
+    return _names.get(host) or _names.setdefault(host, Name(host))
+
+
+def _all_names() -> list[Name]:
+    """Return a copy, because other threads add names."""
+    return list(_names.values())
 
 
 def is_ip_address(host: str) -> bool:
@@ -50,30 +159,102 @@ def addresses_of(host: str, port: int) -> Addresses:
     return [address for _, address in sorted(ranked, key=lambda one: one[0])]
 
 
-def look_up(host: str, port: int) -> Future[Addresses]:
-    """Return the future result of `addresses_of`, which other callers might share. It cannot be cancelled."""
-    now = time.monotonic()
-    for key, known in list(_lookups.items()):
-        if known.valid_until <= now:
-            _lookups.pop(key, None)
-    lookup = _lookups.get((host, port))
-    if lookup is None:
-        lookup = _lookups[host, port] = _Lookup(host, port)
-    return lookup.result
+def known_addresses(
+    host: str, port: int, timeout_s: float | None = None, *, patience_s: float | None = None
+) -> Addresses:
+    """Return the new addresses of a host, or else the remembered ones. This blocks; see `connecting.resolved`.
+
+    Args:
+        host: a name or an IP address.
+        port: the port of the returned addresses.
+        timeout_s: time limit if no addresses are remembered; None: that of the resolver.
+        patience_s: time after which the remembered addresses are used; None: as for a client.
+
+    Raises:
+        OSError: the lookup failed, or timed out.
+        ValueError: the name is invalid.
+    """
+    if is_ip_address(host):
+        return addresses_of(host, port)
+    from concurrent.futures import wait  # Slow to import, and commands with IP addresses do not need it.
+
+    name = name_of(host)
+    lookup = name.look_up()
+    wait([lookup], name.wait_s(patience_s))
+    if not name.answer:
+        wait([lookup], timeout_s)
+    return name.addresses(lookup, port)
 
 
-class _Lookup:
-    def __init__(self, host: str, port: int) -> None:
-        self.valid_until = math.inf
-        self.result = DaemonCall(lambda: self._run(host, port), name=THREAD_NAME).start()
+def addresses_at_start(host: str, port: int) -> Addresses:
+    """Like `known_addresses`, for a starting member that looks for its own address, and does not ask again."""
+    if host in _names and _names[host].is_doubtful:
+        _names[host].look_up().exception()
+    return known_addresses(host, port, patience_s=SILENT_S)
 
-    def _run(self, host: str, port: int) -> Addresses:
-        began = time.monotonic()
-        try:
-            found = addresses_of(host, port)
-        except BaseException:
-            self.valid_until = began
-            raise
-        ended = time.monotonic()
-        self.valid_until = ended + (ended - began)
-        return found
+
+def can_move(host: str) -> bool:
+    """Return whether a host is a name that a name server resolves."""
+    return host not in ("", "localhost") and not is_ip_address(host)
+
+
+def look_ahead(hosts: Iterable[str]) -> None:
+    """Begin to look up the names that a failover might need, unless that was just done. Call this every `REFRESH_S`."""
+    for name in map(name_of, filter(can_move, hosts)):
+        if time.monotonic() - name.asked_at >= REFRESH_S:
+            name.look_up()
+
+
+def await_first_answer(hosts: Iterable[str]) -> None:
+    """Look up all hosts at once, and wait until one has an address, so that a command's timeouts begin only then."""
+    hosts = list(hosts)
+    look_ahead(hosts)
+    names = [name_of(host) for host in hosts if can_move(host)]
+    if names and len(names) == len(hosts) and not any(name.answer for name in names):
+        from concurrent.futures import as_completed
+
+        with suppress(TimeoutError):
+            for lookup in as_completed([name.call.future for name in names if name.call], FIRST_ANSWER_S):
+                if lookup.exception() is None:
+                    return
+
+
+def was_recalled(host: str, since: float) -> bool:
+    """Return whether a connection that was dialed at `since` might lead to an outdated address."""
+    return host in _names and _names[host].recalled_at >= since
+
+
+def remembered_names() -> list[str]:
+    """Return the names in use for which this process depends on remembered addresses."""
+    in_use = (name for name in _all_names() if time.monotonic() - name.asked_at < IN_USE_S)
+    return sorted(name.host for name in in_use if name.answer and name.is_unanswered and can_move(name.host))
+
+
+def answers() -> dict[str, Addresses]:
+    """Return the remembered addresses by name, for `recall` in a later process."""
+    return {name.host: name.answer for name in _all_names() if name.answer and can_move(name.host)}
+
+
+def recall(stored: Mapping[str, Addresses], *, has_moved: bool) -> None:
+    """Remember the `answers` of an earlier process, which ran at another address if this host `has_moved`."""
+    for host, found in stored.items():
+        if host not in _names:
+            name = name_of(host)
+            name.answer, name.is_doubtful = found, has_moved
+
+
+def lookup_threads() -> dict[threading.Thread, float]:
+    """Return the threads of the lookups in progress, with their start times."""
+    return {name.call.thread: name.asked_at for name in _all_names() if name.call and name.call.thread.is_alive()}
+
+
+def _drop_lookups() -> None:
+    """A forked child keeps the answers, but has none of the threads."""
+    for name in _all_names():
+        name.call = None
+        if not name.answer:
+            name.asked_at = -math.inf
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_drop_lookups)

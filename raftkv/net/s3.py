@@ -12,22 +12,26 @@ import io
 import logging
 import os
 import random
+import socket
 import ssl
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import urlsplit
 
 from botocore import exceptions
 from botocore.config import Config
 from botocore.handlers import add_expect_header
 from botocore.loaders import Loader, create_loader
 from botocore.session import Session
+from urllib3.util import connection
 
 from raftkv.errors import ConfigError, Outcome, Unavailable
 from raftkv.net.connect_reason import reason_of
+from raftkv.net.lookup import known_addresses, look_ahead
 
 logging.getLogger("botocore").setLevel(logging.WARNING)  # Its debug lines contain session tokens and keys of roles.
 
@@ -44,6 +48,20 @@ _PASSING_CODES: Final = ("RequestTimeout", "SlowDown", "Throttling")
 """These errors can have the status 400."""
 FIRST_PAUSE_S: Final = 0.5
 """The pause before a retry doubles with each attempt, and varies by a quarter."""
+_connect_to: Final = connection.create_connection
+
+
+def _connect(address: tuple[str, int], *arguments: Any, **options: Any) -> socket.socket:
+    """Open urllib3's connections with raftkv's lookup: to S3, to a proxy, and to the services for credentials."""
+    host, port = address
+    *others, last = (found[:2] for _, found in known_addresses(host.strip("[]"), port))
+    for other in others:
+        with suppress(OSError):
+            return _connect_to(other, *arguments, **options)
+    return _connect_to(last, *arguments, **options)
+
+
+connection.create_connection = _connect  # botocore has no hook for this. Only raftkv's own processes use this module.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -169,6 +187,7 @@ class S3Client:
 
     def _on_send(self, request: Any, **_: object) -> None:
         self._is_sent = True
+        look_ahead([urlsplit(request.url).hostname or ""])  # A connection can outlive the addresses of its name.
         if request.method == "PUT":
             self._before_put()
 

@@ -30,6 +30,7 @@ from raftkv.startup.facts import check_start, next_step
 from raftkv.startup.opening import start_server
 from raftkv.startup.promotion import vote_when_ready
 from raftkv.startup.rebuilding import REPAIRABLE, rebuilt
+from raftkv.startup.stored_addresses import keep_addresses
 from raftkv.startup.systemd import Systemd
 from raftkv.system.allocator import give_large_blocks_back
 from raftkv.version import ETCD_API_VERSION, __version__
@@ -124,6 +125,7 @@ async def _run_until(
     """Run a node until `signalled` is set or `accompany` has returned. Raises the error that stops it earlier."""
     _log_ports(server.config)
     server.in_background(vote_when_ready(server, join), "raftkv-promotion")
+    server.in_background(keep_addresses(server.config.data_dir, lambda: _peer_urls(server)), "raftkv-addresses")
     ready = server.in_background(_log_when_ready(server), "raftkv-readiness")
     reporting = asyncio.ensure_future(systemd.accompany(server.node, ready))
     beside = () if accompany is None else (accompany(server),)
@@ -139,6 +141,10 @@ async def _run_until(
         if task.done() and not task.cancelled():
             task.result()
     log.info("stopped")
+
+
+def _peer_urls(server: Server) -> list[str]:
+    return [url for member in server.node.members for url in member.peerURLs]
 
 
 async def _log_when_ready(server: Server) -> None:

@@ -7,6 +7,7 @@ replacement of its member, or connect to a peer of a release before 0.5.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from typing import Final
@@ -16,6 +17,7 @@ from raftkv.errors import DataDirError
 from raftkv.lineage import UNKNOWN
 from raftkv.net.addresses import are_urls, dial_address, has_wildcard, host_of, is_loopback, port_of
 from raftkv.net.connecting import resolved
+from raftkv.net.lookup import SILENT_S, can_move, was_recalled
 from raftkv.startup.reachable import is_this_host
 from raftkv.state.machine import MemberTable
 from raftkv.storage import DataDir
@@ -28,19 +30,28 @@ ANSWER_S: Final = 1.0
 
 
 async def listened_urls(config: ServerConfig, urls: Iterable[str]) -> tuple[str, ...]:
-    """Return those of `urls` that lead to a peer port of this node, as far as this host can tell."""
-    return tuple(
-        [url for url in dict.fromkeys(urls) if url in config.listen_peer_urls or await _leads_here(config, url)]
-    )
+    """Return those of `urls` that lead to a peer port of this node, as far as this host can tell.
+
+    A remembered address proves nothing: the member might have moved on, and left this host with a copy of its data.
+    """
+    return tuple([url for url in dict.fromkeys(urls) if await _leads_here(config, url)])
 
 
 async def _leads_here(config: ServerConfig, url: str) -> bool:
+    if url in config.listen_peer_urls and not (are_urls([url]) and can_move(host_of(url))):
+        return True
     listened = [one for one in config.listen_peer_urls if are_urls([one, url]) and port_of(one) == port_of(url)]
+    if not listened:
+        return False
     found: set[str] = set()
-    if listened:
-        with suppress(OSError, ValueError):
-            async with asyncio.timeout(ANSWER_S):
-                found = {str(one[-1][0]) for one in await resolved(host_of(url), port_of(url))}
+    began = time.monotonic()
+    with suppress(OSError, ValueError):
+        async with asyncio.timeout(None if url in listened else ANSWER_S):  # The listener would wait, too.
+            found = {str(one[-1][0]) for one in await resolved(host_of(url), port_of(url), SILENT_S)}
+    if was_recalled(host_of(url), began):
+        return False
+    if url in listened:
+        return True
     # /etc/hosts often maps the name of a host to a loopback address, and does so on its clones, too.
     hosts = {host for host in found if is_loopback(host_of(url)) or not is_loopback(host)}
     return any(any(map(is_this_host, hosts)) if has_wildcard(one) else host_of(one) in hosts for one in listened)

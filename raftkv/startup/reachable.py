@@ -14,6 +14,7 @@ from dataclasses import replace
 from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError
 from raftkv.net.addresses import has_wildcard, host_of, is_loopback
+from raftkv.net.lookup import addresses_at_start
 
 log = logging.getLogger("raftkv.server")
 
@@ -65,7 +66,7 @@ def _places(url: str) -> set[tuple[str, str, object]]:
     scheme, _, address = url.partition("://")
     port = address.rpartition(":")[2]
     with suppress(OSError, UnicodeError):
-        return {(scheme, port, found[4][0]) for found in socket.getaddrinfo(host_of(url), None)}
+        return {(scheme, port, found[0]) for _, found in addresses_at_start(host_of(url), 0)}
     return {(scheme, port, host_of(url))}
 
 
@@ -113,7 +114,7 @@ def with_reachable_host(config: ServerConfig) -> ServerConfig:
 def is_this_host(name: str) -> bool:
     """Whether a host name or address belongs to this host. A socket is bound to it, and no packet is sent."""
     with suppress(OSError, UnicodeError):
-        for family, _, _, _, address in socket.getaddrinfo(name, 0, type=socket.SOCK_DGRAM):
+        for family, address in addresses_at_start(name, 0):
             with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
                 probe.bind(address)
                 return True

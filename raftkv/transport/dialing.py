@@ -15,7 +15,7 @@ from raftkv.net.connect_reason import reason_of
 from raftkv.net.connecting import NEXT_ADDRESS_S, first_to_accept, resolved
 from raftkv.net.grpc_status import request_headers, timeout_header
 from raftkv.net.http2 import Connection, Http2Error, Limits
-from raftkv.net.lookup import is_ip_address
+from raftkv.net.lookup import SILENT_S, is_ip_address
 from raftkv.pb.services import Method, methods
 from raftkv.transport.peer_stream import NotConnected, PeerStream
 
@@ -82,7 +82,7 @@ async def _connect(dialed: _Dialed, host: str, port: int, context: ssl.SSLContex
             await loop.create_connection(lambda: dialed, host, port, **security)
         return
     async with _step("no answer from the name server", LOOKUP_WAIT_S):
-        addresses = await resolved(host, port)
+        addresses = await resolved(host, port, SILENT_S)
     async with _step("no connection", wait_s + (len(addresses) - 1) * NEXT_ADDRESS_S):
         connected = await first_to_accept(addresses)
     async with _step("no TLS handshake", wait_s):

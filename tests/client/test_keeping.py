@@ -136,8 +136,10 @@ async def test_a_frame_that_takes_long_to_arrive_is_no_silence(node):
 
 @pytest.mark.long
 async def test_a_client_tries_the_other_addresses_of_a_name_if_the_first_one_hangs(store, monkeypatch):
-    with socket.create_server(("127.0.0.1", 0)) as hanging:
-        found = [hanging.getsockname(), ("127.0.0.1", int(store.address.rpartition(":")[2]))]
+    port = int(store.address.rpartition(":")[2])
+    with socket.create_server(("127.0.0.2", port)) as hanging:
+        found = [hanging.getsockname(), ("127.0.0.1", port)]
+        monkeypatch.setattr("raftkv.net.lookup._names", {})
         monkeypatch.setattr("raftkv.net.lookup.addresses_of", lambda *_: [(socket.AF_INET, one) for one in found])
         limits = Limits(connect_timeout_s=0.3)
 

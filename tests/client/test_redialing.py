@@ -91,8 +91,9 @@ async def test_a_call_ends_when_a_proxy_has_a_server_again(store, long_attempts,
 
 @pytest.mark.long
 async def test_a_client_dials_the_new_address_of_a_name(store, long_attempts, monkeypatch):
-    with socket.create_server(("127.0.0.1", 0)) as hanging:
-        new = ("127.0.0.1", int(store.address.rpartition(":")[2]))
+    new = ("127.0.0.1", int(store.address.rpartition(":")[2]))
+    with socket.create_server(("127.0.0.2", new[1])) as hanging:
+        monkeypatch.setattr("raftkv.net.lookup._names", {})
         found = itertools.chain([hanging.getsockname()], itertools.repeat(new))
         monkeypatch.setattr("raftkv.net.lookup.addresses_of", lambda *_: [(socket.AF_INET, next(found))])
 

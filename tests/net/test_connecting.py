@@ -17,7 +17,7 @@ from raftkv.net import lookup
 from raftkv.net.blocking_channel import Channel
 from raftkv.net.connecting import first_to_accept, resolved
 from raftkv.net.grpc_status import NotConnected
-from raftkv.net.lookup import addresses_of, look_up
+from raftkv.net.lookup import addresses_of, name_of
 from raftkv.transport import dialing, peer_stream
 from raftkv.transport.dialing import DIAL_WAIT_S, dial
 from tests.support import WAIT_S, eventually, free_port, moved_clock
@@ -41,7 +41,7 @@ class NameServer:
 def names(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
     server = NameServer()
     monkeypatch.setattr(socket, "getaddrinfo", server.getaddrinfo)
-    monkeypatch.setattr(lookup, "_lookups", {})
+    monkeypatch.setattr(lookup, "_names", {})
     yield server
     server.may_answer.set()
 
@@ -53,9 +53,9 @@ def listening() -> Iterator[tuple[str, int]]:
 
 
 @pytest.fixture
-def unanswering() -> Iterator[tuple[str, int]]:
+def unanswering(listening) -> Iterator[tuple[str, int]]:
     """A port whose queue of connections is full, so that the kernel drops further attempts as a firewall does."""
-    with socket.create_server(("127.0.0.1", 0), backlog=0) as server, socket.socket() as first:
+    with socket.create_server(("127.0.0.2", listening[1]), backlog=0) as server, socket.socket() as first:
         first.connect(server.getsockname())
         yield server.getsockname()
 
@@ -96,7 +96,7 @@ async def test_the_next_attempt_continues_a_lookup_that_took_too_long(names: Nam
         async with asyncio.timeout(0):
             await resolved("store", 1)
 
-    again: Future[Any] = look_up("store", 1)
+    again: Future[Any] = name_of("store").look_up()
     names.may_answer.set()
 
     assert again.result(WAIT_S) == [(socket.AF_INET, listening)]
@@ -109,7 +109,7 @@ async def test_a_member_reaches_a_peer_after_a_slow_lookup_and_a_silent_address(
 ) -> None:
     names.addresses = [unanswering, listening]
     pass_time = moved_clock(monkeypatch)
-    dialing_task = asyncio.create_task(dial("store:2380"))
+    dialing_task = asyncio.create_task(dial(f"store:{listening[1]}"))
     await eventually(lambda: names.lookup_count)
 
     pass_time(2 * DIAL_WAIT_S)

@@ -25,6 +25,7 @@ from raftkv.net.tls_config import TlsConfig
 from raftkv.offline.restoring import refuse_start_beside_etcd
 from raftkv.startup import join as joining
 from raftkv.startup.reachable import are_same_places
+from raftkv.startup.stored_addresses import recall_addresses
 
 HEARTBEATS_A_TIMEOUT = 6
 """Ratio of the default election timeout to the default heartbeat interval."""
@@ -49,6 +50,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
     data_dir = Path(flags["data_dir"] or f"{flags['name']}.raftkv")
     if not flags["data_dir"]:
         refuse_start_beside_etcd(flags["name"])
+    recall_addresses(data_dir)
     fields = _fields(NODE_FLAGS, flags)
     is_peer_port_free = any(map(has_port_0, fields["listen_peer_urls"]))
     initial_cluster = _initial_cluster(flags, is_peer_port_free=is_peer_port_free)

@@ -10,10 +10,11 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-from raftkv.net.lookup import THREAD_NAME
+from raftkv.net.lookup import lookup_threads
 
 GONE_S: Final = 2.0
-LOOKUP_S: Final = 30.0
+LOOKUP_S: Final = 0.5
+"""An older lookup that sleeps is waiting for a name server. The resolver holds no lock during that wait."""
 UWSGI_ADVICE: Final = "in uWSGI's master process can make its workers hang; start uWSGI with --lazy-apps"
 
 
@@ -38,6 +39,15 @@ def forks_without_hooks() -> bool:
     return bool(master == os.getpid() if master else uwsgi.worker_id() == 0 and uwsgi.numproc > 1)
 
 
+def _is_working(thread: threading.Thread) -> bool:
+    """Return whether Linux reports that a thread runs, or waits for a processor or a disk."""
+    try:
+        status = Path(f"/proc/self/task/{thread.native_id}/stat").read_bytes()
+    except OSError:
+        return False
+    return status.rpartition(b") ")[2].startswith((b"R", b"D"))
+
+
 def wait_until_gone(thread: threading.Thread) -> None:
     """Wait until Linux has ended a thread whose Python code has ended.
 
@@ -51,11 +61,13 @@ def wait_until_gone(thread: threading.Thread) -> None:
 
 def _await_lookups() -> list[threading.Thread]:
     """Wait for the threads that might hold a lock of the resolver, and return them."""
-    lookups = [thread for thread in threading.enumerate() if thread.name == THREAD_NAME and thread.is_alive()]
-    end = time.monotonic() + LOOKUP_S
-    for thread in lookups:
-        thread.join(end - time.monotonic())
-    return lookups
+    lookups = lookup_threads()
+    end = time.monotonic() + GONE_S
+    for thread, began in lookups.items():
+        thread.join(began + LOOKUP_S - time.monotonic())
+        while _is_working(thread) and time.monotonic() < end:
+            time.sleep(0.001)
+    return list(lookups)
 
 
 def park_during_forks(find: Callable[[], Iterable[Parkable]]) -> None:

@@ -12,7 +12,8 @@ from raftkv.client.transport.namespaced_channel import NamespacedChannel
 from raftkv.errors import ConfigError
 from raftkv.net.blocking_channel import Channel as BlockingChannel
 from raftkv.net.client_tls import ClientTls
-from raftkv.net.endpoints import parse_endpoint
+from raftkv.net.endpoints import parse_endpoint, target_of
+from raftkv.net.lookup import can_move
 from raftkv.net.namespace import Namespace
 
 if TYPE_CHECKING:
@@ -33,6 +34,12 @@ class Access:
     channels: GrpcioChannels | None = None
     prefer_leader: bool = False
     namespace: Namespace | None = None
+
+    @property
+    def names(self) -> list[str]:
+        """The host names that the client looks up. grpcio has its own resolver."""
+        hosts = (target_of(endpoint).host for endpoint in self.endpoints)
+        return list(filter(can_move, hosts)) if self.channels is None else []
 
     async def dial(self, address: str, rotation: int = 0) -> GrpcChannel:
         """Connect to an endpoint; see `Channel.connect`. The caller sets the time limit.

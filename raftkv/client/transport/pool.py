@@ -18,6 +18,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import os
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
@@ -33,6 +34,7 @@ from raftkv.client.transport.outcomes import CLOSED, CallFailed, too_late
 from raftkv.client.transport.rights import name_rights_of
 from raftkv.client.transport.silence import Silence
 from raftkv.errors import Outcome, Unavailable
+from raftkv.net.lookup import REFRESH_S, look_ahead
 
 log = logging.getLogger("raftkv.client")
 # Without this handler, Python prints warnings in programs that do not configure logging.
@@ -56,6 +58,8 @@ _Dials = dict[asyncio.Task[bool], Connection]
 
 _searching: Final[WeakSet[Pool]] = WeakSet()
 """The pools of this process that have attempts to connect."""
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_searching.clear)
 
 
 class Pool:
@@ -99,6 +103,9 @@ class Pool:
         self._open: set[Connection] = set()
         self._ending: set[asyncio.Task[Any]] = set()
         self._is_closed = False
+        self._next_lookup: asyncio.TimerHandle | None = None
+        if parent is None and access.names:
+            self._look_ahead()
 
     @property
     def trouble(self) -> str:
@@ -212,6 +219,8 @@ class Pool:
         self._is_closed = True
         self.on_change, self.on_replaced = lambda: None, lambda *_: None  # Break the reference cycle with the owner.
         self._end_search()
+        if self._next_lookup is not None:
+            self._next_lookup.cancel()
         for connection in list(self._open):
             self._close_later(connection)
         while self._ending:  # A cancelled attempt adds its dials.
@@ -221,6 +230,11 @@ class Pool:
     def _require_open(self) -> None:
         if self._is_closed:
             raise CallFailed(CLOSED)
+
+    def _look_ahead(self) -> None:
+        """Keep the addresses of all endpoints current, because a failover might find no name server."""
+        look_ahead(self._access.names)
+        self._next_lookup = asyncio.get_running_loop().call_later(REFRESH_S, self._look_ahead)
 
     # Attempts to connect.
 

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from raftkv.errors import ListenError
 from raftkv.net.addresses import address_of, has_wildcard, host_of, is_unix, port_of
+from raftkv.net.lookup import addresses_at_start
 
 BACKLOG: Final = 4096
 KEEPALIVE: Final = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
@@ -37,7 +38,7 @@ def bound_sockets(url: str, *, flag: str) -> list[socket.socket]:
             return [_bound_unix(address_of(url))]
         if has_wildcard(url):
             return [_bound_everywhere(port_of(url))]
-        found = socket.getaddrinfo(host_of(url), port_of(url), type=socket.SOCK_STREAM)
+        found = addresses_at_start(host_of(url), port_of(url))
     except OSError as error:
         raise ListenError(f"{flag}: cannot listen on {url}: {error.strerror or error}") from error
     except ValueError as error:  # Python raises ValueError for a host name that cannot be encoded.
@@ -45,7 +46,7 @@ def bound_sockets(url: str, *, flag: str) -> list[socket.socket]:
     missing: OSError | None = None
     with ExitStack() as opened:
         sockets = []
-        for family, _, _, _, address in dict.fromkeys(found):
+        for family, address in dict.fromkeys(found):
             try:
                 sockets.append(opened.enter_context(_bound(family, address)))
             except OSError as error:

@@ -33,6 +33,7 @@ def _localhost(monkeypatch: pytest.MonkeyPatch) -> None:
         return [address for one in hosts for address in found(one, *args, **kinds)]
 
     monkeypatch.setattr(socket, "getaddrinfo", both)
+    monkeypatch.setattr("raftkv.net.lookup._names", {})
 
 
 def _has_ipv6() -> bool:

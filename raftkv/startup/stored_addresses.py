@@ -1,0 +1,68 @@
+"""Keeps a member's remembered addresses current, and stores them, so that it can restart without a name server.
+
+The file is only a cache. Its name is hidden, so earlier releases ignore it, and it does not count as data.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import json
+import logging
+import socket
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any, Final
+
+from raftkv.net import lookup
+from raftkv.net.addresses import are_urls, host_of
+from raftkv.startup.reachable import own_addresses
+from raftkv.storage.files import OS_FILES, read_file, replace_file
+
+log = logging.getLogger("raftkv.server")
+
+FILE: Final = ".addresses.json"
+BYTES_MAX: Final = 1024 * 1024
+CHECK_S: Final = 1.0
+"""Interval at which new members are looked up, and new answers are stored."""
+
+
+def recall_addresses(data_dir: Path) -> None:
+    """Load the addresses of the last run, and begin to look up all their names at once."""
+    try:
+        stored = json.loads(read_file(OS_FILES, data_dir / FILE, bytes_max=BYTES_MAX))
+        answers = {host: list(map(_socket_address, found)) for host, found in stored["names"].items()}
+        has_moved = stored["own"] != own_addresses()[:1]
+    except (OSError, ValueError, TypeError, KeyError, AttributeError, RecursionError):
+        return  # A missing or damaged file costs only the lookups.
+    lookup.recall(answers, has_moved=has_moved)
+    lookup.look_ahead(answers)
+
+
+def _socket_address(text: str) -> tuple[int, Any]:
+    address = ipaddress.ip_address(text)
+    return (socket.AF_INET, (str(address), 0)) if address.version == 4 else (socket.AF_INET6, (str(address), 0, 0, 0))
+
+
+async def keep_addresses(data_dir: Path, urls: Callable[[], Iterable[str]]) -> None:
+    """Look up the hosts of `urls` regularly, and store every change of the process's answers."""
+    stored: dict[str, set[str]] = {}
+    has_failed = False
+    while True:
+        lookup.look_ahead(host_of(url) for url in urls() if are_urls([url]))
+        names = {host: [address[0] for _, address in found] for host, found in lookup.answers().items()}
+        current = {host: set(found) for host, found in names.items()}  # Name servers rotate the order.
+        if current != stored:
+            try:
+                await asyncio.to_thread(_store, data_dir, names)
+                stored, has_failed = current, False
+            except OSError as error:
+                if not has_failed:
+                    log.warning("cannot write %s, so a restart needs a name server: %s", data_dir / FILE, error)
+                has_failed = True
+        await asyncio.sleep(CHECK_S)
+
+
+def _store(data_dir: Path, names: dict[str, list[str]]) -> None:
+    text = json.dumps({"own": own_addresses()[:1], "names": names})
+    replace_file(OS_FILES, data_dir, f"{FILE}.tmp", FILE, text.encode())
