@@ -83,6 +83,8 @@ class ServerConfig:
     """Peer URLs by name; if empty, the cluster starts with this node alone."""
     initial_cluster_state: str = "new"
     initial_cluster_token: str = DEFAULT_TOKEN
+    founded_ids: tuple[int, ...] = ()
+    """The possible IDs of the cluster that `raftkv serve` would create alone with these flags and an empty disk."""
     voters: int | None = None
     """Number of voters to keep; None if not set. Like `replace_after_s`, it is ignored if the cluster settings already
     contain a value.

@@ -11,6 +11,7 @@ from raftkv.errors import StorageError
 from raftkv.server import MakeAnswers, Server
 from raftkv.server.background.publish import with_current_host
 from raftkv.server.background.start_cache import discard_if_short
+from raftkv.server.founding_flags import warn_of_founding_flags
 from raftkv.server.membership import removed_error
 from raftkv.server.parts import Start
 from raftkv.startup.bootstrap import Origin, check_owner, correct_first_members, warn_of_other_members
@@ -83,3 +84,5 @@ async def _start(server: Server, origin: Origin, data_lost: str, *, is_url_chose
         former_members_s=former_members_s(config, has_data=origin.bootstrap is None) if is_alone else 0.0,
     )
     await server.start(config, start)
+    if config.founded_ids:
+        server.in_background(warn_of_founding_flags(config, server.node), "raftkv-flags")

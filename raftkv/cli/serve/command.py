@@ -30,6 +30,7 @@ from raftkv.config.serve_flags import CLIENT_TLS, GENERAL, NUMBERS, PEER_TLS, RE
 from raftkv.durations import parse_time
 from raftkv.errors import ConfigError
 from raftkv.net.tls_config import TlsConfig
+from raftkv.server.founding_flags import with_founded_ids
 from raftkv.startup.free_ports import chooses_peer_url, free_ports_chosen
 from raftkv.startup.node_process import run, run_loop
 from raftkv.startup.reachable import with_reachable_host
@@ -235,7 +236,7 @@ def serve(ctx: click.Context, /, **flags: Any) -> None:
                 "--client-cert-file, --client-key-file have no effect here: a node needs no certificate to connect to its own client port"
             )
         with free_ports_chosen(config) as chosen:
-            reachable = with_reachable_host(chosen)
+            reachable = with_founded_ids(with_reachable_host(chosen), join=flags["join"])
             with owner_kept(config.data_dir, like=config.data_dir / LOCK_FILE):
                 run_loop(run(reachable, join=flags["join"], is_url_chosen=chooses_peer_url(config)))
     except ConfigError as error:  # The error might concern a file that a flag names, and not the flag itself.

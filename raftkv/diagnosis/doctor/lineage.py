@@ -1,15 +1,16 @@
-"""Reports a split brain, members whose data the others refuse, and a sole voter that does not become the leader because
-its data might be an older copy. See `raftkv.lineage`.
+"""Reports a split brain, flags that could cause one, members whose data the others refuse, and a sole voter that does not
+become the leader because its data might be an older copy. See `raftkv.lineage`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from shlex import quote
 
 from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.finding import Finding, Level
 from raftkv.diagnosis.doctor.split_brain import SplitBrain
+from raftkv.pb import rpc_pb2
 from raftkv.pb.report_pb2 import NodeReport, Refusal
 from raftkv.raft.quorum import has_quorum
 from raftkv.raft.types import NodeId
@@ -38,6 +39,21 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             why="its data might be an older copy",
             mend=_held_mend(report),
         )
+    for report in cluster.reports:
+        if report.settings.founds_alone:
+            yield founding_note(report.name, report.header.member_id, report.members)
+
+
+def founding_note(name: str, node: NodeId, members: Iterable[rpc_pb2.Member]) -> Finding:
+    """Describe a member whose flags name no other member."""
+    urls = ",".join(sorted(url for one in members if one.ID != node for url in one.clientURLs[:1]))
+    return Finding(
+        check="flags",
+        level=Level.NOTE,
+        what=f"with an empty disk, the flags of {name} could create a second cluster",
+        why="they name no other member, so behind a cut link it would acknowledge writes that are lost later",
+        mend=f"add --join {quote(urls)} to the command of {name}, for its next start",
+    )
 
 
 def lineage_remedy(cluster: Cluster, node: NodeId | None = None) -> str:

@@ -1,0 +1,55 @@
+"""Which flags get the note about a second cluster. `tests/docs/test_empty_disks.py` has real nodes."""
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from raftkv.config import ServerConfig
+from raftkv.diagnosis.doctor.finding import is_healthy
+from raftkv.diagnosis.doctor.summary import examine
+from raftkv.pb import rpc_pb2
+from raftkv.server.founding_flags import founds_alone, with_founded_ids
+from tests.diagnosis.doctor.reports import cluster_of, healthy
+
+OWN, OTHER = ("http://127.0.0.1:1",), ("http://127.0.0.1:2",)
+
+
+def is_noted(*, join="", members=3, is_restored=False, **flags):
+    config = with_founded_ids(ServerConfig(name="n1", data_dir=Path("n1"), listen_peer_urls=OWN, **flags), join=join)
+    node = SimpleNamespace(
+        cluster_id=config.cluster_id + is_restored, members=[rpc_pb2.Member(clientURLs=OWN)] * members
+    )
+    return founds_alone(config, node)
+
+
+@pytest.mark.parametrize(
+    "case", [{}, {"initial_cluster": {"n1": OWN}}, {"tie_breaker": "file:///ties", "is_restored": True}], ids=str
+)
+def test_flags_that_cannot_find_the_cluster_get_a_note(case):
+    assert is_noted(**case)
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        {"members": 1},
+        {"join": OTHER[0]},
+        {"initial_cluster": {"n1": OWN, "n2": OTHER}},
+        {"initial_cluster_state": "existing"},
+        {"tie_breaker": "file:///ties"},
+    ],
+    ids=str,
+)
+def test_a_single_node_and_flags_that_wait_for_the_cluster_get_no_note(case):
+    assert not is_noted(**case)
+
+
+def test_the_note_about_flags_keeps_a_cluster_healthy():
+    reports = healthy()
+    reports["n1"].settings.founds_alone = True
+
+    findings = examine(cluster_of(reports))
+
+    assert [one.check for one in findings] == ["flags"]
+    assert is_healthy(findings)
