@@ -158,11 +158,13 @@ class Screen:
 
     def _drill(self) -> Iterator[Text]:
         drill = self._now["drill"]
-        if drill is not None:
+        while drill is not None:
             age = narration.duration(max(0.0, time.time() - drill["at"]))
+            title = "last drill of zones " if drill["hits_zones"] else "last drill "
             verdict = ("passed", "green") if drill["passed"] else ("failed", "bold red")
             outage = f"at most {narration.duration(drill['outage_ms'] / 1000)} without a write or a read"
-            yield Text.assemble("last drill ", verdict, f" {age} ago: {outage}")
+            yield Text.assemble(title, verdict, f" {age} ago: {outage}")
+            drill = drill["other"]
 
     def _write_rate(self, member: Mapping[str, Any]) -> float:
         """Return a member's puts and deletes per second. This is the cluster's rate: every member applies all writes."""

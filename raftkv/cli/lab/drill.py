@@ -161,7 +161,8 @@ def drill(
     write keys with a separate prefix. The result shows how long clients could not read or write, how long a watch was
     silent that resumed from the oldest kept revision, whether a lease survived, whether acknowledged writes were lost,
     whether the history of the clients is linearizable, and whether all nodes have the same data. The exit code is
-    0 only if every round passed all checks, and no outage was longer than --max-outage.
+    0 only if every round passed all checks, the other members took over during the fault, and no outage was longer than
+    --max-outage.
 
     A zone is hit only if the other members keep a quorum, and have caught up. Otherwise the drill fails without a fault.
     """
@@ -171,7 +172,8 @@ def drill(
         raise Failure("--window requires --every", Exit.USAGE)
     if zones and each_zone:
         raise Failure("--zone and --each-zone exclude each other", Exit.USAGE)
-    faults = _requested(faults, hits_zones=bool(zones) or each_zone, is_scheduled=every is not None)
+    hits_zones = bool(zones) or each_zone
+    faults = _requested(faults, hits_zones=hits_zones, is_scheduled=every is not None)
     settings = settings_of(ctx)
     as_json |= settings.write_out == "json"
     cluster = _local_cluster(ctx, directory)
@@ -179,7 +181,7 @@ def drill(
 
     def once() -> int:
         with sign_in():
-            target, breaker = _target(ctx, cluster)  # The members might have changed since the last drill.
+            target, breaker = _target(ctx, cluster, max_outage)  # The members might have changed since the last drill.
             hit = _zones(target, zones, each_zone=each_zone)
             options = Options(
                 faults=_chosen(faults, target, hit, breaker),
@@ -193,9 +195,9 @@ def drill(
 
     if every is not None:
         with sign_in():
-            target, _ = _target(ctx, cluster)
+            target, _ = _target(ctx, cluster, max_outage)
             _zones(target, zones, each_zone=each_zone)  # Refuse an unknown zone now, and not when a drill is due.
-        keep_drilling(target, once, sign_in, every_s=every, window=window)
+        keep_drilling(target, once, sign_in, every_s=every, window=window, hits_zones=hits_zones)
     if status := once():
         ctx.exit(status)
 
@@ -233,7 +235,7 @@ def _local_cluster(ctx: click.Context, directory: Path | None) -> LocalCluster |
     return cluster if is_default or set(addresses_of(settings)) <= set(cluster.endpoints.values()) else None
 
 
-def _target(ctx: click.Context, cluster: LocalCluster | None) -> tuple[Target, Breaker]:
+def _target(ctx: click.Context, cluster: LocalCluster | None, max_outage_s: float) -> tuple[Target, Breaker]:
     from raftkv.cli.clients import addresses_of, tls_of_settings
     from raftkv.lab.drill.faults import LocalBreaker, RemoteBreaker
     from raftkv.lab.drill.target import discover
@@ -243,7 +245,7 @@ def _target(ctx: click.Context, cluster: LocalCluster | None) -> tuple[Target, B
         return target, LocalBreaker(cluster, target)
     settings = settings_of(ctx)
     target = discover(addresses_of(settings), tls_of_settings(settings))
-    return target, RemoteBreaker(target)
+    return target, RemoteBreaker(target, max_outage_s=max_outage_s)
 
 
 def _zones(target: Target, names: Sequence[str], *, each_zone: bool) -> tuple[str, ...]:

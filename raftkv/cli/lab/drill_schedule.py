@@ -7,6 +7,7 @@ import socket
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
@@ -25,6 +26,9 @@ SignIn = Callable[[], AbstractContextManager[None]]
 """Returns a context manager within which requests are sent as the user given by --user."""
 
 ELECTION = "raftkv-drills"
+ZONES_ELECTION = "raftkv-drills-zones"
+TURNS = "raftkv-drills-turn"
+"""An election in which the two schedules queue if both are due, so that neither is postponed beyond its window."""
 TTL_S = 30
 POLL_INTERVAL_S = 10.0
 """Interval at which the due time of the next drill is recomputed, because another process might have run a drill."""
@@ -65,7 +69,13 @@ class Windows(click.ParamType):  # type: ignore[type-arg]
 
 
 def keep_drilling(
-    target: Target, drill: Callable[[], int], sign_in: SignIn, *, every_s: float, window: Window | None
+    target: Target,
+    drill: Callable[[], int],
+    sign_in: SignIn,
+    *,
+    every_s: float,
+    window: Window | None,
+    hits_zones: bool,
 ) -> NoReturn:
     """Run each drill when it is due, until SIGINT or SIGTERM raises KeyboardInterrupt.
 
@@ -75,6 +85,7 @@ def keep_drilling(
         sign_in: function that returns a context in which requests are sent as a user who may run drills.
         every_s: seconds between two drills, even if different processes run them.
         window: times of the week at which drills may start; None: at any time.
+        hits_zones: whether it drills zones or the leader. Each kind has its own election and due time.
     """
     from raftkv.client import Client
     from raftkv.client.synchronous import DEFAULT_TIMEOUT_S
@@ -84,42 +95,57 @@ def keep_drilling(
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     endpoints = parse_endpoints(target.endpoints.values(), tls=target.tls is not None)
     with sign_in(), Client(endpoints, timeout=DEFAULT_TIMEOUT_S, tls=target.tls, login=current_login()) as kv:
+        until_due_s = partial(_until_due_s, kv, every_s=every_s, window=window, hits_zones=hits_zones)
         while True:
             try:
-                _serve(kv, drill, every_s, window)
+                _serve(kv, drill, ZONES_ELECTION if hits_zones else ELECTION, until_due_s)
             except RequestError as error:
                 _say(f"a request failed, rejoining the election: {error}")
                 time.sleep(POLL_INTERVAL_S)
 
 
-def _serve(kv: Client, drill: Callable[[], int], every_s: float, window: Window | None) -> None:
+def _until_due_s(kv: Client, *, every_s: float, window: Window | None, hits_zones: bool) -> float:
+    found = kv.get(KEY)
+    stored = None if found is None else parse_result(found.value)
+    last = None if stored is None else stored.of_kind(hits_zones=hits_zones)
+    now = time.time()
+    return due_at(None if last is None else last.at, now, every_s=every_s, window=window) - now
+
+
+def _serve(kv: Client, drill: Callable[[], int], name: str, until_due_s: Callable[[], float]) -> None:
     """Wait until this process is elected, and run drills while it stays elected."""
     told = 0.0
-    with kv.election(ELECTION, ttl=TTL_S) as election:
+    with kv.election(name, ttl=TTL_S) as election:
         _say("waiting to be elected to run the drills")
         election.campaign(socket.gethostname())
         _say("elected to run the drills")
         while election.is_leader:
-            found = kv.get(KEY)
-            last = None if found is None else parse_result(found.value)
-            now = time.time()
-            at = due_at(None if last is None else last.at, now, every_s=every_s, window=window)
-            if at <= now:
-                _drill_once(drill)
+            wait_s = until_due_s()
+            if wait_s <= 0:
+                _drill_in_turn(kv, drill, until_due_s)
                 continue
+            at = time.time() + wait_s
             if at - told > POLL_INTERVAL_S:
                 _say(f"the next drill is due on {time.strftime('%Y-%m-%d at %H:%M', time.localtime(at))}")
                 told = at
-            time.sleep(min(POLL_INTERVAL_S, at - now))
+            time.sleep(min(POLL_INTERVAL_S, wait_s))
+
+
+def _drill_in_turn(kv: Client, drill: Callable[[], int], until_due_s: Callable[[], float]) -> None:
+    try:
+        with kv.election(TURNS, ttl=TTL_S) as turn:
+            turn.campaign(socket.gethostname())
+            if until_due_s() <= 0:  # The window might have closed meanwhile.
+                _drill_once(drill)
+    except RaftkvError as error:
+        _say(f"drill postponed: {error}")
+        time.sleep(AGAIN_S)
 
 
 def _drill_once(drill: Callable[[], int]) -> None:
     try:
         if drill() == Exit.INTERRUPTED:
             raise KeyboardInterrupt
-    except RaftkvError as error:
-        _say(f"drill postponed: {error}")
-        time.sleep(AGAIN_S)
     finally:
         # Restore the signal handler, which the drill has replaced.
         signal.signal(signal.SIGTERM, signal.default_int_handler)

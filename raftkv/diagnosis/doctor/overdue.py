@@ -10,6 +10,7 @@ from typing import Final
 from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.finding import Finding
 from raftkv.diagnosis.doctor.symptoms import clock_error_s
+from raftkv.diagnosis.drill_result import fault_and_zone
 
 DAY_S: Final = 86_400.0
 BACKUP_S: Final = 7 * DAY_S
@@ -35,14 +36,16 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
     if len(cluster.membership.voters) < 3 and not cluster.successors:
         return  # The cluster has no failover to test.
     drill = max((one.drill for one in reports), key=lambda one: one.at)
-    if drill.at and not drill.passed:
+    failed = [one for one in (drill, drill.other) if one.at and not one.passed]
+    for one in failed:
+        fault, zone = fault_and_zone(one.summary)
         yield Finding(
             check="drill",
-            what=f"the last drill failed: {drill.summary}",
+            what=f"the last drill{' of zones' if zone else ''} failed: {one.summary}",
             why="a real failover might fail in the same way",
-            mend="raftkv drill --fault transfer",
+            mend=f"raftkv drill{' --each-zone' if zone else ''} --fault {fault or 'transfer'}",
         )
-    elif now - max(since, drill.passed_at) > DRILL_S:
+    if not failed and now - max(since, drill.passed_at) > DRILL_S:
         yield Finding(
             check="drill",
             what=f"no failover was tested for {(now - max(since, drill.passed_at)) / DAY_S:.0f} days",

@@ -26,7 +26,8 @@ from raftkv.diagnosis.doctor.finding import Finding, is_healthy
 from raftkv.diagnosis.doctor.spares import next_change, spares_of
 from raftkv.diagnosis.doctor.symptoms import symptoms
 from raftkv.diagnosis.doctor.tie_breaker import described_as_json
-from raftkv.pb.report_pb2 import NodeReport
+from raftkv.diagnosis.drill_result import fault_and_zone
+from raftkv.pb.report_pb2 import Drill, NodeReport
 
 _NEEDS_QUORUM = re.compile(r"raftkv (member (add|promote|replace|update)|compaction|drill|tie-breaker set)")
 """Commands that the doctor recommends, and that fail without a quorum."""
@@ -51,7 +52,7 @@ def summary(cluster: Cluster) -> dict[str, Any]:
         "zones": zone_loss.zones_as_json(cluster),
         "spares": sorted(cluster.names(spares_of(cluster).ready)),
         "next_change": next_change(cluster) or None,
-        "drill": _drill(cluster),
+        "drill": _drill(max((report.drill for report in cluster.reports), key=lambda drill: drill.at)),
         "backup": backups.state_of(cluster),
         "findings": [finding_as_json(finding) for finding in findings],
     }
@@ -143,8 +144,7 @@ def _reported(cluster: Cluster, report: NodeReport) -> dict[str, Any]:
     }
 
 
-def _drill(cluster: Cluster) -> dict[str, Any] | None:
-    last = max((report.drill for report in cluster.reports), key=lambda drill: drill.at)
+def _drill(last: Drill) -> dict[str, Any] | None:
     if not last.at:
         return None
     return {
@@ -153,4 +153,6 @@ def _drill(cluster: Cluster) -> dict[str, Any] | None:
         "passed_at": last.passed_at or None,
         "outage_ms": round(last.outage * 1000, 1),
         "summary": last.summary,
+        "hits_zones": bool(fault_and_zone(last.summary)[1]),
+        "other": _drill(last.other),
     }

@@ -11,6 +11,7 @@
                leader_tracker.py  leader and term over time ─────┘                  └─► report.py: HTML
 
 ``run.py`` runs these steps. Whatever the result, it heals the cluster, deletes the drill's keys and releases the lock.
+``takeover.py`` checks that the others served during the fault, and ``kept_result.py`` stores the result in the cluster.
 
 In a local cluster, faults come from outside, as signals and cut links, and ``guard.py`` heals them if the drill dies.
 On other hosts, a drill can transfer leadership. Nodes with ``--enable-drills`` also inject faults into themselves,

@@ -59,7 +59,7 @@ class Canary:
         """The number of successful ``put`` and ``get`` operations."""
         self._prefix = prefix
         self._timeout_s = timeout_s
-        self._pause_s = pause_s
+        self.pause_s = pause_s
         self._rng = random.Random()
         rotated = [[*endpoints[n % len(endpoints) :], *endpoints[: n % len(endpoints)]] for n in range(CLIENTS)]
         self._clients = [client_of(order, tls, timeout_s=timeout_s) for order in rotated]
@@ -133,14 +133,14 @@ class Canary:
             key, value = self._pick_key(), self._new_value()
             if not await self._perform(name, "put", {"key": key, "value": value}, self._put(client, key, value)):
                 name = self._new_name("w")
-            await asyncio.sleep(self._pause_s)
+            await asyncio.sleep(self.pause_s)
 
     async def _reader(self, client: aio.AsyncClient) -> None:
         name = self._new_name("r")
         while self._going:
             key = self._pick_key()
             await self._perform(name, "get", {"key": key}, self._get(client, key))
-            await asyncio.sleep(self._pause_s)
+            await asyncio.sleep(self.pause_s)
 
     async def _perform(self, name: str, op: str, args: Result, work: Callable[[float], Awaitable[Result]]) -> bool:
         """Run and record an operation. Returns False after an unknown outcome, which needs a new client ID."""

@@ -6,6 +6,7 @@ functions block, so the drill calls them in a thread.
 
 from __future__ import annotations
 
+import math
 import shutil
 from collections.abc import Callable, Sequence
 from typing import ClassVar, Protocol
@@ -22,7 +23,10 @@ from raftkv.pb.drill_pb2 import Fault
 SERVICE_FAULT_S = 20.0
 """Time after which a fault of the drill service ends by itself. It is longer than any round."""
 HANG_S = 3.0
-"""Duration of a hang. It is set in advance, because a hanging node handles no requests."""
+HANG_MAX_S = 10.0
+"""The duration of a hang is set in advance, because a hanging node handles no requests. Within these limits, it outlasts
+the allowed outage by a second. After a longer one, systemd's watchdog could kill the node.
+"""
 TRANSFER_DEADLINE_S = 10.0
 
 
@@ -37,6 +41,9 @@ class Breaker(Protocol):
 
     def make_in_zone(self, fault: str, names: Sequence[str]) -> str:
         """Like `make`, but inject one of `ZONE_FAULTS` into all these members at once."""
+
+    def lasts_s(self, fault: str) -> float:
+        """Return the time after which a fault ends by itself, or infinity."""
 
     def restore(self) -> None:
         """Heal all faults. Raises LabError if a node does not recover."""
@@ -119,15 +126,16 @@ class RemoteBreaker:
     """Injects faults into a cluster on other hosts."""
 
     _SERVICE: ClassVar = {
-        "crash": (Fault.CRASH, SERVICE_FAULT_S),
-        "hang": (Fault.HANG, HANG_S),
-        "partition": (Fault.CUT, SERVICE_FAULT_S),
-        "disk-stall": (Fault.DISK_STALL, SERVICE_FAULT_S),
-        "disk-full": (Fault.DISK_FULL, SERVICE_FAULT_S),
-        "lose-disk": (Fault.LOSE_DISK, SERVICE_FAULT_S),
+        "crash": Fault.CRASH,
+        "hang": Fault.HANG,
+        "partition": Fault.CUT,
+        "disk-stall": Fault.DISK_STALL,
+        "disk-full": Fault.DISK_FULL,
+        "lose-disk": Fault.LOSE_DISK,
     }
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: Target, *, max_outage_s: float = 0.0) -> None:
+        self._hang_s = min(max(HANG_S, max_outage_s + 1), HANG_MAX_S)
         self._target = target
         self._services = DrillServices(target)
 
@@ -145,14 +153,16 @@ class RemoteBreaker:
             kind = Fault.MUTE if number % 2 == 0 else Fault.DEAF
             self._services.make([leader], kind, SERVICE_FAULT_S)
             return f"cut the messages {'from' if kind == Fault.MUTE else 'to'} {leader}"
-        kind, duration_s = self._SERVICE[fault]
-        self._services.make([leader], kind, duration_s)
+        self._services.make([leader], self._SERVICE[fault], self.lasts_s(fault))
         return f"{leader}: {FAULTS[fault]}"
 
     def make_in_zone(self, fault: str, names: Sequence[str]) -> str:
         verb = {"crash": "killed", "hang": "paused", "partition": "cut off"}[fault]
-        self._services.make(names, *self._SERVICE[fault])
+        self._services.make(names, self._SERVICE[fault], self.lasts_s(fault))
         return f"{verb} {', '.join(names)}"
+
+    def lasts_s(self, fault: str) -> float:
+        return self._hang_s if fault == "hang" else SERVICE_FAULT_S
 
     def restore(self) -> None:
         self._services.heal()
@@ -188,6 +198,9 @@ class LocalBreaker:
 
     def make_in_zone(self, fault: str, names: Sequence[str]) -> str:
         return {"crash": self._crash, "hang": self._hang, "partition": self._partition}[fault](*names)
+
+    def lasts_s(self, fault: str) -> float:
+        return SERVICE_FAULT_S if fault.startswith("disk-") else math.inf
 
     def restore(self) -> None:
         restore_local(self._cluster)

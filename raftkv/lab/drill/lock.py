@@ -24,6 +24,7 @@ from raftkv.lab.drill.options import DrillError
 KEY = "raftkv-drill-lock"
 RENEW_S = 2.0
 STALE_S = 20.0
+RENEWALS_WATCHED = 3
 
 
 class DrillLock:
@@ -54,12 +55,18 @@ class DrillLock:
         """
         found = await self._client.get(KEY)
         if found is not None:
-            found = await self._until_stale(found)
+            found = await self._unchanged(found, self._stale_s)
         condition = self._client[KEY].missing if found is None else self._client[KEY].mod_revision == found.mod_revision
         done = await self._client.txn().when(condition).then(self._client.op.put(KEY, self._value)).commit()
         if not done.succeeded:
             raise DrillError("another drill has just started on this cluster")
         self._renewing = asyncio.create_task(self._renew(), name="drill-lock")
+
+    async def refuse_if_renewed(self) -> None:
+        """Raise DrillError if another drill renews the lock within a few seconds. Changes nothing."""
+        found = await self._client.get(KEY)
+        if found is not None:
+            await self._unchanged(found, RENEWALS_WATCHED * self._renew_s)
 
     async def give_back(self) -> None:
         """Delete the key of the lock if it still belongs to this drill. Raises RequestError."""
@@ -75,9 +82,9 @@ class DrillLock:
         if self.is_lost:
             raise DrillError(f"this drill has lost its lock {KEY}: is another drill running?")
 
-    async def _until_stale(self, found: KeyValue) -> KeyValue | None:
-        """Return the key once it has been unchanged for `_stale_s` seconds, or None if it was deleted."""
-        deadline = time.monotonic() + self._stale_s
+    async def _unchanged(self, found: KeyValue, wait_s: float) -> KeyValue | None:
+        """Return the key once it has been unchanged for `wait_s` seconds, or None if it was deleted."""
+        deadline = time.monotonic() + wait_s
         while time.monotonic() < deadline:
             await asyncio.sleep(self._renew_s / 4)
             now = await self._client.get(KEY)

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
+from statistics import median
 
 from raftkv.lab.linearizability.history import Operation
 
 BIN_S = 0.05
+WRITES_PER_BIN = 2
 
 
 @dataclass(frozen=True, kw_only=True)
 class Bin:
-    """The operations that ended in one interval of ``BIN_S``, which starts ``at_s`` seconds after the fault."""
+    """The operations that ended in one interval, which starts ``at_s`` seconds after the fault."""
 
     at_s: float
     reads: int
@@ -55,16 +58,24 @@ def outage(operations: Sequence[Operation], op: str, *, since: float, until: flo
     return longest_outage((o.returned for o in operations if o.op == op and o.known), since=since, until=until)
 
 
-def bins(operations: Sequence[Operation], *, fault_at: float, start: float, end: float) -> list[Bin]:
-    """Group the operations of a round into intervals of length ``BIN_S``, by the time of their responses."""
-    count = max(1, round((end - start) / BIN_S))
+def fitting_bin_s(operations: Sequence[Operation], *, pause_s: float) -> float:
+    """Return a multiple of ``BIN_S`` in which each client writes several times, so that only an outage empties a bin."""
+    write_s = median([o.returned - o.call for o in operations if o.op == "put" and o.known] or [0.0])
+    return round(BIN_S * math.ceil(WRITES_PER_BIN * (write_s + pause_s) / BIN_S), 3)
+
+
+def bins(
+    operations: Sequence[Operation], *, fault_at: float, start: float, end: float, bin_s: float = BIN_S
+) -> list[Bin]:
+    """Group the operations of a round into intervals of length ``bin_s``, by the time of their responses."""
+    count = max(1, int(round((end - start) / bin_s, 3)))  # An incomplete last bin would look like a drop.
     sorted_in: list[list[Operation]] = [[] for _ in range(count)]
     for operation in operations:
-        if not operation.unknown and start <= operation.returned < start + count * BIN_S:
-            sorted_in[int((operation.returned - start) / BIN_S)].append(operation)
+        if not operation.unknown and start <= operation.returned < start + count * bin_s:
+            sorted_in[int((operation.returned - start) / bin_s)].append(operation)
     return [
         Bin(
-            at_s=round(start + number * BIN_S - fault_at, 3),
+            at_s=round(start + number * bin_s - fault_at, 3),
             reads=sum(o.known and o.op == "get" for o in inside),
             writes=sum(o.known and o.op == "put" for o in inside),
             failed=sum(o.refused for o in inside),

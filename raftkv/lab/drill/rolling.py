@@ -22,7 +22,7 @@ from raftkv.lab.drill import measuring
 from raftkv.lab.drill.canary import Canary
 from raftkv.lab.drill.lock import DrillLock
 from raftkv.lab.drill.options import DrillError
-from raftkv.lab.drill.run import CHECK_LIMITS, HASH_DEADLINE_S, finish, in_thread, sweep
+from raftkv.lab.drill.run import CHECK_LIMITS, HASH_DEADLINE_S, sweep
 from raftkv.lab.drill.target import (
     Target,
     common_hash,
@@ -31,6 +31,7 @@ from raftkv.lab.drill.target import (
     require_may_stop,
     wait_until_healthy,
 )
+from raftkv.lab.drill.uninterrupted import finish, in_thread
 from raftkv.lab.drill.verdict import hashes_in_words
 from raftkv.lab.drill.writer import Writer, background_load
 from raftkv.lab.errors import LabError

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import product
-from typing import Any, Protocol, TypeVar
+from typing import Protocol
 
 from raftkv import aio
 from raftkv.diagnosis.doctor.cluster import Cluster
@@ -17,11 +18,12 @@ from raftkv.lab.cluster.probe import KvHash
 from raftkv.lab.drill import measuring
 from raftkv.lab.drill.canary import PAUSE_S, Canary
 from raftkv.lab.drill.faults import Breaker
+from raftkv.lab.drill.kept_result import keep_result
 from raftkv.lab.drill.lasting import LeaseHolder, ResumedWatch
 from raftkv.lab.drill.leader_tracker import PERIOD_S, LeaderTracker
 from raftkv.lab.drill.lock import KEY, DrillLock
 from raftkv.lab.drill.options import HALF, IDLE, DrillError, Options
-from raftkv.lab.drill.report import keep_result
+from raftkv.lab.drill.takeover import FaultTimes, first_restart, has_taken_over
 from raftkv.lab.drill.target import (
     Target,
     common_hash,
@@ -31,13 +33,13 @@ from raftkv.lab.drill.target import (
     wait_until_healthy,
     wait_until_redundant,
 )
+from raftkv.lab.drill.uninterrupted import finish, in_thread
 from raftkv.lab.drill.verdict import INTERRUPTED, Mark, Round, hashes_in_words, judge
 from raftkv.lab.drill.writer import Writer, background_load
-from raftkv.lab.drill.zone_check import members_in, obstacle_to, outdated_evidence, zone_warnings
+from raftkv.lab.drill.zone_check import Obstacle, members_in, obstacle_to, outdated_evidence, zone_warnings
 from raftkv.lab.errors import LabError
 from raftkv.lab.linearizability import CheckLimits, check
 from raftkv.raft.tie_breaker import VOTERS_TIED
-from raftkv.system.shield import shielded
 
 WARM_OPERATIONS = 50
 WARM_DEADLINE_S = 10.0
@@ -59,8 +61,7 @@ FULL_LOAD_S = 2.0
 CLEAN_TIMEOUT_S = 20.0
 EMPTY_SWEEPS = 3
 SWEEP_PAUSE_S = 0.2
-
-T = TypeVar("T")
+NOT_INJECTED = "the fault could stop the cluster, and was not injected"
 
 
 class Observer(Protocol):
@@ -85,6 +86,7 @@ class Drill:
         self._breaker = breaker
         self._observer = observer
         self._endpoints = list(target.endpoints.values())
+        self._all_zones: Sequence[str] = ()
         self.rounds: list[Round] = []
         self.left_behind: list[str] = []
         """Descriptions of everything that the drill could not clean up."""
@@ -106,16 +108,13 @@ class Drill:
         self._observer.phase("checking the cluster")
         await in_thread(require_healthy, self._target)
         if self._options.zones:
-            await self._until_safe(self._options.zones)
+            self._all_zones = (await self._until_safe(self._options.zones)).zones
         elif cluster := await in_thread(reported_state, self._target):
+            self._all_zones = cluster.zones
             self.warnings = zone_warnings(cluster)
         async with client_of(self._endpoints, self._target.tls) as client:
-            await self._require_empty(client)
-            self._observer.phase("taking the lock")
-            lock = DrillLock(client)
-            await lock.take()
+            lock = await self._take_lock(client)
             try:
-                await self._require_empty(client)
                 async with client_of(self._endpoints, self._target.tls, timeout_s=LOAD_TIMEOUT_S) as load_client:
                     await self._all_rounds(client, load_client, lock)
             finally:
@@ -128,25 +127,23 @@ class Drill:
         if found:
             raise DrillError(f"cannot inject this fault: {'; '.join(found)}")
 
-    async def _until_safe(
-        self,
-        zones: Sequence[str],
-        *,
-        voters_min: int = 0,
-        is_last_check: bool = False,
-        failure: str = "the fault could stop the cluster, and was not injected",
-    ) -> Cluster:
-        """Wait until each of these zones may fail, and return the cluster's state. Raises DrillError with `failure`."""
+    async def _until_safe(self, zones: Sequence[str]) -> Cluster:
+        """Wait until each of these zones may fail, and return the cluster's state."""
+        return await self._until_clear(partial(obstacle_to, zones=zones), NOT_INJECTED)
+
+    async def _until_confirmed(self, zone: str) -> Cluster:
+        """Like `_until_safe`, and then wait for evidence that is newer than that verdict."""
+        earlier = await self._until_safe([zone])
+        return await self._until_clear(
+            lambda cluster: obstacle_to(cluster, [zone]) or outdated_evidence(cluster, zone, earlier), NOT_INJECTED
+        )
+
+    async def _until_clear(self, obstacle_in: Callable[[Cluster], Obstacle | None], failure: str) -> Cluster:
+        """Return the first state without an obstacle. Raises DrillError with `failure` if one outlasts its patience."""
         began, patience_s = time.monotonic(), 0.0
-        first_safe: Cluster | None = None
         while True:
             cluster = await in_thread(require_state, self._target)
-            obstacle = obstacle_to(cluster, zones, voters_min=voters_min)
-            if obstacle is None and is_last_check:
-                if first_safe is None:
-                    first_safe = cluster
-                    began = time.monotonic()
-                obstacle = outdated_evidence(cluster, zones[0], first_safe)
+            obstacle = obstacle_in(cluster)
             if obstacle is None:
                 return cluster
             if obstacle.patience_s > patience_s:
@@ -155,6 +152,20 @@ class Drill:
             elif time.monotonic() - began > patience_s:
                 raise DrillError(f"{failure}: {obstacle.why}")
             await asyncio.sleep(REPORT_INTERVAL_S)
+
+    async def _take_lock(self, client: aio.AsyncClient) -> DrillLock:
+        """Take the lock, if no drill is running, and there are no keys that the cleanup would delete."""
+        lock = DrillLock(client)
+        await lock.refuse_if_renewed()  # The keys might be those of a running drill.
+        await self._require_empty(client)
+        self._observer.phase("taking the lock")
+        await lock.take()
+        try:
+            await self._require_empty(client)
+        except BaseException:
+            await finish(lock.give_back())
+            raise
+        return lock
 
     async def _require_empty(self, client: aio.AsyncClient) -> None:
         there = await client.count(prefix=self._options.prefix)
@@ -172,7 +183,7 @@ class Drill:
         except RequestError as error:
             self.left_behind.append(f"keys under {self._options.prefix!r} could not be removed: {error}")
         try:
-            await keep_result(client, self.rounds, self.planned)
+            await keep_result(client, self.rounds, self.planned, self._all_zones)
         except RequestError as error:
             self.left_behind.append(f"the result could not be saved in the cluster: {error}")
         try:
@@ -229,10 +240,9 @@ class Drill:
         before = await self._until_safe([found.zone])
         await self._round(found, members_in(before, found.zone))
         # A tie-break or a short --replace-after has taken the zone's votes. The round ends when they are back.
-        await self._until_safe(
-            self._options.zones,
-            voters_min=len(before.membership.voters),
-            failure="the cluster has not regained its redundancy",
+        await self._until_clear(
+            partial(obstacle_to, zones=self._options.zones, voters_min=len(before.membership.voters)),
+            "the cluster has not regained its redundancy",
         )
 
     async def _round(self, found: Round, victims: Sequence[str]) -> None:
@@ -249,17 +259,18 @@ class Drill:
             self._say(found, "reading and writing before the fault")
             await self._warm_up(canary)
             await holder.start()
-            fault_at = await self._break_and_heal(found, canary, tracker, watch)
+            fault = await self._break_and_heal(found, canary, tracker, watch)
             stopped_at = time.monotonic()
             self._say(found, "waiting for the watch and the lease")
             found.watch_silence_s = await watch.silence_s()
-            found.has_lease_survived = await holder.has_survived(fault_at)
+            found.has_lease_survived = await holder.has_survived(fault.began)
+            await self._check_takeover(found, canary, fault)
             self._say(found, "comparing the nodes and checking the history")
             await canary.read_everything()
             found.lost = await canary.lost_writes()
             verdict = await in_thread(lambda: check(canary.operations, limits=CHECK_LIMITS))
             found.linearizable, found.explanation = verdict.judgement.value, verdict.explanation
-            self._measure(found, canary, fault_at, stopped_at)
+            self._measure(found, canary, fault.began, stopped_at)
             found.hashes = hashes_in_words(await in_thread(self._hashes))
             found.problems += judge(found, max_outage_s=self._options.max_outage_s)
         except RequestError as error:
@@ -274,20 +285,23 @@ class Drill:
         if not found.zone:
             self._say(found, f"breaking {found.leader_before}")
             return partial(self._breaker.make, found.fault, found.leader_before, found.number)
-        cluster = await self._until_safe([found.zone], is_last_check=True)
+        cluster = await self._until_confirmed(found.zone)
         found.leader_before = next(iter(cluster.names({cluster.leader})), found.leader_before)
         # The leader is hit last, so that no member of its zone can succeed it for a moment.
         names = sorted(members_in(cluster, found.zone), key=lambda name: name == found.leader_before)
         self._say(found, f"breaking {', '.join(names)}")
         return partial(self._breaker.make_in_zone, found.fault, names)
 
-    async def _break_and_heal(self, found: Round, canary: Canary, tracker: LeaderTracker, watch: ResumedWatch) -> float:
-        """Inject a fault, heal it even after an exception, and return the time at which it began."""
+    async def _break_and_heal(
+        self, found: Round, canary: Canary, tracker: LeaderTracker, watch: ResumedWatch
+    ) -> FaultTimes:
+        """Inject a fault, and heal it even after an exception."""
         inject = await self._aim(found)
         term = tracker.term
         fault_at = time.monotonic()
         try:
             found.did = await in_thread(inject)
+            injected_at = time.monotonic()
             found.marks.append(Mark(at_s=0.0, kind="fault", text=found.did))
             self._say(found, found.did)
             # During ``restart-all`` every node is down, so no operation can succeed.
@@ -301,7 +315,6 @@ class Drill:
         if found.fault == "restart-all":
             found.not_before_s = time.monotonic() - fault_at
             watch.resume()
-        found.marks.append(Mark(at_s=healed_at - fault_at, kind="healed", text="healed"))
         if found.fault == "lose-disk":
             await in_thread(self._redundant)
             found.marks.append(
@@ -320,7 +333,25 @@ class Drill:
             if found.leader_known_s is None:
                 found.leader_known_s = seen.at - fault_at
         found.terms = tracker.term - term
-        return fault_at
+        ended = min(healed_at, fault_at + self._breaker.lasts_s(found.fault))
+        return FaultTimes(began=fault_at, injected=injected_at, ended=ended)
+
+    async def _check_takeover(self, found: Round, canary: Canary, fault: FaultTimes) -> None:
+        timeout_s = 0.0
+        if cluster := await in_thread(reported_state, self._target):
+            restarted_at = first_restart(cluster, since=fault.began)
+            fault = replace(fault, ended=min(fault.ended, restarted_at))
+            timeout_s = max(report.settings.election_timeout for report in cluster.reports)
+        found.fault_s = fault.ended - fault.began
+        found.marks.insert(1, Mark(at_s=found.fault_s, kind="healed", text="healed"))
+        if found.fault == "restart-all":
+            return
+        found.has_taken_over = has_taken_over(canary.operations, fault, election_timeout_s=timeout_s)
+        if found.has_taken_over is None:
+            self.warnings.append(
+                f"{found.title} tested no failover: it lasted {found.fault_s:.1f} s, "
+                f"and --election-timeout is {timeout_s:g} s"
+            )
 
     async def _warm_up(self, canary: Canary) -> None:
         end = time.monotonic() + WARM_DEADLINE_S
@@ -358,7 +389,8 @@ class Drill:
         found.write_outage_s, found.read_outage_s = writes.seconds, reads.seconds
         found.write_gap = (writes.start - fault_at, writes.end - fault_at)
         found.read_gap = (reads.start - fault_at, reads.end - fault_at)
-        found.bins = measuring.bins(operations, fault_at=fault_at, start=start, end=end)
+        found.bin_s = measuring.fitting_bin_s(operations, pause_s=canary.pause_s)
+        found.bins = measuring.bins(operations, fault_at=fault_at, start=start, end=end, bin_s=found.bin_s)
 
     def _hashes(self) -> Mapping[str, KvHash | str]:
         return common_hash(self._target.endpoints, self._target.tls, deadline_s=HASH_DEADLINE_S)
@@ -393,27 +425,3 @@ async def sweep(client: aio.AsyncClient, prefix: str) -> None:
 async def _close(*clients: Canary | LeaderTracker | LeaseHolder | ResumedWatch) -> None:
     for client in clients:
         await client.close()
-
-
-async def finish(work: Coroutine[Any, Any, None]) -> None:
-    """Wait until the cleanup has finished, even if the caller is cancelled."""
-    running = asyncio.ensure_future(work)
-    try:
-        await shielded(running)
-    except asyncio.CancelledError:
-        await running
-        raise
-
-
-async def in_thread(work: Callable[..., T], *arguments: object) -> T:
-    """Run a blocking function in a thread. If the caller is cancelled, wait for the function to return, so that two
-    functions never change the cluster at once.
-    """
-    running = asyncio.ensure_future(asyncio.to_thread(work, *arguments))
-    try:
-        return await shielded(running)
-    except asyncio.CancelledError:
-        await asyncio.wait([running])
-        if not running.cancelled():
-            running.exception()  # Mark the exception as retrieved, because the cancellation is raised instead.
-        raise

@@ -8,7 +8,7 @@ from typing import Any
 
 from raftkv.lab.cluster import probe
 from raftkv.lab.drill.lasting import LEASE_TTL_S, SILENCE_MAX_S
-from raftkv.lab.drill.measuring import Bin
+from raftkv.lab.drill.measuring import BIN_S, Bin
 
 INTERRUPTED = "the round was interrupted"
 
@@ -37,6 +37,9 @@ class Round:
         watch_silence_s: seconds until a watch got a new event, after it had resumed from the oldest kept revision; None
             if not measured.
         has_lease_survived: whether a lease was kept through the fault; None if not checked.
+        has_taken_over: whether the other members acknowledged writes during the fault; None if it hit all members, or
+            was too short for an election.
+        fault_s: seconds for which the fault lasted.
         leader_known_s: seconds from the fault until a node first reported to be the leader of a later term; None if
             there was no such report.
         not_before_s: seconds after the fault that do not count as an outage, because all nodes were still starting.
@@ -62,6 +65,8 @@ class Round:
     read_gap: tuple[float, float] = (0.0, 0.0)
     watch_silence_s: float | None = None
     has_lease_survived: bool | None = None
+    has_taken_over: bool | None = None
+    fault_s: float = 0.0
     leader_known_s: float | None = None
     not_before_s: float = 0.0
     errors: dict[str, int] = field(default_factory=dict)
@@ -71,6 +76,7 @@ class Round:
     linearizable: str = ""
     explanation: str = ""
     hashes: dict[str, str] = field(default_factory=dict)
+    bin_s: float = BIN_S
     bins: list[Bin] = field(default_factory=list)
     marks: list[Mark] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
@@ -87,16 +93,19 @@ class Round:
     def to_json(self) -> dict[str, Any]:
         """Return the round as a JSON object, with durations in milliseconds."""
         raw = asdict(self)
-        for name in ("write_outage", "read_outage", "watch_silence", "leader_known", "not_before"):
+        for name in ("write_outage", "read_outage", "watch_silence", "leader_known", "not_before", "fault", "bin"):
             seconds = raw.pop(f"{name}_s")
             raw[f"{name}_ms"] = None if seconds is None else round(seconds * 1000, 1)
         raw["lease_survived"] = raw.pop("has_lease_survived")
+        raw["taken_over"] = raw.pop("has_taken_over")
         return raw | {"ok": self.ok}
 
 
 def judge(found: Round, *, max_outage_s: float) -> list[str]:
     """Return the problems of a completed round. The list is empty if the round has passed."""
     problems = []
+    if found.has_taken_over is False:
+        problems.append(f"the others did not take over in the {found.fault_s:.1f} s of the fault")
     for what, outage_s in (("write", found.write_outage_s), ("read", found.read_outage_s)):
         if outage_s is None:
             problems.append(f"no {what} outage was measured")

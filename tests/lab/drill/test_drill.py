@@ -103,7 +103,7 @@ def test_a_drill_of_a_remote_cluster_passes(run: Run, cluster: LocalCluster, tmp
 def test_a_remote_member_returns_after_it_has_lost_its_data(run: Run, cluster: LocalCluster) -> None:
     endpoints = ",".join(cluster.endpoints.values())
 
-    with Reviver(cluster, after_s=0.5):
+    with Reviver(cluster, after_s=3):
         done = run("--endpoints", endpoints, "--fault", "lose-disk", *PATIENCE, "--json")
 
     (round_,) = result_of(done)["rounds"]
@@ -164,6 +164,9 @@ class Bystander:
 
     def __init__(self) -> None:
         self.began_at: dict[str, float] = {}
+
+    def lasts_s(self, _fault: str) -> float:
+        return float("inf")
 
     def phase(self, text: str) -> None:
         self.began_at[text.rpartition(": ")[2].split()[0]] = time.monotonic()

@@ -70,9 +70,11 @@ async def test_only_one_of_two_drills_started_together_runs(
 ) -> None:
     lock = DrillLock(client)
     await lock.take()
+    await client.put("raftkv-drill/of-the-first", "1")
 
     done = await asyncio.to_thread(run, "--local", str(cluster.directory))
 
     assert done.returncode == 1
     assert "another drill is running on this cluster" in last_line(done)
+    assert (await client.delete("raftkv-drill/of-the-first")).deleted
     await lock.give_back()

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.lab.drill.measuring import BIN_S, bins, outage
+from raftkv.lab.drill.measuring import BIN_S, bins, fitting_bin_s, outage
 from raftkv.lab.linearizability.history import UNKNOWN, Operation
+from tests.lab.drill.test_takeover import writes
 
 
 def put(number: int, returned: float, *, took_s: float = 0.001, refused: bool = False) -> Operation:
@@ -63,3 +64,13 @@ def test_a_timeline_counts_the_responses_of_each_interval() -> None:
     assert (first.at_s, first.writes, first.reads, first.write_max_ms) == (-0.05, 2, 0, 20.0)
     assert (second.writes, second.write_max_ms) == (0, None)
     assert (third.writes, third.failed) == (0, 1)
+
+
+@pytest.mark.parametrize(
+    ("pause_s", "takes_s", "bin_s"), [(0.004, 0.005, 0.05), (0.08, 0.005, 0.2), (0.004, 0.067, 0.15)]
+)
+def test_steady_clients_leave_no_bin_empty(pause_s, takes_s, bin_s):
+    operations = writes([number * (pause_s + takes_s) for number in range(500)], takes_s)
+
+    assert fitting_bin_s(operations, pause_s=pause_s) == bin_s
+    assert all(one.writes for one in bins(operations, fault_at=1, start=0, end=3, bin_s=bin_s))

@@ -98,6 +98,18 @@ def test_a_scheduled_drill_includes_members_added_since_its_start(tmp_path: Path
     assert "transfer 1: no write for" in log.read_text()
 
 
+@pytest.mark.long
+@pytest.mark.rotated
+def test_schedules_of_the_leader_and_of_zones_each_drill_once(tmp_path):
+    with LocalCluster.temporary(proxy=False, zones="abc", flags=["--enable-drills"], parent=tmp_path) as cluster:
+        cluster.up()
+        logs = [tmp_path / "leader.log", tmp_path / "zones.log"]
+        with drilling(cluster, logs[0]), drilling(cluster, logs[1], "--zone", "a"):
+            wait_for(lambda: all("the next drill is due on" in log.read_text() for log in logs), timeout_s=150)
+
+    assert [log.read_text().count("cleaning up") for log in logs] == [1, 1]
+
+
 def leads(cluster: LocalCluster, kv: raftkv.Client, member: int) -> bool:
     """Whether this member is the leader after a leadership transfer to it."""
     with suppress(raftkv.RequestError):  # It has not caught up yet.
@@ -106,11 +118,11 @@ def leads(cluster: LocalCluster, kv: raftkv.Client, member: int) -> bool:
 
 
 @contextmanager
-def drilling(cluster: LocalCluster, log: Path) -> Iterator[subprocess.Popen[bytes]]:
+def drilling(cluster: LocalCluster, log: Path, *flags: str) -> Iterator[subprocess.Popen[bytes]]:
     """A scheduler. It ends before the cluster, because other clusters may get the same ports."""
     command = [sys.executable, "-m", "raftkv", "--endpoints", ",".join(cluster.endpoints.values())]
     with log.open("wb") as file:
-        driller = subprocess.Popen([*command, "drill", "--every", "30d"], stdout=file, stderr=file)
+        driller = subprocess.Popen([*command, "drill", "--every", "30d", *flags], stdout=file, stderr=file)
     try:
         yield driller
     finally:

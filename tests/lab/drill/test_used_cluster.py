@@ -67,7 +67,7 @@ def site(tmp_path, environment):
     flags = ["--voters=3", "--enable-drills"]
     with production(nodes=6, zones="abc", flags=flags, history=500 * CLIENTS, parent=tmp_path) as site:
         environment |= site.cluster.certificates.variables("RAFTKV_")
-        with Reviver(site.cluster, after_s=3):
+        with Reviver(site.cluster, after_s=10):
             yield site
 
 

@@ -80,7 +80,7 @@ def test_a_drill_of_two_sites_passes_with_tls_and_users(run, make_cluster, envir
         call(sites.endpoint("n1"), path, request, tls=sites.tls, timeout_s=WAIT_S)
     environment |= sites.certificates.variables("RAFTKV_")
 
-    with Reviver(sites, after_s=2):
+    with Reviver(sites, after_s=5):
         found = result_of(run(*remote(sites), "--user", "root:secret", "--each-zone", "--fault", fault, "--json"))
 
     assert [(one["zone"], one["terms"] > 0) for one in found["rounds"]] == [("a", True), ("b", True)]

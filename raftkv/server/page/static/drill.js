@@ -1,6 +1,6 @@
-// The time, result and chart of the last drill. The chart uses only numbers, because any client can write its key.
+// The time, result and chart of the last drill of each kind. The chart uses only numbers, because any client can write its key.
 
-import { clock, day, drawn, duration, element, milliseconds } from "./dom.js";
+import { clock, day, drawn, duration, element, milliseconds, say } from "./dom.js";
 import { toBase64, fromBase64, textOf } from "./text.js";
 import { post } from "./server.js";
 
@@ -8,31 +8,48 @@ const KEY = "raftkv-drill-last";
 const WIDTH = 1000;
 const HEIGHT = 170;
 const TOP = 42; // Room for three rows of labels, so that close ones do not overlap.
-let shownAt = 0;
+let shownAt = "";
 
-export async function showDrill(drill) {
-  if (!drill || drill.at === shownAt) return;
-  shownAt = drill.at;
+export function showDrill(outer) {
+  if (!outer) return;
+  const drills = [outer, outer.other].filter(Boolean);
   const parent = document.querySelector("#drill .result");
-  const verdict = element("b", { class: drill.passed ? "good" : "bad" }, drill.passed ? "passed" : "failed");
-  const age = duration(Math.max(0, Date.now() / 1000 - drill.at));
-  parent.replaceChildren(
-    element("p", {}, verdict, ` ${age} ago, on ${day(drill.at)} at ${clock(drill.at)}; at most ${milliseconds(drill.outage_ms)} without a write or a read`),
-    element("p", { class: "soft" }, drill.summary),
-  );
-  const found = await post("/v3/kv/range", { key: toBase64(new TextEncoder().encode(KEY)) }).catch(() => ({}));
-  const value = found.kvs?.[0]?.value;
-  const picture = value && pictureOf(textOf(fromBase64(value)));
-  if (picture) parent.append(picture);
+  const at = drills.map((drill) => drill.at).join();
+  if (at !== shownAt) {
+    shownAt = at;
+    const results = drills.map(resultOf);
+    parent.replaceChildren(...results);
+    addPictures(drills, results);
+  }
+  parent.querySelectorAll(".age").forEach((age, n) => say(age, duration(Math.max(0, Date.now() / 1000 - drills[n].at))));
 }
 
-function pictureOf(text) {
-  let picture;
+function resultOf(drill) {
+  const verdict = element("b", { class: drill.passed ? "good" : "bad" }, drill.passed ? "passed" : "failed");
+  const details = ` ago, on ${day(drill.at)} at ${clock(drill.at)}; at most ${milliseconds(drill.outage_ms)} without a write or a read`;
+  return element(
+    "div",
+    {},
+    element("p", {}, drill.hits_zones ? "Zones: " : "Leader: ", verdict, " ", element("span", { class: "age" }), details),
+    element("p", { class: "soft" }, drill.summary),
+  );
+}
+
+async function addPictures(drills, results) {
+  let stored;
   try {
-    ({ picture } = JSON.parse(text));
+    const found = await post("/v3/kv/range", { key: toBase64(new TextEncoder().encode(KEY)) });
+    stored = JSON.parse(textOf(fromBase64(found.kvs[0].value)));
   } catch {
-    return null;
+    return; // The key is gone, invalid, or not readable for this user.
   }
+  drills.forEach((drill, n) => {
+    const picture = pictureOf([stored, stored?.other].find((one) => one?.at === drill.at)?.picture);
+    if (picture) results[n].append(picture);
+  });
+}
+
+function pictureOf(picture) {
   const bins = (Array.isArray(picture?.bins) ? picture.bins : []).map((bin) => [0, 1, 2].map((at) => Number(bin?.[at]) || 0)).slice(0, 2000);
   if (bins.length < 2) return null;
   const [start, end] = [bins[0][0], bins.at(-1)[0]];

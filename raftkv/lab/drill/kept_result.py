@@ -1,0 +1,77 @@
+"""Saves the result of a drill in the cluster, for the doctor, the page, alerts and schedules."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+
+from raftkv.aio import AsyncClient
+from raftkv.diagnosis.drill_result import KEY, DrillResult, parse_result
+from raftkv.lab.drill.report import figures_in_words
+from raftkv.lab.drill.verdict import INTERRUPTED, Round, is_passed
+
+SUMMARY_CHARACTERS_MAX = 300
+
+
+async def keep_result(client: AsyncClient, rounds: Sequence[Round], planned: int, zones: Collection[str]) -> None:
+    """Save the result, unless the drill was aborted. `zones` are all zones of the cluster. Raises RequestError."""
+    if not rounds or INTERRUPTED in rounds[-1].problems or not all(one.problems or one.hashes for one in rounds):
+        return
+    found = await client.get(KEY)
+    stored = None if found is None else parse_result(found.value)
+    await client.put(KEY, updated(stored, rounds, planned, zones, now=time.time()).to_bytes())
+
+
+def updated(
+    stored: DrillResult | None, rounds: Sequence[Round], planned: int, zones: Collection[str], *, now: float
+) -> DrillResult:
+    """Replace the stored result of this drill's kind. A zone stays failed until it passes, or no longer exists."""
+    new = _result_of(rounds, planned, now)
+    if stored is None:
+        return new
+    same, other = stored.of_kind(hits_zones=new.hits_zones), stored.of_kind(hits_zones=not new.hits_zones)
+    if same is not None:
+        new = _with_earlier_failures(new, same, untested=set(zones) - {one.zone for one in rounds})
+    if not new.passed:
+        new = replace(new, passed_at=max(one.passed_at for one in (same, other) if one is not None))
+    if other is None or (other.failed_zones and set(zones).isdisjoint(other.failed_zones)):
+        return new
+    return replace(other, other=new) if new.passed and not other.passed else replace(new, other=other)
+
+
+def _with_earlier_failures(new: DrillResult, earlier: DrillResult, *, untested: set[str]) -> DrillResult:
+    failed = sorted(untested.intersection(earlier.failed_zones))
+    if not failed:
+        return new
+    if not new.passed:
+        return replace(new, failed_zones=(*new.failed_zones, *failed))
+    title = Round(fault=earlier.fault, number=1, zone=failed[0]).title
+    summary = f"{title}, in an earlier drill; this zone was not drilled again"
+    return replace(earlier, at=new.at, failed_zones=tuple(failed), summary=summary)
+
+
+def _result_of(rounds: Sequence[Round], planned: int, now: float) -> DrillResult:
+    passed = is_passed(rounds, planned)
+    worst = max(rounds, key=lambda one: (bool(one.problems), _outage_s(one)))
+    return DrillResult(
+        at=now,
+        passed=passed,
+        passed_at=now if passed else 0.0,
+        outage_s=max(map(_outage_s, rounds)),
+        summary=_in_words(worst)[:SUMMARY_CHARACTERS_MAX],
+        picture={
+            "bins": [[one.at_s, one.reads, one.writes] for one in worst.bins],
+            "marks": [[round(mark.at_s, 3), mark.text[:80]] for mark in worst.marks],
+        },
+        failed_zones=tuple(sorted({one.zone for one in rounds if one.zone and one.problems})),
+    )
+
+
+def _outage_s(found: Round) -> float:
+    return max(found.write_outage_s or 0.0, found.read_outage_s or 0.0) - found.not_before_s
+
+
+def _in_words(found: Round) -> str:
+    what = figures_in_words(found)
+    return f"{found.title}, {found.did or 'no fault was injected'}: {'; '.join(found.problems) or what}"

@@ -1,0 +1,55 @@
+"""A round passes only if the others served during the fault."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from raftkv.lab.drill.demo import Reviver
+from raftkv.lab.drill.faults import RemoteBreaker
+from raftkv.lab.drill.options import Options
+from raftkv.lab.drill.run import Drill
+from raftkv.lab.drill.takeover import FaultTimes, has_taken_over
+from raftkv.lab.drill.target import discover
+from tests.lab.drill.rounds import TARGET
+from tests.lab.drill.test_drill import Bystander
+
+
+def writes(times, takes_s=0.005):
+    return [
+        SimpleNamespace(op="put", known=True, unknown=False, refused=False, call=at - takes_s, returned=at)
+        for at in times
+    ]
+
+
+@pytest.mark.parametrize(
+    ("times", "election_timeout_s", "expected"),
+    [((2.9,), 0.3, True), ((0.15, 3.1), 0.3, False), ((0.15, 3.1), 5, None), ((2.9,), 5, True)],
+)
+def test_only_a_write_late_in_the_fault_shows_a_takeover(times, election_timeout_s, expected):
+    fault = FaultTimes(began=0, injected=0.1, ended=3)
+
+    assert has_taken_over(writes(times), fault, election_timeout_s=election_timeout_s) is expected
+
+
+def test_a_hang_on_other_hosts_outlasts_the_allowed_outage_within_limits():
+    assert [RemoteBreaker(TARGET, max_outage_s=one).lasts_s("hang") for one in (0.5, 2, 5, 60)] == [3, 3, 6, 10]
+
+
+class QuorumBreaker(RemoteBreaker):
+    """Hits two of three members, so that the third cannot take over."""
+
+    def make(self, fault, _leader, _number):
+        return self.make_in_zone(fault, ["n1", "n2"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["hang", pytest.param("crash", marks=pytest.mark.rotated)])
+def test_a_round_fails_if_writes_return_only_with_the_broken_members(cluster, fault):
+    target = discover(list(cluster.endpoints.values()))
+    drill = Drill(Options(faults=(fault,), max_outage_s=60), target, QuorumBreaker(target), Bystander())
+
+    with Reviver(cluster, after_s=3):
+        asyncio.run(drill.run())
+
+    assert drill.rounds[0].problems[0].startswith("the others did not take over")
