@@ -39,7 +39,7 @@ class Round:
         has_lease_survived: whether a lease was kept through the fault; None if not checked.
         has_taken_over: whether the other members acknowledged writes during the fault; None if it hit all members, or
             was too short for an election.
-        fault_s: seconds for which the fault lasted.
+        fault_s: seconds for which the fault lasted at least.
         leader_known_s: seconds from the fault until a node first reported to be the leader of a later term; None if
             there was no such report.
         not_before_s: seconds after the fault that do not count as an outage, because all nodes were still starting.
