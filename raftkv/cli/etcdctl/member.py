@@ -64,6 +64,7 @@ def member_add(settings: Settings, arguments: tuple[str, ...], peer_urls: str, l
     response = call(settings, paths.MEMBER_ADD, peerURLs=urls, isLearner=learner)
     warn_of_plain_urls(urls, response.members)
     show(MemberAdded(name=arguments[0], response=response))
+    remind_of_zone(settings, arguments[0])
     if not learner and any(one.isLearner for one in response.members if one.ID == response.member.ID):
         click.echo(f"{arguments[0]} is a learner until it has started and caught up", err=True)
 
@@ -167,6 +168,16 @@ def warn_of_plain_urls(urls: Sequence[str], members: Sequence[rpc_pb2.Member]) -
             "any peer; https:// is allowed here",
             err=True,
         )
+
+
+def remind_of_zone(settings: Settings, name: str) -> None:
+    """In a cluster with zones, say that the printed settings lack one. Only the operator knows where the host is."""
+    with suppress(RequestError):  # etcd has no reports, and the member was added in any case.
+        report = call(settings, paths.NODE_REPORT)
+        if report.settings.zone or any(link.zone for link in report.links):
+            click.echo(
+                f"also give {name} the --zone of its host: without one, it counts as lost with each zone", err=True
+            )
 
 
 def checked_urls(text: str) -> list[str]:

@@ -10,7 +10,7 @@ from shlex import quote
 import click
 
 from raftkv.cli.clients import caller_of
-from raftkv.cli.etcdctl.member import checked_urls, id_of, warn_of_plain_urls
+from raftkv.cli.etcdctl.member import checked_urls, id_of, remind_of_zone, warn_of_plain_urls
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Duration, Settings
@@ -98,6 +98,7 @@ def member_replace(
         # addition.
         show_removed(MemberChanged(member=old.ID, response=removed))
         show_added(MemberAdded(name=new_name, response=added))
+        remind_of_zone(settings, new_name)
         if wait_s is not None:
             promote_when_ready(caller, added.member.ID, wait_s)
             show = printer(settings, "member_promote")

@@ -140,7 +140,7 @@ class Lagging(grpc.GenericRpcHandler):
             for number in range(1, count + 1):
                 answer.members.add(ID=number, name=f"n{number}", clientURLs=["http://127.0.0.1:1"])
             return answer.SerializeToString()
-        if not method.endswith("/MemberAdd"):
+        if not method.endswith(("/MemberAdd", "Report/Node")):
             self.changed.append(rpc_pb2.MemberRemoveRequest.FromString(raw).ID)  # The first field of all changes.
         return b""
 
@@ -277,3 +277,17 @@ def test_member_replace_in_a_cluster_of_two_needs_a_learner(raftkv: Command) -> 
 
         assert done.err.startswith(b"Error: one voter would be left"), done
         assert len(listed(raftkv, endpoints)) == 2
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("zones", ["a", ""])
+def test_member_add_and_replace_ask_for_a_zone_only_in_a_cluster_with_zones(raftkv, tmp_path, zones):
+    with LocalCluster.temporary(nodes=1, zones=zones, proxy=False, parent=tmp_path) as cluster:
+        cluster.up()
+        member = ("--endpoints", cluster.endpoint("n1"), "member")
+
+        added = raftkv(*member, "add", "n2", "--learner", f"--peer-urls={URL}")
+        replaced = raftkv(*member, "replace", added.out.split()[1].decode(), "--name", "n2", "--learner")
+
+    for done in (added, replaced):
+        assert (done.code, b"give n2 the --zone" in done.err) == (0, bool(zones))
