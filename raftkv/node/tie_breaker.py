@@ -24,6 +24,7 @@ from typing import Protocol
 from raftkv.errors import Unavailable
 from raftkv.node.events import Failed, TieBreakerRead
 from raftkv.node.inbox import Inbox
+from raftkv.node.write_probe import WriteProbe
 from raftkv.raft import Raft
 from raftkv.raft.tie_breaker import TieBreak, TieBreakerRecord
 from raftkv.raft.trace import Obstacle, TieBreakAnswered, TieRemains, TraceEvent
@@ -66,6 +67,10 @@ class TieBreakerPort(Protocol):
         """
         ...
 
+    async def check_writable(self) -> None:
+        """Raise Unavailable if a write would fail. It changes nothing, and can run beside another call without delaying it."""
+        ...
+
     async def create(self, first: TieBreakerRecord) -> None:
         """Create the record. The record must not exist yet, because its random ID is new.
 
@@ -104,12 +109,30 @@ class TieBreaker:
         self._timer: asyncio.TimerHandle | None = None
         self._obstacle: Obstacle | None = None
         self._writes_failed = 0
+        self._refused: tuple[TieBreakerRecord, str] | None = None
+        """The content that many writes have failed to replace, and the reason. A probe cannot detect every cause."""
+        self._probed_port: TieBreakerPort | None = None
+        self._probe: WriteProbe | None = None
         self.content: TieBreakerRecord | None = None
         """The record's content at the last read; None if it cannot be read, or there is no record."""
         self.read_at = 0.0
         """Time at which the tie-breaker's record could last be read, in seconds since 1970; 0 if it was never read."""
         self.trouble = ""
         """Why the tie-breaker's record cannot be read; empty if it can."""
+
+    @property
+    def write_trouble(self) -> str:
+        """Why the record cannot be written, although it can be read; otherwise empty."""
+        if self.content is None or self._probe is None:
+            return ""
+        if self._refused is not None and self._refused[0] == self.content:
+            return self._refused[1]
+        return self._probe.trouble
+
+    @property
+    def probed_at(self) -> float:
+        """See `WriteProbe`."""
+        return 0.0 if self._probe is None else self._probe.probed_at
 
     def explain(self, trace: Iterable[TraceEvent]) -> None:
         """Log a won tie-break, or the reason why a tie cannot be broken. A repeated reason is logged only once."""
@@ -139,6 +162,19 @@ class TieBreaker:
     def stop(self) -> None:
         self._next = None
         self._cancel()
+        self._switch_probe(None)
+
+    def _switch_probe(self, port: TieBreakerPort | None) -> None:
+        """Discard the results for the previous record."""
+        if self._probe is not None:
+            self._probe.stop()
+        self._probed_port = port
+        self._probe = self._refused = None
+        if port is not None:
+            self._probe = WriteProbe(port.check_writable, self._fail, call_s=self._call_s, read_s=self._read_s)
+
+    def _fail(self, error: BaseException) -> None:
+        self._inbox.deliver(Failed(error))
 
     def _cancel(self) -> None:
         if self._timer is not None:
@@ -158,7 +194,7 @@ class TieBreaker:
         if call is not self._call or call.cancelled():
             return  # A later request to the tie-breaker has replaced this one, so the result is ignored.
         if (error := call.exception()) is not None:
-            self._inbox.deliver(Failed(error))
+            self._fail(error)
             return
         had_content, self.content = self.content is not None, call.result()
         if self._is_writing or had_content or self.content is not None:
@@ -173,6 +209,8 @@ class TieBreaker:
     async def _execute(self, request: TieBreak | None) -> TieBreakerRecord | None:
         """Send a request, and return the record's new content; None if it is unknown."""
         port = self._port()
+        if port is not self._probed_port:
+            self._switch_probe(port)
         if port is None:
             self.trouble = ""
             return None
@@ -190,16 +228,18 @@ class TieBreaker:
                 log.info("the outcome of a request to the tie-breaker record is unknown: %s", failure)
         content = await self._read(port)
         if content == request.expected:
-            await self._back_off(failure)
+            await self._back_off(request.expected, failure)
         elif content is not None:
             self._writes_failed = 0
         return content
 
-    async def _back_off(self, failure: str) -> None:
+    async def _back_off(self, content: TieBreakerRecord, failure: str) -> None:
         """Pause after repeated writes without effect, because the core asks again as soon as it has the content."""
         self._writes_failed += 1
         if self._writes_failed == WRITES_FAILED_MAX:
             log.warning("the tie-breaker record can be read, but not written: %s", failure)
+        if self._writes_failed >= WRITES_FAILED_MAX:
+            self._refused = (content, failure)
         if self._writes_failed > 1:
             halvings = max(0, WRITES_FAILED_MAX - self._writes_failed)
             await asyncio.sleep(self._read_s / READS_PER_INTERVAL / 2**halvings)
@@ -225,4 +265,6 @@ class TieBreaker:
         if self.trouble:
             log.info("the tie-breaker record can be read again")
         self.trouble, self.read_at = "", time.time()
+        if self._probe is not None:
+            self._probe.begin()
         return content

@@ -29,6 +29,8 @@ class Record:
         self.content = START
         self.writes = 0
         self.calls = 0
+        self.probes = 0
+        self.failing_probes = range(0)
         self.is_reachable = True
         self.hangs = False
         self.loses_answers = False
@@ -59,6 +61,11 @@ class Record:
         if self.loses_answers:
             raise Unavailable("connection lost", outcome=Outcome.UNKNOWN)
         return True
+
+    async def check_writable(self) -> None:
+        self.probes += 1
+        if self.probes in self.failing_probes:
+            raise Unavailable("no space", outcome=Outcome.NOT_APPLIED)
 
     async def create(self, first: TieBreakerRecord) -> None:
         raise NotImplementedError
@@ -172,3 +179,40 @@ async def test_a_read_only_record_is_asked_less_and_less_often_until_it_can_be_w
 
         await eventually(lambda: members[2].raft.role is RoleName.LEADER)
         assert refused_at[-1] - refused_at[0] > CONFIG.tie_breaker_read_s / 20  # A busy host only makes this longer.
+
+
+OFTEN = dataclasses.replace(CONFIG, tie_breaker_read_s=0.05)
+
+
+async def test_a_failed_probe_is_reported_until_the_repair_and_prevents_no_takeover(tmp_path: Path) -> None:
+    record = Record()
+    record.failing_probes = range(1_000_000)
+    async with pair(tmp_path, record, OFTEN) as members:
+        await eventually(lambda: members[2].node.tie_breaker.write_trouble == "no space")
+        members[1].node.stop()
+
+        await members[2].put(b"after")
+
+        record.failing_probes = range(0)
+        await eventually(lambda: not members[2].node.tie_breaker.write_trouble)
+
+
+async def test_a_few_failed_probes_are_not_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    record = Record()
+    record.failing_probes = range(1, 4)
+    async with pair(tmp_path, record, OFTEN):
+        await eventually(lambda: record.probes > 10)
+
+    assert "cannot write" not in caplog.text
+
+
+async def test_refused_writes_are_reported_although_the_probe_passes(tmp_path: Path) -> None:
+    record = Record()
+    async with pair(tmp_path, record, OFTEN) as members:
+        record.refused_at = []
+        members[1].node.stop()
+        await eventually(lambda: members[2].node.tie_breaker.write_trouble == "access denied")
+
+        record.refused_at = None
+
+        await eventually(lambda: not members[2].node.tie_breaker.write_trouble)

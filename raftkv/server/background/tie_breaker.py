@@ -30,7 +30,7 @@ ANSWER_SHARE: Final = 0.7
 """Share of the caller's timeout for reading a new record. The rest is reserved for sending an error."""
 
 Check = Callable[[store_pb2.TieBreaker, float], Awaitable[str]]
-"""Asks the other voters to read a new record, within a timeout in seconds. Returns the reason if a voter cannot read
+"""Asks the other voters to try a new record, within a timeout in seconds. Returns the reason if a voter cannot use
 it, and otherwise an empty string.
 """
 
@@ -148,12 +148,13 @@ class TieBreakerKeeper:
         await members.change(store_pb2.MemberChange(tie_breaker=named), timeout_s=timeout_s)
 
     async def try_record(self, named: store_pb2.TieBreaker, call: Call) -> peer_pb2.TieBreakerTrial:
-        """Tell another member whether this node can read a new tie-breaker record."""
+        """Tell another member whether this node can read and write a new tie-breaker record."""
         record = None
         try:
             record = self._open(named)
             async with asyncio.timeout(remaining_s(call, SET_S) * ANSWER_SHARE):
                 await record.read()
+                await record.check_writable()
         except (ConfigError, Unavailable, TimeoutError) as error:
             return peer_pb2.TieBreakerTrial(trouble=str(error) or "no answer in time")
         finally:

@@ -29,6 +29,8 @@ RACES_S: Final = 1.0
 """Time after which no further race begins, so that the test of a distant server ends in time."""
 SECOND_WRITE_S: Final = 0.5
 """Time to wait for the second write of a race after the first one. SeaweedFS 4.18 delays the loser by two seconds."""
+PROBE: Final = b"probe".ljust(128)
+"""The data of a probe. It is about as large as a record, but is none, so that it could never bring back an older term."""
 NO_COMPARE_AND_SET: Final = "the server does not support compare-and-set, which the record needs"
 NOT_ATOMIC: Final = f"{NO_COMPARE_AND_SET}: it accepted two simultaneous writes with the same condition"
 
@@ -83,6 +85,44 @@ class DoubtfulRecordStore(RecordStore, Protocol):
         ...
 
 
+@runtime_checkable
+class ProbedRecordStore(RecordStore, Protocol):
+    def check_writable(self) -> None:
+        """Raise Unavailable if a write would fail. It neither changes nor creates the object."""
+        ...
+
+    def twin(self) -> RecordStore:
+        """Return a place for the same object, with a separate connection. The caller closes it."""
+        ...
+
+
+class _Worker:
+    """The thread that uses a place, and closes it in the end."""
+
+    def __init__(self, place: RecordStore) -> None:
+        self.place = place
+        self._jobs: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
+        self._thread = threading.Thread(target=self._work, name="raftkv-tie-breaker", daemon=True)
+        self._thread.start()
+
+    async def run(self, job: Callable[[], T]) -> T:
+        done: Future[T] = Future()
+        self._jobs.put((job, done))
+        return await asyncio.wrap_future(done)
+
+    async def close(self) -> None:
+        self._jobs.put(None)
+        await asyncio.to_thread(self._thread.join, CLOSE_S)
+
+    def _work(self) -> None:
+        while (entry := self._jobs.get()) is not None:
+            job, done = entry
+            if done.set_running_or_notify_cancel():
+                fill(done, job)
+        with suppress(OSError):
+            self.place.close()
+
+
 class Record:
     """Implements `raftkv.node.tie_breaker.TieBreakerPort`.
 
@@ -95,39 +135,29 @@ class Record:
         self._ids = {"cluster": f"{cluster_id:x}", "id": f"{record_id:x}"}
         self._known: tuple[TieBreakerRecord, str] | None = None
         """The last known content of the record and its version, so that a compare-and-swap needs only one request."""
-        self._jobs: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
-        self._thread = threading.Thread(target=self._work, name="raftkv-tie-breaker", daemon=True)
-        self._thread.start()
+        self._worker = _Worker(place)
+        self._prober = _Worker(place.twin()) if isinstance(place, ProbedRecordStore) else None
+        """A probe can hang, and a refusal closes its connection. Neither may delay a takeover."""
 
     async def read(self) -> TieBreakerRecord:
-        return await self._on_thread(self._read)
+        return await self._worker.run(self._read)
 
     async def swap(self, expected: TieBreakerRecord, new: TieBreakerRecord) -> bool:
-        return await self._on_thread(lambda: self._swap(expected, new))
+        return await self._worker.run(lambda: self._swap(expected, new))
+
+    async def check_writable(self) -> None:
+        if self._prober is not None and isinstance(self._prober.place, ProbedRecordStore):
+            await self._prober.run(self._prober.place.check_writable)
 
     async def create(self, first: TieBreakerRecord) -> None:
-        await self._on_thread(lambda: self._create(first))
+        await self._worker.run(lambda: self._create(first))
 
     async def has_cluster(self) -> bool:
         """Return whether the cluster has a record here, with any random ID. Raises Unavailable if listing fails."""
-        return await self._on_thread(lambda: self._place.has_neighbour(f"{self._ids['cluster']}-"))
+        return await self._worker.run(lambda: self._place.has_neighbour(f"{self._ids['cluster']}-"))
 
     async def close(self) -> None:
-        self._jobs.put(None)
-        await asyncio.to_thread(self._thread.join, CLOSE_S)
-
-    async def _on_thread(self, job: Callable[[], T]) -> T:
-        done: Future[T] = Future()
-        self._jobs.put((job, done))
-        return await asyncio.wrap_future(done)
-
-    def _work(self) -> None:
-        while (entry := self._jobs.get()) is not None:
-            job, done = entry
-            if done.set_running_or_notify_cancel():
-                fill(done, job)
-        with suppress(OSError):
-            self._place.close()
+        await asyncio.gather(*(one.close() for one in (self._worker, self._prober) if one is not None))
 
     def _read(self) -> TieBreakerRecord:
         self._known = None

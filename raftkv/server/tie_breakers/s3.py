@@ -5,19 +5,22 @@ Source: Amazon S3 user guide, "How to prevent object overwrites with conditional
 
 from __future__ import annotations
 
+import io
 import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from raftkv.errors import Outcome, Unavailable
 from raftkv.extras import how_to_install
-from raftkv.server.tie_breakers.record import Stored
+from raftkv.server.tie_breakers.record import NO_COMPARE_AND_SET, PROBE, Stored
 
 if TYPE_CHECKING:
     from raftkv.net.s3 import Response, S3Client
 
 RIVAL_WAIT_S: Final = 1.0
 """In a race, a signed write waits at most this long for the other one."""
+NO_ETAG: Final = f'"{"0" * 32}"'
+WRONG_MD5: Final = "A" * 22 + "=="
 
 
 class S3Object:
@@ -58,6 +61,28 @@ class S3Object:
         if written is not None:
             self._quotes_etags = quotes
         return written
+
+    def check_writable(self) -> None:
+        """Send a write with a false condition, which a server evaluates only if the caller may write.
+
+        The checksum is wrong, too, because MinIO skips the condition if it cannot read the object. The body is a
+        stream, to which `S3Client` adds no checksum of its own.
+        """
+        response = self._call(
+            "put_object", Key=self._name, Body=io.BytesIO(PROBE), IfMatch=NO_ETAG, ContentMD5=WRONG_MD5
+        )
+        if response.status == 200:
+            raise self._error(NO_COMPARE_AND_SET, Outcome.UNKNOWN)
+        is_admitted = response.status == 412 or response.code in (
+            "BadDigest",
+            "InvalidDigest",
+            "ConditionalRequestConflict",
+        )
+        if not is_admitted:
+            raise self._refusal(response, Outcome.NOT_APPLIED)
+
+    def twin(self) -> S3Object:
+        return S3Object(self._bucket, self._name)
 
     def rivals(self) -> tuple[S3Object, S3Object]:
         start = threading.Barrier(2, timeout=RIVAL_WAIT_S)

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.errors import Outcome, Unavailable
-from raftkv.server.tie_breakers.record import Stored
+from raftkv.server.tie_breakers.record import PROBE, Stored
 from raftkv.system.disk import link_draft, sync_directory, synced_draft
 
 KEPT: Final = 8
@@ -65,6 +65,14 @@ class SharedDirectory:
                 return None
             self._remove_before(number - KEPT)
             return str(number)
+
+    def check_writable(self) -> None:
+        """Write a temporary file. A full disk still accepts the empty one of `_refresh`."""
+        with _disk_errors(self._directory), synced_draft(self._draft(), PROBE):
+            pass
+
+    def twin(self) -> SharedDirectory:
+        return self  # It has neither a connection nor any other state.
 
     def has_neighbour(self, prefix: str) -> bool:
         with _disk_errors(self._parent):

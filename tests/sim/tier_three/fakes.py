@@ -99,6 +99,9 @@ class _Record:
         self._records[self._name] = new
         return True
 
+    async def check_writable(self) -> None:
+        """This record refuses no writes."""
+
     async def create(self, first: TieBreakerRecord) -> None:
         await self._arrive()
         self._records[self._name] = first

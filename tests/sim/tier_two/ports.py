@@ -105,6 +105,9 @@ class VirtualRecord:
         is_replaced: bool = await self._call(TieBreak(expected, new))
         return is_replaced
 
+    async def check_writable(self) -> None:
+        """This record refuses no writes."""
+
     async def create(self, first: TieBreakerRecord) -> None:
         raise NotImplementedError
 
