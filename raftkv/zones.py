@@ -1,6 +1,6 @@
-"""Judges whether a cluster survives the loss of a zone.
+"""Judges whether voters are spread so that a quorum is left after the loss of a zone.
 
-The choice of the voters, the doctor, the page, the metrics and the drills all ask this module, so they cannot disagree.
+This serves to plan and to recommend voters. `raftkv.electorate` judges a running cluster, with its links and permissions.
 A member without a zone has the empty name. It might be in any zone, so it counts as lost with each of them.
 """
 
@@ -36,16 +36,7 @@ def survives_zone(lost: str, working: Collection[str], voters: int, *, has_tie_b
     return left >= (voters // 2 if has_tie_breaker and voters in VOTERS_TIED else majority(voters))
 
 
-def survives_any_zone(
-    working: Collection[str], voters: int, *, has_tie_breaker: bool, reading: Collection[str] | None = None
-) -> bool:
-    """Whether `survives_zone` holds for every zone. Such voters are called *safe*. Voters without zones never are.
-
-    The tie-breaker helps only if one of the zones remains that are `reading` its record; by default, all are.
-    """
+def survives_any_zone(working: Collection[str], voters: int, *, has_tie_breaker: bool) -> bool:
+    """Whether `survives_zone` holds for every zone. Such voters are called *safe*. Voters without zones never are."""
     zones = named_zones(working)
-    readers = set(zones if reading is None else named_zones(reading))
-    return bool(zones) and all(
-        survives_zone(lost, working, voters, has_tie_breaker=has_tie_breaker and bool(readers - {lost}))
-        for lost in zones
-    )
+    return bool(zones) and all(survives_zone(lost, working, voters, has_tie_breaker=has_tie_breaker) for lost in zones)

@@ -22,7 +22,7 @@ ROWS: dict[int, set[str]] = {
     6: {"node"},
     5: {"transport", "net.caller"},
     4: {"diagnosis.doctor", "config", "net.blocking_channel", "net.listeners", "storage", "state.machine"},
-    3: {"wire", "zones", "lineage", "state.watch", "net.grpc_status"},
+    3: {"wire", "zones", "electorate", "lineage", "state.watch", "net.grpc_status"},
     2: {
         "command_table",
         "raft",

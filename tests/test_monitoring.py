@@ -206,6 +206,16 @@ SICK: dict[str, tuple[Mapping[str, str], set[str]]] = {
         of_all("raftkv_tie_breaker_readable", "0x200"),
         {"raftkvTieBreakerUnreachable"},
     ),
+    "a tie-breaker record that refuses writes": (
+        of_all("raftkv_tie_breaker_readable", "1x200") | of_all("raftkv_tie_breaker_writable", "0x200"),
+        {"raftkvTieBreakerRefusesWrites"},
+    ),
+    "a member is mostly absent": (
+        {f'raftkv_member_absent{{{N1},member="n3"}}': "1 1 1 0 " * 50},
+        {"raftkvMemberMostlyAbsent"},
+    ),
+    "a member restarts now and then": ({f'raftkv_member_absent{{{N1},member="n3"}}': "1 0 0 0 " * 50}, set()),
+    "a member is back after an outage": ({f'raftkv_member_absent{{{N1},member="n3"}}': "0x150 1x27 0x20"}, set()),
     "two of four are down, and the others have won the tie-breaker record": (
         {
             f"up{{{N1}}}": "0x200",

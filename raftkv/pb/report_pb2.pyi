@@ -172,20 +172,24 @@ class Gone(_message.Message):
     def __init__(self, member: _Optional[int] = ..., seconds: _Optional[float] = ...) -> None: ...
 
 class TieBreaker(_message.Message):
-    __slots__ = ("address", "trouble", "read_at", "term", "half", "unused")
+    __slots__ = ("address", "trouble", "read_at", "term", "half", "unused", "unwritable", "probed_at")
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     TROUBLE_FIELD_NUMBER: _ClassVar[int]
     READ_AT_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     HALF_FIELD_NUMBER: _ClassVar[int]
     UNUSED_FIELD_NUMBER: _ClassVar[int]
+    UNWRITABLE_FIELD_NUMBER: _ClassVar[int]
+    PROBED_AT_FIELD_NUMBER: _ClassVar[int]
     address: str
     trouble: str
     read_at: float
     term: int
     half: _containers.RepeatedScalarFieldContainer[int]
     unused: str
-    def __init__(self, address: _Optional[str] = ..., trouble: _Optional[str] = ..., read_at: _Optional[float] = ..., term: _Optional[int] = ..., half: _Optional[_Iterable[int]] = ..., unused: _Optional[str] = ...) -> None: ...
+    unwritable: str
+    probed_at: float
+    def __init__(self, address: _Optional[str] = ..., trouble: _Optional[str] = ..., read_at: _Optional[float] = ..., term: _Optional[int] = ..., half: _Optional[_Iterable[int]] = ..., unused: _Optional[str] = ..., unwritable: _Optional[str] = ..., probed_at: _Optional[float] = ...) -> None: ...
 
 class Follower(_message.Message):
     __slots__ = ("member", "match_index", "state", "is_active")
@@ -200,20 +204,22 @@ class Follower(_message.Message):
     def __init__(self, member: _Optional[int] = ..., match_index: _Optional[int] = ..., state: _Optional[str] = ..., is_active: _Optional[bool] = ...) -> None: ...
 
 class Link(_message.Message):
-    __slots__ = ("member", "trouble", "round_trip", "heard", "ping", "zone")
+    __slots__ = ("member", "trouble", "round_trip", "heard", "ping", "zone", "is_hiccup")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     TROUBLE_FIELD_NUMBER: _ClassVar[int]
     ROUND_TRIP_FIELD_NUMBER: _ClassVar[int]
     HEARD_FIELD_NUMBER: _ClassVar[int]
     PING_FIELD_NUMBER: _ClassVar[int]
     ZONE_FIELD_NUMBER: _ClassVar[int]
+    IS_HICCUP_FIELD_NUMBER: _ClassVar[int]
     member: int
     trouble: str
     round_trip: float
     heard: float
     ping: float
     zone: str
-    def __init__(self, member: _Optional[int] = ..., trouble: _Optional[str] = ..., round_trip: _Optional[float] = ..., heard: _Optional[float] = ..., ping: _Optional[float] = ..., zone: _Optional[str] = ...) -> None: ...
+    is_hiccup: bool
+    def __init__(self, member: _Optional[int] = ..., trouble: _Optional[str] = ..., round_trip: _Optional[float] = ..., heard: _Optional[float] = ..., ping: _Optional[float] = ..., zone: _Optional[str] = ..., is_hiccup: _Optional[bool] = ...) -> None: ...
 
 class Machine(_message.Message):
     __slots__ = ("id", "open_files_max", "processor_time", "resident_bytes")

@@ -248,7 +248,8 @@ class Server:
             config,
             self._machine,
             free_bytes=lambda: self._space.free_bytes,
-            lacks_tie_breaker=lambda: bool(self.node.tie_breaker.trouble),
+            lacks_tie_breaker=lambda: bool(self.node.tie_breaker.trouble or self.node.tie_breaker.write_trouble),
+            unreached=lambda: self.voters.unreached,
         )
         self._transport = PeerTransport(
             node_id=node_id,
@@ -288,7 +289,7 @@ class Server:
             settings=lambda: self._machine.records.settings,
             connected=lambda: connected_peers(self._transport),
             zones=lambda: {node_id: config.zone, **self._transport.zones()},
-            profiles=self._transport.profiles,
+            profiles=lambda: {node_id: own_profile(), **self._transport.profiles()},
         )
         self.voters = voters.watch
         self._leader: LeaderKeeper = LeaderKeeper(

@@ -70,6 +70,8 @@ class Screen:
         """Return the screen with the last known state. `trouble` is the error if no member answers."""
         parts: list[RenderableType] = [self._headline(trouble)]
         zones = self._now["zones"]
+        if zones and zones["outage"] and not trouble:
+            parts.append(Text(zones["outage"], style="bold red"))
         if zones and zones["summary"] and not trouble:
             parts.append(Text(zones["summary"], style="green" if zones["any_may_fail"] else "bold red"))
         parts += [Text(), self._members(), Text(), self._bars()]

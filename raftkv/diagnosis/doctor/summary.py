@@ -59,7 +59,7 @@ def summary(cluster: Cluster) -> dict[str, Any]:
 
 
 def examine(cluster: Cluster) -> list[Finding]:
-    """Return all findings, the most severe first."""
+    """Return all findings: a zone that is down, and then the most severe first."""
     parts = (lineage, quorum, zone_loss, tie_breaker, spares, members, overload, machines, capacity, backups, overdue)
     found = [finding for part in parts for finding in part.findings(cluster)]
     if not cluster.has_quorum:
@@ -67,7 +67,7 @@ def examine(cluster: Cluster) -> list[Finding]:
             replace(one, mend=f"{one.mend} (when there is a quorum again)") if _NEEDS_QUORUM.search(one.mend) else one
             for one in found
         ]
-    return sorted(found, key=lambda one: -one.level)
+    return [*zone_loss.outage(cluster), *sorted(found, key=lambda one: -one.level)]
 
 
 def finding_as_json(finding: Finding) -> dict[str, str]:

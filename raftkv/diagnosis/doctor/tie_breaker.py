@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from shlex import quote
 from typing import Any, Final
 
@@ -11,6 +11,7 @@ from raftkv.diagnosis.doctor.finding import Finding
 from raftkv.diagnosis.why.explanation import listed
 from raftkv.pb.report_pb2 import TieBreaker
 from raftkv.raft.tie_breaker import VOTERS_TIED
+from raftkv.raft.types import NodeId
 
 SEALED_AFTER_S: Final = 60.0
 """Time by which a new leader must have written its term to the record. It usually needs milliseconds."""
@@ -29,10 +30,9 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
     reports = [one for one in cluster.reports if one.tie_breaker.address]
     if not reports:
         return
-    failing = [one for one in reports if one.tie_breaker.trouble]
+    failing = [one for one in reports if one.tie_breaker.trouble or one.tie_breaker.unwritable]
     if failing:
         names = listed(sorted(one.name for one in failing))
-        reason = failing[0].tie_breaker.trouble
         if not cluster.has_quorum:
             why = f"{names} cannot continue alone"
         elif is_tied:
@@ -41,10 +41,9 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             why = NOT_NEEDED_YET
         yield Finding(
             check="tie-breaker",
-            what=f"{names} cannot read the tie-breaker record: {reason}",
+            what="; ".join(record_troubles(cluster, {one.header.member_id for one in failing})),
             why=why,
-            mend=f"make {failing[0].tie_breaker.address} reachable"
-            + (", or raftkv tie-breaker set URL" if cluster.has_quorum else ""),
+            mend=record_remedy(cluster) + (", or raftkv tie-breaker set URL" if cluster.has_quorum else ""),
         )
     if (later := later_record(cluster)) is not None:
         yield Finding(
@@ -97,9 +96,27 @@ def later_record_remedy(cluster: Cluster) -> str:
     )
 
 
-def unreachable_record(cluster: Cluster) -> str:
-    """Return the address of the tie-breaker's record if a member cannot read it; otherwise an empty string."""
-    return next((one.tie_breaker.address for one in cluster.reports if one.tie_breaker.trouble), "")
+def record_troubles(cluster: Cluster, nodes: Collection[NodeId]) -> list[str]:
+    """Describe which of these members cannot read the record, and which cannot write it."""
+    records = {one.name: one.tie_breaker for one in cluster.reports if one.header.member_id in nodes}
+    unread = {name: one.trouble for name, one in records.items() if one.trouble}
+    unwritten = {name: one.unwritable for name, one in records.items() if one.unwritable}
+    return [
+        f"{listed(sorted(reasons))} cannot {verb} the tie-breaker record: {reasons[min(reasons)]}"
+        for verb, reasons in (("read", unread), ("write", unwritten))
+        if reasons
+    ]
+
+
+def record_remedy(cluster: Cluster) -> str:
+    """Return how to let all members read and write the record; an empty string if they can."""
+    if address := next((one.tie_breaker.address for one in cluster.reports if one.tie_breaker.trouble), ""):
+        return f"make {address} reachable"
+    refused = [one for one in cluster.reports if one.tie_breaker.unwritable]
+    if not refused:
+        return ""
+    names = listed([one.name for one in refused])
+    return f"give {names} the permission and the space to write to {refused[0].tie_breaker.address}"
 
 
 def unused_record(cluster: Cluster) -> str:
@@ -118,7 +135,8 @@ def described(cluster: Cluster) -> list[str]:
         lines.append(f"term {state['term']}, {f'won by {half}' if half else 'written by its leader'}")
     if state["readers"]:
         lines.append(f"{listed(state['readers'])} can read it")
-    lines += [f"{name} cannot read it: {trouble}" for name, trouble in state["troubles"].items()]
+    for name, trouble in state["troubles"].items():
+        lines.append(f"{name} cannot {'write' if name in state['readers'] else 'read'} it: {trouble}")
     voters = len(cluster.membership.voters)
     is_tied = voters in VOTERS_TIED
     if not cluster.has_quorum:
@@ -139,7 +157,7 @@ def described_as_json(cluster: Cluster) -> dict[str, Any]:
     """Describe the tie-breaker's record and the members that could use it, as JSON for programs."""
     reports = sorted((one for one in cluster.reports if one.tie_breaker.address), key=lambda one: one.name)
     record = max((one.tie_breaker for one in reports), key=lambda one: one.read_at, default=TieBreaker())
-    troubles = {one.name: one.tie_breaker.trouble for one in reports if one.tie_breaker.trouble}
+    troubles = {one.name: why for one in reports if (why := one.tie_breaker.trouble or one.tie_breaker.unwritable)}
     if unused := unused_record(cluster):
         troubles[cluster.name_of(cluster.leader)] = unused
     return {

@@ -72,6 +72,8 @@ OUR_HELP = {
     "raftkv_other_histories": "Number of nodes whose log has diverged from that of this member; 0 in a healthy cluster.",
     "raftkv_failures_tolerated": "Voters that can still fail without stopping writes. Reported only by the leader.",
     "raftkv_survives_zone_loss": "1 if any one zone can fail without stopping writes, otherwise 0. Reported only by the leader, if the members have several zones.",
+    "raftkv_member_absent": "1 if this member does not answer the leader or cannot write to its disk, otherwise 0. Reported only by the leader.",
+    "raftkv_tie_breaker_writable": "1 if this member can read and write the tie-breaker record, 0 if not; absent without one.",
     "raftkv_tie_breaker_readable": "1 if this member can read the tie-breaker record, 0 if not; absent without one.",
     "raftkv_tie_breaker_term": "Term in the tie-breaker record when this member last read it.",
     "raftkv_last_failover_timestamp_seconds": "Time of this member's last leader change; 0 if none since its start.",

@@ -37,7 +37,8 @@ class OwnProfile:
 
     Args:
         free_bytes: returns the free space on its disk.
-        lacks_tie_breaker: returns whether its last read of the tie-breaker's record has failed.
+        lacks_tie_breaker: returns whether it cannot read or write the tie-breaker's record.
+        unreached: returns the members to which its link is broken.
     """
 
     def __init__(
@@ -47,12 +48,14 @@ class OwnProfile:
         *,
         free_bytes: Callable[[], int | None],
         lacks_tie_breaker: Callable[[], bool] = bool,
+        unreached: Callable[[], list[int]] = list,
     ) -> None:
         self._profile = profile_of(config)
         self._free_bytes_min = config.watchdog_disk_free_bytes
         self._machine = machine
         self._free_bytes = free_bytes
         self._lacks_tie_breaker = lacks_tie_breaker
+        self._unreached = unreached
         self._memory_at = -inf
 
     def __call__(self) -> Profile:
@@ -66,6 +69,7 @@ class OwnProfile:
         else:  # It is unknown, or a drill pretends that the disk is full, which must not cost any history.
             profile.room_bytes = inf
         profile.lacks_tie_breaker = self._lacks_tie_breaker()
+        profile.unreached[:] = self._unreached()
         profile.wall_ms = wall_clock_ms()
         return profile
 

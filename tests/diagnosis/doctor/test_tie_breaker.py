@@ -169,7 +169,7 @@ def test_the_doctor_and_the_tie_breaker_agree_on_whose_loss_ends_the_service() -
 
     (finding,) = [one for one in examine(cluster) if one.check == "quorum"]
 
-    assert mentions(finding.why, "stops", "n2")
+    assert mentions(finding.what, "n2", "would stop")
     assert described(cluster)[-1].endswith(", n2 can take over")
 
 

@@ -61,7 +61,8 @@ def test_a_zone_is_not_hit_while_a_voter_elsewhere_is_behind():
         ("a1 b1 c1", False, "b1-c1", "a"),
         ("a1 a2 b1 b2", True, "b1-b2", "a"),
         ("a1 a2 b1 b2", True, "a2-b2", ""),
-        ("a1 a2 b1 b2 c1", False, "b1-c1", ""),
+        ("a1 a2 b1 b2 c1", False, "a2-b1", ""),
+        ("a1 a2 b1 b2 c1", False, "b1-c1", "a"),  # b2 reaches both, but might have the shortest log.
         ("a1 a2 b1 b2 c1", False, "b1-c1 b2-c1", "a"),
     ],
 )
@@ -89,7 +90,7 @@ def test_a_site_is_not_hit_while_the_other_cannot_read_the_tie_breaker():
     reports = zoned("a1 b1", tie_breaker=True)
     reports["b1"].tie_breaker.trouble = "timed out"
 
-    assert "b1 cannot use the tie-breaker" in obstacle_to(cluster_of(reports), ["a"]).why
+    assert "b1 cannot read the tie-breaker" in obstacle_to(cluster_of(reports), ["a"]).why
     assert obstacle_to(cluster_of(reports), ["b"]) is None
 
 
@@ -127,6 +128,16 @@ def test_a_fault_waits_for_a_new_read_by_the_voters_that_would_need_the_tie_brea
         reports[name].tie_breaker.read_at += 10
 
     assert [zone for zone in earlier.zones if outdated_evidence(cluster_of(reports), zone, earlier)] == list(waiting)
+
+
+@pytest.mark.parametrize(("probed_at", "waits"), [(0, True), (10, False)])
+def test_a_fault_also_waits_for_the_probe_that_follows_the_read(probed_at, waits):
+    earlier, reports = zoned("a1 b1", tie_breaker=True), zoned("a1 b1", tie_breaker=True)
+    earlier["b1"].tie_breaker.probed_at = 0
+    reports["b1"].tie_breaker.read_at += 10
+    reports["b1"].tie_breaker.probed_at = probed_at
+
+    assert bool(outdated_evidence(cluster_of(reports), "a", cluster_of(earlier))) == waits
 
 
 @pytest.mark.parametrize(("silent_s", "waiting"), [(1.0, ""), (2.0, "a")])

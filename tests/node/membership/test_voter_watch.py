@@ -70,6 +70,9 @@ class Watched:
         planned = self.watch.planned()
         return frozenset() if planned is None or planned.wait_s else planned.promoted
 
+    def survives_any_zone(self):
+        return not self.watch.electorate().fatal_zones()
+
     def promoted_after_an_interruption(self, learner: int, seconds: float) -> frozenset[int]:
         self.group.crash(learner)
         assert not self.promoted_after(STEP_S)
@@ -174,7 +177,7 @@ def test_a_voter_steps_back_for_two_sites_only_if_the_other_site_reads_the_tie_b
     leader.promoted_after(1)
 
     assert (leader.watch.planned() is None) == lacks
-    assert not leader.watch.survives_any_zone()
+    assert not leader.survives_any_zone()
 
 
 @pytest.mark.parametrize("lacks", [False, True])
@@ -184,19 +187,21 @@ def test_two_sites_are_safe_only_if_both_can_read_the_tie_breaker(lacks):
 
     leader.promoted_after(1)
 
-    assert leader.watch.survives_any_zone() != lacks
+    assert leader.survives_any_zone() != lacks
 
 
-@pytest.mark.parametrize(("lacking", "is_safe"), [([2, 3], True), ([3, 4], False)])
-def test_one_reader_of_the_tie_breaker_at_each_site_is_enough(lacking, is_safe):
+@pytest.mark.parametrize(
+    ("lacking", "is_safe"), [([], True), ([2], True), ([1], False), ([2, 3], False), ([3, 4], False)]
+)
+def test_every_voter_that_might_have_the_longest_log_of_its_site_needs_the_tie_breaker(lacking, is_safe):
     profiles = dict.fromkeys(lacking, Profile(lacks_tie_breaker=True))
     leader = Watched(cluster(4), wanted=4, zones="aabb", profiles=profiles)
     leader.promoted_after(1)
-    assert not leader.watch.survives_any_zone()
+    assert not leader.survives_any_zone()
 
     leader.group[1].tie_breaker_read(TieBreakerRecord(term=1, half=frozenset()))
 
-    assert leader.watch.survives_any_zone() == is_safe
+    assert leader.survives_any_zone() == is_safe
 
 
 @pytest.mark.parametrize(("lag_s", "is_safe"), [(0.1, True), (30, False)])
@@ -205,4 +210,4 @@ def test_a_voter_that_is_far_behind_does_not_help_to_survive_a_zone(lag_s, is_sa
 
     leader.promoted_after(1)
 
-    assert leader.watch.survives_any_zone() == is_safe
+    assert leader.survives_any_zone() == is_safe

@@ -7,11 +7,9 @@ import time
 import pytest
 
 from raftkv.diagnosis.drill_result import KEY, DrillResult
-from raftkv.node.health.lags import Lags
-from raftkv.node.health.peer_table import PeerTable
 from raftkv.raft.tie_breaker import TieBreakerRecord
 from raftkv.server.metrics.names import OUR_HELP
-from raftkv.server.metrics.raftkv_metrics import failures_tolerated
+from tests.node.membership.test_voter_watch import Watched
 from tests.raft.cluster import cluster as cores
 from tests.server.gateway.http import Http, b64
 from tests.server.metrics.test_metrics import samples_of, value
@@ -44,12 +42,11 @@ def test_a_cluster_of_one_reports_no_tolerated_failure(ours: Http) -> None:
 def test_a_tie_breaker_counts_only_for_two_or_four_voters_and_without_a_later_term(
     voters: int, record_term: int, expected: int
 ) -> None:
-    leader = cores(voters).elect(1)[1]
+    leader = Watched(cores(voters), wanted=None)
+    leader.promoted_after(1)
+    leader.group[1].tie_breaker_read(TieBreakerRecord(record_term))
 
-    assert (
-        failures_tolerated(leader.status(), Lags(leader, PeerTable(), 0).measured(), TieBreakerRecord(record_term))
-        == expected
-    )
+    assert leader.watch.electorate().failures_tolerated() == expected
 
 
 @pytest.mark.long

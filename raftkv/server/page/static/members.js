@@ -23,7 +23,8 @@ export function showState(cluster) {
   const spare = byId("spare");
   say(spare.querySelector("b"), cluster.has_quorum ? cluster.spare : "!");
   say(spare.querySelector("span"), cluster.has_quorum ? "more may fail" : "no quorum");
-  const lead = cluster.leader ? `${cluster.leader} leads` : "No leader";
+  const outage = cluster.zones?.outage?.replace(/^z/, "Z");
+  const lead = [outage, cluster.leader ? `${cluster.leader} leads` : "No leader"].filter(Boolean).join(" · ");
   say(document.querySelector("#leading h1"), lead);
   document.title = `${cluster.has_quorum ? cluster.spare : "!"} · ${lead} · raftkv`;
   const since = cluster.leader_since
