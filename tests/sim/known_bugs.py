@@ -31,6 +31,7 @@ from tests.sim import (
     bugs_placement,
     bugs_requests,
     bugs_tie_breaker,
+    bugs_verdict,
 )
 from tests.sim.planting import BUGS, KnownBug, planted
 
@@ -50,5 +51,6 @@ __all__ = [
     "bugs_placement",
     "bugs_requests",
     "bugs_tie_breaker",
+    "bugs_verdict",
     "planted",
 ]

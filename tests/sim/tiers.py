@@ -14,6 +14,7 @@ from tests.sim.schedule import Schedule
 from tests.sim.tier_eight.run import Run as PlacementRun
 from tests.sim.tier_five.run import Run as TimeRun
 from tests.sim.tier_four.run import Run as MinorityRun
+from tests.sim.tier_nine.run import Run as VerdictRun
 from tests.sim.tier_one.run import Run as CoreRun
 from tests.sim.tier_seven.run import Run as ApplicationRun
 from tests.sim.tier_six.run import Run as HiccupRun
@@ -21,7 +22,7 @@ from tests.sim.tier_three.run import Run as InfrastructureRun
 from tests.sim.tier_two.run import Run as NodeRun
 from tests.small_limits import SIZES, small_limits
 
-TIERS: dict[int, Callable[..., Scenario | InfrastructureRun | PlacementRun]] = {
+TIERS: dict[int, Callable[..., Scenario | InfrastructureRun | PlacementRun | VerdictRun]] = {
     1: CoreRun,
     2: NodeRun,
     3: InfrastructureRun,
@@ -30,6 +31,7 @@ TIERS: dict[int, Callable[..., Scenario | InfrastructureRun | PlacementRun]] = {
     6: HiccupRun,
     7: ApplicationRun,
     8: PlacementRun,
+    9: VerdictRun,
 }
 EVERYTHING = Schedule()
 SMALL = Schedule(is_small=True)
@@ -55,8 +57,8 @@ class Failure:
 
 
 def run_with_drawn_limits(tier: int, seed: int) -> Result | Failure:
-    """Run a seed; half of them with the small thresholds, of which the cores of tiers one and eight have none."""
-    is_small = tier not in (1, 8) and random.Random(f"limits {seed}").random() < 0.5
+    """Run a seed; half of them with the small thresholds, of which the cores of tiers one, eight and nine have none."""
+    is_small = tier not in (1, 8, 9) and random.Random(f"limits {seed}").random() < 0.5
     return run_seed(tier, seed, schedule=Schedule(is_small=is_small))
 
 

@@ -25,6 +25,8 @@ class Member:
     busy_s: the most that its host adds to a ping.
     """
 
+    election_timeout_ticks = 3
+
     def __init__(self, cluster: Cluster, node: int, zone: str, priority: int) -> None:
         self.id, self.zone, self.priority = node, zone, priority
         self.links: dict[int, float] = {}
@@ -36,8 +38,9 @@ class Member:
     def start(self) -> None:
         cluster = self._cluster
         self.is_up, self.reports = True, {}
+        self.profiles, self.tie_break = {}, None
         self.raft = Raft(
-            RaftConfig(node_id=self.id, election_timeout_ticks=3, heartbeat_interval_ticks=1),
+            RaftConfig(node_id=self.id, election_timeout_ticks=self.election_timeout_ticks, heartbeat_interval_ticks=1),
             hard_state=self._hard_state,
             snapshot=SnapshotMeta(membership=cluster.initial),
             entries=list(self._entries),
@@ -45,11 +48,12 @@ class Member:
             rng=cluster.rng,
         )
         self._placement = Placement(self.raft, priority=self.priority)
-        self._voters = VoterWatch(
+        self.voters = VoterWatch(
             self.raft,
             settings=lambda: cluster.settings,
             connected=lambda: self.links,
             zones=lambda: cluster.zones,
+            profiles=lambda: self.profiles,
             lags=lambda: dict.fromkeys(cluster.zones, Lag()),
             now_s=cluster.now_s,
             step_s=2 * STEP_S,
@@ -59,7 +63,7 @@ class Member:
         cluster, now_s = self._cluster, self._cluster.now_s
         self.raft.set_severity(int(now_s < self.sick_until))
         self.raft.tick()
-        self._voters.look(now_s)
+        self.voters.look(now_s)
         self._placement.look(now_s, {node: self._distance(node) for node in self.links}, self.reports)
         self._placement.own.declines = bool(self.raft.severity) or self.raft.is_cut_off
         for node in self.links:
@@ -75,7 +79,7 @@ class Member:
         return Distance(round_trip_s, ping_s, cluster.now_s - self.links[node])
 
     def _move_votes(self) -> None:
-        exchange, now = self._voters.planned(), self.raft.membership
+        exchange, now = self.voters.planned(), self.raft.membership
         if exchange is not None and not exchange.wait_s:
             voters = (now.voters | exchange.promoted) - exchange.demoted
             with suppress(MembershipChangeRefused):
@@ -85,7 +89,7 @@ class Member:
                 self._cluster.say(f"n{self.id} gives the votes to {sorted(voters)}")
 
     def _move_leadership(self) -> None:
-        if (move := self._placement.decide(self._voters.current(), is_chosen=False)) is not None:
+        if (move := self._placement.decide(self.voters.current(), is_chosen=False)) is not None:
             self._cluster.say(f"n{self.id} transfers leadership to n{move.target}: {move.reason.name}")
             self._cluster.transfers.append(move.target)
             self.raft.transfer_leadership(move.target)
@@ -95,6 +99,7 @@ class Member:
         messages = []
         while (ready := self.raft.take_ready()) is not None:
             messages += (*ready.messages, *ready.messages_after_save)
+            self.tie_break = ready.tie_break or self.tie_break
             if (save := ready.save) is not None:
                 self._hard_state = save.hard_state or self._hard_state
                 if save.entries:
@@ -113,6 +118,8 @@ class Cluster:
         transfers: the target of each transfer by the rule.
     """
 
+    member_type = Member
+
     def __init__(
         self,
         rng: random.Random,
@@ -130,7 +137,9 @@ class Cluster:
         }
         voters = frozenset(range(1, (settings.voters or len(zones)) + 1))
         self.initial = Membership(voters, learners=frozenset(self.zones) - voters)
-        self.members = {node: Member(self, node, zone, priorities[node - 1]) for node, zone in self.zones.items()}
+        self.members = {
+            node: self.member_type(self, node, zone, priorities[node - 1]) for node, zone in self.zones.items()
+        }
         self.broken: set[frozenset[int]] = set()
         self.transfers: list[int] = []
 
@@ -141,6 +150,18 @@ class Cluster:
     def leader(self) -> Member | None:
         leaders = [one for one in self.members.values() if one.is_up and one.raft.role is RoleName.LEADER]
         return max(leaders, key=lambda one: one.raft.term, default=None)
+
+    def leadership(self) -> object:
+        leader = self.leader()
+        return leader and (leader.raft.term, leader.raft.membership)
+
+    def heal(self) -> None:
+        self.say("HEAL")
+        self.broken.clear()
+        for member in self.members.values():
+            member.sick_until = 0.0
+            if not member.is_up:
+                member.start()
 
     def run(self, seconds: float, until: Callable[[], bool] = bool) -> bool:
         """Let time pass with the present faults. Returns True as soon as `until` does."""
@@ -157,10 +178,13 @@ class Cluster:
                 return True
         return False
 
-    def _deliver(self, messages: deque) -> None:
+    def _passes(self, sender: int, receiver: Member) -> bool:
+        return sender in receiver.links
+
+    def _deliver(self, messages: deque, among: set[int] | None = None) -> None:
         while messages:
             message = messages.popleft()
             receiver = self.members[message.receiver]
-            if message.sender in receiver.links:
+            if self._passes(message.sender, receiver) and (among is None or receiver.id in among):
                 receiver.raft.step(message)
                 messages += receiver.work()

@@ -43,8 +43,8 @@ class Run:
             self._strike(fault, *rng.sample(members, 2))
             cluster.run(rng.choice((2, 8, 20)))
             if rng.random() < 0.5:
-                self._heal()
-        self._heal()
+                cluster.heal()
+        cluster.heal()
         lasting = rng.choice(((), (self._cut,), (self._cut, self._cut), (self._cut_zones,), (self._saturate,)))
         for fault in lasting:
             self._strike(fault, *rng.sample(members, 2))
@@ -84,22 +84,10 @@ class Run:
         for member in self._cluster.members.values():
             member.busy_s = 0.02
 
-    def _heal(self) -> None:
-        self._cluster.say("HEAL")
-        self._cluster.broken.clear()
-        for member in self._cluster.members.values():
-            member.sick_until = 0.0
-            if not member.is_up:
-                member.start()
-
-    def _state(self) -> object:
-        leader = self._cluster.leader()
-        return leader and (leader.raft.term, leader.raft.membership)
-
     def _wait_for_rest(self) -> int:
         for changes in range(CHANGES_MAX + 1):
-            before = self._state()
-            if not self._cluster.run(REST_S, lambda before=before: self._state() != before):
+            before = self._cluster.leadership()
+            if not self._cluster.run(REST_S, lambda before=before: self._cluster.leadership() != before):
                 return changes
         raise Violation("leader and voters come to rest", f"not after {CHANGES_MAX} changes")
 
