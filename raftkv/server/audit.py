@@ -13,7 +13,6 @@ import json
 import logging
 import os
 import queue
-import sys
 import threading
 from collections.abc import Iterable
 from contextlib import suppress
@@ -128,7 +127,7 @@ class AuditLog:
 
     def _open(self) -> BinaryIO:
         if self._path is None:
-            return sys.stderr.buffer
+            return os.fdopen(2, "wb", buffering=0, closefd=False)  # The exit would wait for the lock of a buffer.
         try:
             descriptor = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:

@@ -110,6 +110,7 @@ def run(
     from raftkv.backup import process
     from raftkv.backup.archive import Archive
     from raftkv.backup.board import Board, Options
+    from raftkv.system.log_output import log_handler, unblock_stream
 
     options = Options(
         interval_s=interval,
@@ -119,7 +120,8 @@ def run(
         buffer_bytes=buffer_bytes,
     )
     archive = Archive.at(arguments[0], key_file)
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    handler = log_handler(unblock_stream("stderr"), logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
+    logging.basicConfig(level=logging.INFO, handlers=[handler])
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     board = Board()
 

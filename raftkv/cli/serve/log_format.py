@@ -7,15 +7,15 @@ from __future__ import annotations
 
 import json
 import logging
-import sys
+from collections.abc import Iterable
 from datetime import UTC, datetime
-from logging.handlers import WatchedFileHandler
 from pathlib import PurePath
-from typing import Final
+from typing import Final, TextIO
 
 from raftkv.config import ServerConfig
 from raftkv.config.serve_flags import LOG_LEVELS
 from raftkv.errors import ConfigError
+from raftkv.system.log_output import LogFile, LogOutput, log_handler, unblock_stream
 
 LOG_STREAMS = {"default": "stderr", "stderr": "stderr", "stdout": "stdout", "systemd/journal": "stderr"}
 """The stream for each value of --log-outputs that is not a file name. systemd writes stderr to its journal."""
@@ -54,21 +54,24 @@ class JsonFormatter(logging.Formatter):
 
 def set_up_logging(config: ServerConfig) -> None:
     """Send the log to the configured outputs. Raises ConfigError if a file cannot be written."""
-    handlers = [
-        _log_handler(output) for output in dict.fromkeys(LOG_STREAMS.get(one, one) for one in config.log_outputs)
-    ]
-    for handler in handlers:
-        handler.setFormatter(log_formatter(config.log_format, config.name))
+    unblock_stream("stderr")
+    names = dict.fromkeys(LOG_STREAMS.get(one, one) for one in config.log_outputs)
+    log_to(map(_opened, names), config)
+
+
+def log_to(outputs: Iterable[TextIO | LogOutput], config: ServerConfig) -> None:
+    """Send the log to these outputs, with the configured format and level."""
+    formatter = log_formatter(config.log_format, config.name)
     root = logging.getLogger("raftkv")
-    root.handlers[:] = handlers
+    root.handlers[:] = [log_handler(output, formatter) for output in outputs]
     root.propagate = False
     root.setLevel(LOG_LEVELS[config.log_level])
 
 
-def _log_handler(output: str) -> logging.Handler:
+def _opened(output: str) -> TextIO | LogOutput:
     if output in LOG_STREAMS:
-        return logging.StreamHandler(sys.stdout if output == "stdout" else sys.stderr)
+        return unblock_stream("stdout" if output == "stdout" else "stderr")
     try:
-        return WatchedFileHandler(output)
+        return LogOutput(output, LogFile(output).descriptor)
     except OSError as error:
         raise ConfigError(f"--log-outputs: {output}: {error.strerror}; allowed are stderr, stdout and files") from None
