@@ -7,13 +7,14 @@ import re
 import ssl
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from os import PathLike
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from raftkv.errors import ConfigError
 from raftkv.net.pem import as_file, clean_pem, clean_pem_file
+from raftkv.system.watched_files import Contents, refresh, watched_contents
 
 Pem = str | PathLike[str] | bytes
 """The path of a PEM file, or its content as bytes."""
@@ -43,7 +44,7 @@ class ClientTls:
     """TLS settings for the connections of one client.
 
     The files are checked at once, and read again for every new connection, so renewed certificates need no restart.
-    While only the certificate or only its key has been replaced, new connections use the previous pair.
+    While only the certificate or only its key has been replaced, or the files hang, new connections use the previous pair.
     """
 
     def __init__(
@@ -67,16 +68,33 @@ class ClientTls:
         Raises:
             ConfigError: a file cannot be read or contains no usable PEM, or the key belongs to another certificate.
         """
-        self._sources = (ca_cert, cert, key)
         self._names = names
         self._is_verifying = is_verifying
         if (cert is None) != (key is None):
             given, missing = (names[1], names[2]) if key is None else (names[2], names[1])
             raise ConfigError(f"{given} is given without {missing}; allowed: both, or neither")
+        self._sources = tuple(map(_checked, (ca_cert, cert, key), names))
+        self._files = watched_contents(*(source for source in self._sources if isinstance(source, Path)))
         self._contents = self._read()
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Another process watches the files itself."""
+        return vars(self) | {"_files": self._files.paths}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state, _files=watched_contents(*state["_files"]))
 
     def context(self, protocol: str = "h2") -> ssl.SSLContext:
         """Return the context for a new connection. Do not change it. Raises OSError if OpenSSL cannot use the files."""
+        self._files.refresh()
+        return self._last_context(protocol)
+
+    async def context_async(self) -> ssl.SSLContext:
+        """Like `context`, without blocking the event loop."""
+        await refresh([self._files])
+        return self._last_context("h2")
+
+    def _last_context(self, protocol: str) -> ssl.SSLContext:
         # If the files do not match while an operator replaces them, continue to use the previous certificates.
         with suppress(ConfigError):
             self._contents = self._read()
@@ -86,7 +104,7 @@ class ClientTls:
 
     def _read(self) -> _Contents:
         marks = (_CERTIFICATE, _CERTIFICATE, _KEY)
-        found = _Contents(*map(_contents_of, self._sources, self._names, marks))
+        found = _Contents(*map(partial(_contents_of, self._files.value), self._sources, self._names, marks))
         if found.cert is not None and found.key is not None and not _is_pair(found.cert, found.key):
             raise ConfigError(
                 f"{self._names[1]} and {self._names[2]} do not belong together: the key belongs to another certificate"
@@ -152,25 +170,25 @@ def tls_of(
     return ClientTls(ca_cert=ca_cert, cert=cert, key=key, names=names)
 
 
-def _contents_of(source: Pem | None, name: str, mark: bytes) -> bytes | None:
-    """Read a PEM file, or accept its content as bytes, and check that the text contains `mark`."""
+def _checked(source: Pem | None, name: str) -> Path | bytes | None:
+    if source is None or isinstance(source, bytes):
+        return source
+    if not isinstance(source, str | PathLike):
+        raise ConfigError(f"{name} is {source!r}; allowed: a path, or PEM as bytes")
+    if not os.fspath(source):
+        raise ConfigError(f"{name} is empty; allowed: a path, or PEM as bytes")
+    if "-----BEGIN" in os.fspath(source):
+        raise ConfigError(f"{name} is PEM text in a str; allowed: a path, or PEM as bytes")
+    return Path(source)
+
+
+def _contents_of(files: Contents, source: Path | bytes | None, name: str, mark: bytes) -> bytes | None:
+    """Return the clean PEM of a file or of bytes, and check that it contains `mark`."""
     if source is None:
         return None
-    if isinstance(source, bytes):
-        contents, where = source, name
-    elif isinstance(source, str | PathLike):
-        if not os.fspath(source):
-            raise ConfigError(f"{name} is empty; allowed: a path, or PEM as bytes")
-        if "-----BEGIN" in os.fspath(source):
-            raise ConfigError(f"{name} is PEM text in a str; allowed: a path, or PEM as bytes")
-        where = f"{name}: {os.fspath(source)}"
-        try:
-            contents = Path(source).read_bytes()
-        except (OSError, ValueError) as error:
-            reason = error.strerror if isinstance(error, OSError) else error
-            raise ConfigError(f"{where}: {reason}") from None
-    else:
-        raise ConfigError(f"{name} is {source!r}; allowed: a path, or PEM as bytes")
+    contents, where = (source, name) if isinstance(source, bytes) else (files[source], f"{name}: {source}")
+    if isinstance(contents, str):
+        raise ConfigError(f"{where}: {contents}")
     contents = clean_pem(contents)
     if mark not in contents:
         raise ConfigError(f"{where} holds no {'private key' if mark is _KEY else 'certificate'} in PEM form")

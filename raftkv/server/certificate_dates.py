@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from raftkv.config import ServerConfig
-from raftkv.net.listeners.file_stamps import Stamps, stamps_of
 from raftkv.net.pem import read_pem
 from raftkv.pb import report_pb2
+from raftkv.system.watched_files import WatchedFiles, refresh
 
 
 class CertificateDates:
@@ -16,19 +16,16 @@ class CertificateDates:
 
     def __init__(self, config: ServerConfig) -> None:
         self._files = list(_files(config))
-        self._stamps: Stamps | None = None
-        self._found: list[report_pb2.Certificate] = []
+        self._found = WatchedFiles((path for _, path in self._files), self._read)
 
-    def now(self) -> list[report_pb2.Certificate]:
+    async def look(self) -> list[report_pb2.Certificate]:
         """Return the earliest expiry date in each file. Unreadable files are skipped; the node's log reports them."""
-        stamps = stamps_of(path for _, path in self._files)
-        if stamps != self._stamps:
-            self._stamps = stamps
-            ends = [(flag, path, _first_end(path)) for flag, path in self._files]
-            self._found = [
-                report_pb2.Certificate(flag=flag, file=str(path), ends_at=at) for flag, path, at in ends if at
-            ]
-        return self._found
+        await refresh([self._found])
+        return self._found.value
+
+    def _read(self) -> list[report_pb2.Certificate]:
+        ends = [(flag, path, _first_end(path)) for flag, path in self._files]
+        return [report_pb2.Certificate(flag=flag, file=str(path), ends_at=at) for flag, path, at in ends if at]
 
 
 def _files(config: ServerConfig) -> Iterator[tuple[str, Path]]:

@@ -33,6 +33,7 @@ from raftkv.startup.rebuilding import REPAIRABLE, rebuilt
 from raftkv.startup.stored_addresses import keep_addresses
 from raftkv.startup.systemd import Systemd
 from raftkv.system.allocator import give_large_blocks_back
+from raftkv.system.watched_files import keep_refreshing
 from raftkv.version import ETCD_API_VERSION, __version__
 
 log = logging.getLogger("raftkv")
@@ -126,6 +127,7 @@ async def _run_until(
     _log_ports(server.config)
     server.in_background(vote_when_ready(server, join), "raftkv-promotion")
     server.in_background(keep_addresses(server.config.data_dir, lambda: _peer_urls(server)), "raftkv-addresses")
+    server.in_background(keep_refreshing(), "raftkv-files")
     ready = server.in_background(_log_when_ready(server), "raftkv-readiness")
     reporting = asyncio.ensure_future(systemd.accompany(server.node, ready))
     beside = () if accompany is None else (accompany(server),)

@@ -5,6 +5,8 @@
     daemon_call.py    calls a function that might hang, on a thread that does not keep the process alive
     shield.py         waits for work that outlasts a cancellation
     log_once.py       limits repeated log messages
+    log_output.py     writes a log without waiting for its reader
+    watched_files.py  reads files again after a change, without waiting for a file system that hangs
     disk.py           durable files, and exceptions for disk errors
     host.py           the IDs of the host and its disks, and the usage of this process
     memory_limit.py   the limits of cgroups

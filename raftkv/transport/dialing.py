@@ -6,7 +6,7 @@ import asyncio
 import logging
 import os
 import ssl
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import Any, Final, cast
 
@@ -32,7 +32,7 @@ LINGER_S: Final = 1.0
 LIMITS: Final = Limits()
 
 
-ClientContext = Callable[[], ssl.SSLContext]
+ClientContext = Callable[[], Awaitable[ssl.SSLContext]]
 """Function that returns the TLS context for a new connection to an https:// URL."""
 
 
@@ -56,7 +56,7 @@ async def dial(
     if is_tls(address):
         if tls is None:
             raise NotConnected("its URL is https://, but this node has no --peer-cert-file")
-        context = tls()
+        context = await tls()
     place = address_of(address) if context else address
     host, _, port = place.rpartition(":")
     host = host.strip("[]")

@@ -16,6 +16,7 @@ import pytest
 from raftkv.config import ServerConfig, TlsConfig
 from raftkv.server.certificates import open_tls
 from tests.certificate_files import Authority
+from tests.hanging import hanging
 from tests.server.tls_port import Caller, serve
 
 HTTPS = ("https://127.0.0.1:2379",)
@@ -206,3 +207,12 @@ def test_a_renewed_certificate_without_its_key_is_ignored_with_one_warning(
         with caller.connect() as connection:
             assert ("DNS", "new.test") in connection.getpeercert()["subjectAltName"]
         assert "are in use" in caplog.records[-1].message
+
+
+def test_hanging_files_leave_the_last_certificates_and_revocations_in_force(ca, server_pair, tmp_path):
+    alice, bob = ca.issue("alice"), ca.issue("bob")
+    revoked = tmp_path / "crl.pem"
+    revoked.write_bytes(ca.revoke(bob[0]))
+    with port(server_pair, trusted_ca_file=ca.file, client_crl_file=revoked) as number, hanging(*server_pair, revoked):
+        assert Caller(number, ca.file, alice).greeting() == "alice"
+        assert "'bob' is revoked" in Caller(number, ca.file, bob).greeting()

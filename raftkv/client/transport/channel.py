@@ -215,7 +215,7 @@ class Channel(asyncio.Protocol):
         try:
             security: dict[str, Any] = {}
             if target.is_secure:
-                security = {"ssl": (tls or ClientTls()).context(), "server_hostname": target.host}
+                security = {"ssl": await (tls or ClientTls()).context_async(), "server_hostname": target.host}
             if target.path:
                 await loop.create_unix_connection(lambda: channel, target.path, **security)
             elif is_ip_address(target.host):

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 
 from raftkv.errors import ConfigError
 from raftkv.net.listeners.exchange import Identity
-from raftkv.net.listeners.file_stamps import Stamps, stamps_of
 from raftkv.net.pem import clean_pem
 from raftkv.net.tls_config import TlsConfig
+from raftkv.system.watched_files import WatchedFiles
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -44,6 +44,8 @@ class ClientCertificates:
         self._hosts = config.client_cert_allowed_hostname
         crl_file, flag = config.client_crl_file, config.flag("client_crl_file")
         self._revoked = RevokedCertificates(crl_file, flag=flag) if crl_file else None
+        self.files = [] if self._revoked is None else [self._revoked.lists]
+        """Refresh these before each handshake."""
 
     def identify(self, connection: ssl.SSLObject) -> Identity | None:
         """Return the identity in the client's certificate, or None if the server did not request a certificate.
@@ -79,24 +81,14 @@ class RevokedCertificates:
     """
 
     def __init__(self, path: Path, *, flag: str) -> None:
-        self._path = path
-        self._flag = flag
-        self._stamps: Stamps = stamps_of([path])
-        self._lists = read_revocation_lists(path, flag=flag)
+        self.lists = WatchedFiles([path], lambda: read_revocation_lists(path, flag=flag))
 
     def check(self, connection: ssl.SSLObject, name: str) -> None:
         """Raises CertificateRefused if one of the client's certificates is revoked, or the file is unreadable."""
-        stamps = stamps_of([self._path])
-        if stamps != self._stamps:
-            try:
-                self._lists = read_revocation_lists(self._path, flag=self._flag)
-            except ConfigError as error:
-                raise CertificateRefused(
-                    f"cannot read the revocation list to check the certificate of {name!r}: {error}"
-                ) from None
-            self._stamps = stamps
+        if (error := self.lists.error) is not None:
+            raise CertificateRefused(f"cannot read the revocation list to check the certificate of {name!r}: {error}")
         for serial in _serial_numbers(connection):
-            if any(one.get_revoked_certificate_by_serial_number(serial) for one in self._lists):
+            if any(one.get_revoked_certificate_by_serial_number(serial) for one in self.lists.value):
                 raise CertificateRefused(f"the certificate of {name!r} is revoked (serial number {serial:x})")
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from typing import Any
 
@@ -21,10 +21,16 @@ class ChangingContext(ssl.SSLContext):
 
     After a change of certificates, no client can resume an earlier TLS session, because the new TLS context has no
     sessions.
+
+    Attributes:
+        refresh: looks for changed certificates. Await it between accepting a connection and its handshake.
     """
 
-    def __init__(self, _protocol: int, current: Callable[[], ssl.SSLContext]) -> None:
+    def __init__(
+        self, _protocol: int, current: Callable[[], ssl.SSLContext], refresh: Callable[[], Awaitable[None]]
+    ) -> None:
         self._current = current
+        self.refresh = refresh
 
     def wrap_bio(
         self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *arguments: Any, **options: Any

@@ -12,24 +12,31 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
+from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from raftkv.errors import ConfigError
 from raftkv.net.listeners.client_certificates import CertificateRefused, ClientCertificates
 from raftkv.net.listeners.exchange import Identity
-from raftkv.net.listeners.file_stamps import stamps_of
 from raftkv.net.listeners.handshakes import ChangingContext, checked_by
 from raftkv.net.listeners.tls_context import ServerPair, date_remark, make_client_context, make_context
 from raftkv.net.tls_config import TlsConfig
+from raftkv.system.watched_files import WatchedFiles, refresh
 
 __all__ = ["CertificateRefused", "Tls"]
 
 log = logging.getLogger("raftkv.server")
 
 
+@dataclass(frozen=True, slots=True)
+class _Contexts:
+    server: ssl.SSLContext
+    client: ssl.SSLContext | None
+
+
 class Tls:
     """TLS for all client ports of a node, or for all peer ports. After a change of the certificate files, new
-    connections use the new files, and existing connections continue.
+    connections use the new files, and existing connections continue. While the files hang, their last content is used.
 
     Attributes:
         context: TLS context for `TlsServer`, which always uses the newest certificates.
@@ -43,12 +50,11 @@ class Tls:
         self._pair = pair
         others = (config.trusted_ca_file, config.client_cert_file, config.client_key_file)
         self._files = [pair.certificate, pair.key, *filter(None, others if config.is_for_peers else others[:1])]
-        self._stamps = stamps_of(self._files)
         self._clients = ClientCertificates(config)
-        self._current = make_context(config, pair)
-        self._current_client = self._make_client_context() if config.is_for_peers else None
-        self.context = ChangingContext(ssl.PROTOCOL_TLS_SERVER, self._newest)
-        _warn_of_dates(pair)
+        self._has_loaded = False
+        self._contexts: WatchedFiles[_Contexts] = WatchedFiles(self._files, self._load)
+        self._has_loaded = True
+        self.context = ChangingContext(ssl.PROTOCOL_TLS_SERVER, lambda: self._contexts.value.server, self._refresh)
 
     def identify(self, transport: asyncio.BaseTransport) -> Identity | None:
         """Return the identity in the client's certificate; None if the client has no certificate and needs none.
@@ -59,11 +65,12 @@ class Tls:
         connection: ssl.SSLObject | None = transport.get_extra_info("ssl_object")
         return None if connection is None else self._clients.identify(connection)
 
-    def client_context(self) -> ssl.SSLContext:
+    async def client_context(self) -> ssl.SSLContext:
         """Return the TLS context for the next connection to a peer."""
-        self._newest()
-        assert self._current_client is not None, "the TLS settings for clients cannot be used to dial"
-        return self._current_client
+        await self._refresh()
+        context = self._contexts.value.client
+        assert context is not None, "the TLS settings for clients cannot be used to dial"
+        return context
 
     def _make_client_context(self) -> ssl.SSLContext:
         """Create a TLS context for connections to peers, with the same checks as for incoming connections."""
@@ -79,26 +86,25 @@ class Tls:
             error.verify_message = str(refused)
             raise error from None
 
-    def _newest(self) -> ssl.SSLContext:
-        stamps = stamps_of(self._files)
-        if stamps != self._stamps:
-            self._stamps = stamps
-            self._read_again()
-        return self._current
+    async def _refresh(self) -> None:
+        await refresh([self._contexts, *self._clients.files])
 
-    def _read_again(self) -> None:
-        """Load changed certificate files. If they are invalid, perhaps half written, the old certificates stay in use
+    def _load(self) -> _Contexts:
+        """Load the certificate files. If changed ones are invalid, perhaps half written, the old certificates stay in use
         until the next change.
         """
         try:
-            context = make_context(self._config, self._pair)
+            server = make_context(self._config, self._pair)
             client = self._make_client_context() if self._config.is_for_peers else None
             _warn_of_dates(self._pair)
         except (ConfigError, OSError) as error:
+            if not self._has_loaded:
+                raise
             log.warning("certificates have changed; the old ones stay in use: %s", error)
-        else:
-            self._current, self._current_client = context, client
+            return self._contexts.value
+        if self._has_loaded:
             log.info("certificates have changed and are in use: %s", ", ".join(map(str, self._files)))
+        return _Contexts(server, client)
 
 
 def _warn_of_dates(pair: ServerPair) -> None:

@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import Final
 
 from raftkv.net.addresses import peer_name
-from raftkv.net.listeners.handshakes import failures
+from raftkv.net.listeners.handshakes import ChangingContext, failures
 from raftkv.net.listeners.paced_handshake import shake_hands
 from raftkv.net.listeners.pacer import Pacer
 from raftkv.net.listeners.ports import BACKLOG
@@ -94,6 +94,12 @@ class TlsServer:
         failures.set(found)
         with suppress(OSError):  # Unix sockets do not have the option TCP_NODELAY.
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if isinstance(self._context, ChangingContext):
+            try:
+                await self._context.refresh()
+            except asyncio.CancelledError:
+                connection.close()
+                raise
         try:
             await shake_hands(connection, self._context, self._make_protocol, self._pacer, timeout_s=HANDSHAKE_S)
         except OSError as error:

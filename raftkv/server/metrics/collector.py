@@ -20,6 +20,7 @@ from raftkv.pb.rpc_pb2 import RangeRequest, RangeResponse
 from raftkv.pb.services import Method
 from raftkv.raft import RoleName
 from raftkv.server import Sources
+from raftkv.server.certificate_dates import CertificateDates
 from raftkv.server.inventory import Inventory
 from raftkv.server.last_drill import LastDrill
 from raftkv.server.metrics.application import ApplicationCollector
@@ -62,6 +63,7 @@ class Metrics:
         self._application = ApplicationCollector(sources, inventory)
         self._registry.register(self._application)
         self._drill = LastDrill(sources.node, sources.machine)
+        self._certificates = CertificateDates(sources.config)
         ProcessCollector(registry=self._registry)
 
     async def render(self) -> tuple[bytes, str]:
@@ -71,6 +73,7 @@ class Metrics:
             await self._node.read_local(lambda _: None, timeout_s=SETTLE_S)
         self._collector.key_count, _ = await asyncio.gather(self._keys.look(), self._application.look())
         self._own.drill = await self._drill.look()
+        self._own.certificates = await self._certificates.look()
         return generate_latest(self._registry), CONTENT_TYPE
 
 

@@ -10,12 +10,13 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from raftkv.errors import Outcome, RequestError, Unavailable
+from raftkv.errors import ConfigError, Outcome, RequestError, Unavailable
 from raftkv.net.caller import REPEATABLE, Caller, Timeouts
 from raftkv.net.client_tls import ClientTls
 from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.key_ranges import prefix_end
 from raftkv.server.tie_breakers.record import Stored
+from raftkv.system.watched_files import watched_contents
 
 ROUNDS_S: Final = (0.5, 2.0)
 """Time limits for an endpoint to connect and to answer, in the first and the second round over all endpoints. The
@@ -104,16 +105,29 @@ class EtcdKey:
         """Connect, log in and send the request, each within `timeout_s`."""
         self._caller.connect(endpoint, timeout_s)
         if self._login_file is not None and not self._caller.token:
-            self._caller.login = _login_in(self._login_file)
+            self._caller.login = self._newest_login(self._login_file)
             self._caller.log_in(endpoint, timeout_s)
         return self._caller.call_at(endpoint, path, request, timeout_s)
 
+    def _newest_login(self, file: Path) -> tuple[str, str]:
+        try:
+            return read_login(file)
+        except ConfigError as error:
+            if self._caller.login is None:
+                raise Unavailable(str(error), outcome=Outcome.NOT_APPLIED) from None
+            return self._caller.login
 
-def _login_in(file: Path) -> tuple[str, str]:
+
+def read_login(file: Path) -> tuple[str, str]:
+    """Return the name and password in a file, or the last ones if it hangs. Raises ConfigError."""
+    where = f"--tie-breaker-login-file: {file}"
+    content = watched_contents(file).value[file]
+    if isinstance(content, str):
+        raise ConfigError(f"{where}: {content}")
     try:
-        name, _, password = file.read_text().strip().partition(":")
+        name, colon, password = content.decode().strip().partition(":")
     except UnicodeDecodeError:
-        raise Unavailable(f"{file}: not a text file", outcome=Outcome.NOT_APPLIED) from None
-    except OSError as error:
-        raise Unavailable(str(error), outcome=Outcome.NOT_APPLIED) from None
+        raise ConfigError(f"{where}: not a text file") from None
+    if not colon:
+        raise ConfigError(f"{where}: expected one line, NAME:PASSWORD")
     return name, password

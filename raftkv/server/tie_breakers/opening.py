@@ -6,10 +6,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from raftkv.config import ServerConfig
-from raftkv.errors import ConfigError
 from raftkv.net.client_tls import ClientTls, tls_of
 from raftkv.net.tie_breaker_address import Kind, parse_tie_breaker
-from raftkv.server.tie_breakers.etcd import EtcdKey
+from raftkv.server.tie_breakers.etcd import EtcdKey, read_login
 from raftkv.server.tie_breakers.record import Record, RecordStore
 from raftkv.server.tie_breakers.s3 import S3Object
 from raftkv.server.tie_breakers.shared_directory import SharedDirectory
@@ -33,12 +32,8 @@ class Credentials:
     def of(config: ServerConfig) -> Credentials:
         """Read the credentials that the flags name. Raises ConfigError if a file cannot be used."""
         login_file = config.tie_breaker_login_file
-        try:
-            if login_file is not None and ":" not in login_file.read_text():
-                raise ConfigError(f"--tie-breaker-login-file: {login_file}: expected one line, NAME:PASSWORD")
-        except (OSError, UnicodeDecodeError) as error:
-            reason = error.strerror if isinstance(error, OSError) else "not a text file"
-            raise ConfigError(f"--tie-breaker-login-file: {login_file}: {reason}") from None
+        if login_file is not None:
+            read_login(login_file)
         files = config.tie_breaker_trusted_ca_file, config.tie_breaker_cert_file, config.tie_breaker_key_file
         return Credentials(tls=tls_of(*files, names=_FLAGS), login_file=login_file)
 

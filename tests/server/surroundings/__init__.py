@@ -1,0 +1,1 @@
+"""A member whose log, certificate files or network paths fail."""
