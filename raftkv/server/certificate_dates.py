@@ -44,6 +44,6 @@ def _first_end(path: Path) -> float:
 
     try:
         found = x509.load_pem_x509_certificates(read_pem(path))
-    except (OSError, ValueError):
+    except (OSError, ValueError, x509.InvalidVersion):
         return 0.0
     return min(one.not_valid_after_utc.timestamp() for one in found)

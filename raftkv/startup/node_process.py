@@ -19,6 +19,7 @@ os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 import uvloop
 
 from raftkv.config import ServerConfig
+from raftkv.node.events import Failed
 from raftkv.server import Answers, Server, Sources
 from raftkv.server.gateway import Probes, client_answer, metrics_answer
 from raftkv.server.inventory import Inventory
@@ -32,6 +33,7 @@ from raftkv.startup.promotion import vote_when_ready
 from raftkv.startup.rebuilding import REPAIRABLE, rebuilt
 from raftkv.startup.stored_addresses import keep_addresses
 from raftkv.startup.systemd import Systemd
+from raftkv.startup.unhandled_errors import errors_caught, stopped_by_errors
 from raftkv.system.allocator import give_large_blocks_back
 from raftkv.system.watched_files import keep_refreshing
 from raftkv.version import ETCD_API_VERSION, __version__
@@ -49,7 +51,16 @@ def run_loop(main: Coroutine[Any, Any, None]) -> None:
     give_large_blocks_back()
     gc.freeze()  # The modules live as long as the process, so collections can skip them.
     gc.enable()
-    uvloop.run(main)
+    uvloop.run(_run_process(main))
+
+
+async def _run_process(main: Coroutine[Any, Any, None]) -> None:
+    refreshing = asyncio.create_task(keep_refreshing(), name="raftkv-files")
+    try:
+        with errors_caught():
+            await main
+    finally:
+        refreshing.cancel()
 
 
 def answers_of(sources: Sources) -> Answers:
@@ -127,12 +138,12 @@ async def _run_until(
     _log_ports(server.config)
     server.in_background(vote_when_ready(server, join), "raftkv-promotion")
     server.in_background(keep_addresses(server.config.data_dir, lambda: _peer_urls(server)), "raftkv-addresses")
-    server.in_background(keep_refreshing(), "raftkv-files")
     ready = server.in_background(_log_when_ready(server), "raftkv-readiness")
     reporting = asyncio.ensure_future(systemd.accompany(server.node, ready))
     beside = () if accompany is None else (accompany(server),)
     waiting = [asyncio.ensure_future(one) for one in (server.wait(), signalled.wait(), reporting, *beside)]
-    await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+    with stopped_by_errors(lambda error: server.node.inbox.post(Failed(error))):
+        await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
     reporting.cancel()  # A node that stops must not report that it is ready.
     systemd.tell("STOPPING=1", "STATUS=stopping")
     log.info("stopping%s", ": handing leadership over" if signalled.is_set() else "")

@@ -21,8 +21,6 @@ from pathlib import Path
 from typing import Any, Final, Generic, TypeVar
 from weakref import ref
 
-from raftkv.errors import ConfigError
-
 T = TypeVar("T")
 Stamps = tuple[tuple[int, ...], ...]
 Contents = dict[Path, bytes | str]
@@ -59,7 +57,7 @@ class WatchedFiles(Generic[T]):
         self._always_loads = always_loads
         self._stamps = _stamps_of(self.paths)  # Before the read, so that a change during it is noticed later.
         self.value = load()
-        self.error: ConfigError | OSError | None = None
+        self.error: Exception | None = None
         self._reset()
         _watched.add(ref(self, _watched.discard))
 
@@ -145,10 +143,10 @@ class WatchedFiles(Generic[T]):
                 return True
             self._stamps = stamps
             self._loading.add(stamps)
-        failure: ConfigError | OSError | None = None
+        failure: Exception | None = None
         try:
             value = self._load()
-        except (ConfigError, OSError) as error:
+        except Exception as error:  # A parser's unusual error must not pass for silence.
             value, failure = self.value, error
         with self._lock:
             self._loading.remove(stamps)

@@ -55,6 +55,7 @@ class TlsServer:
         self._pacer = Pacer()
         self._handshakes: set[asyncio.Task[None]] = set()
         self._accepting = asyncio.create_task(self._accept())
+        self._accepting.add_done_callback(_raise_error)
 
     def close(self) -> None:
         """Accept no more connections. `end_handshakes` must follow."""
@@ -107,6 +108,12 @@ class TlsServer:
             reason = _reason(found[0] if found else error)
             key = f"{name.rpartition(':')[0]} {reason}"
             self._log_once(log, f"the TLS handshake with the {self._who} at {name} failed", reason, key=key)
+
+
+def _raise_error(task: asyncio.Task[None]) -> None:
+    """Pass a bug to the event loop's handler, which stops the node. Its port would otherwise stay open, but silent."""
+    if not task.cancelled():
+        task.result()
 
 
 def _reason(error: OSError) -> str:
