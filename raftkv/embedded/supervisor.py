@@ -32,6 +32,7 @@ from typing import TYPE_CHECKING, Any, Final
 from raftkv.client.limits import DEFAULT_TIMEOUT_S
 from raftkv.client.synchronous import Client
 from raftkv.client.threads.forks import park_during_forks
+from raftkv.client.threads.own_thread import protect_from_handlers
 from raftkv.client.transport.login import Login
 from raftkv.embedded.directory import BACKUP_END_S, BACKUP_VARIABLE_PREFIX, Home, Settings
 from raftkv.embedded.hanging import HEARTBEAT_S, Silence, kill_if_ready
@@ -205,6 +206,7 @@ class Supervisor:
     # The thread -------------------------------------------------------------------------------------------------------
 
     def _watch(self) -> None:
+        protect_from_handlers()
         pause_s = PAUSE_MIN_S
         with suppress(_Closed):
             while True:
