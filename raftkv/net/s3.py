@@ -32,6 +32,7 @@ from urllib3.util import connection
 from raftkv.errors import ConfigError, Outcome, Unavailable
 from raftkv.net.connect_reason import reason_of
 from raftkv.net.lookup import known_addresses, look_ahead
+from raftkv.system.watched_files import watched_contents
 
 logging.getLogger("botocore").setLevel(logging.WARNING)  # Its debug lines contain session tokens and keys of roles.
 
@@ -268,10 +269,9 @@ def _refuse_to_look_for_region(**_: object) -> None:
 
 
 def _content(path: str) -> bytes | None:
-    try:
-        return Path(os.path.expanduser(os.path.expandvars(path))).read_bytes()
-    except OSError:  # botocore also treats an unreadable file as missing.
-        return None
+    file = Path(os.path.expanduser(os.path.expandvars(path)))
+    content = watched_contents(file).value[file]
+    return content if isinstance(content, bytes) else None  # botocore also treats an unreadable file as missing.
 
 
 def _read(body: Any, bytes_max: int) -> bytes:
