@@ -25,6 +25,7 @@ PACKAGES = {
     "h2load": "Debian: nghttp2-client",
     "haproxy": "Debian: haproxy",
     "ip": "Debian: iproute2",
+    "nft": "Debian: nftables",
     "minio": "conda-forge: minio-server",
     "mkfs.ext4": "Debian: e2fsprogs",
     "mount": "Debian: mount",

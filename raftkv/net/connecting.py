@@ -11,12 +11,24 @@ import asyncio
 import os
 import socket
 from contextlib import suppress
+from ipaddress import ip_address
 from typing import Any, Final
 
 from raftkv.net.lookup import Addresses, addresses_of, is_ip_address, name_of
 
 NEXT_ADDRESS_S: Final = 0.25
 """Time after which the next address is tried in parallel."""
+SMALL_SEGMENT_BYTES: Final = 1220
+"""Fits into a packet of 1,280 bytes, which every route for IPv6 must carry. A tunnel on a backup route can drop larger
+packets without a notice. The limit holds in both directions, but can only be set before connecting.
+"""
+
+
+def is_remote_address(host: str) -> bool:
+    """Return whether this is an IP address, and not one of the loopback device."""
+    with suppress(ValueError):
+        return not ip_address(host).is_loopback
+    return False
 
 
 async def resolved(host: str, port: int, patience_s: float | None = None) -> Addresses:
@@ -34,7 +46,7 @@ async def resolved(host: str, port: int, patience_s: float | None = None) -> Add
     return name.addresses(lookup, port)
 
 
-async def first_to_accept(addresses: Addresses) -> socket.socket:
+async def first_to_accept(addresses: Addresses, *, small_packets: bool = False) -> socket.socket:
     """Return a socket that is connected to one of the addresses. The caller sets the time limit.
 
     Raises:
@@ -46,7 +58,7 @@ async def first_to_accept(addresses: Addresses) -> socket.socket:
     try:
         while winner is None:
             if untried:
-                attempts.append(asyncio.create_task(_connect(*untried.pop(0))))
+                attempts.append(asyncio.create_task(_connect(*untried.pop(0), small_packets)))
             running = [attempt for attempt in attempts if not attempt.done()]
             if not running:
                 return attempts[0].result()
@@ -62,11 +74,14 @@ async def first_to_accept(addresses: Addresses) -> socket.socket:
                 attempt.result().close()
 
 
-async def _connect(family: int, address: Any) -> socket.socket:
+async def _connect(family: int, address: Any, small_packets: bool) -> socket.socket:
     connection = socket.socket(family, socket.SOCK_STREAM)
     try:
         connection.setblocking(False)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if small_packets and is_remote_address(address[0]):
+            with suppress(OSError):  # macOS and Windows refuse it.
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SMALL_SEGMENT_BYTES)
         await _sock_connect(connection, address)
     except BaseException:
         connection.close()

@@ -12,7 +12,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+_RETRANSMITS_AT: Final = 2
 _LAST_DATA_MS_AT: Final = 52
+_LAST_ACK_MS_AT: Final = 56
 _RTT_US_AT: Final = 68
 _ACKED_BYTES_AT: Final = 120
 _MIN_RTT_US_AT: Final = 148
@@ -28,12 +30,16 @@ class TcpInfo:
         heard_s: time since data was last received.
         usual_round_trip_s: smoothed round-trip time of recent segments, including delayed acknowledgements.
         acked_bytes: number of sent bytes that the other host has acknowledged.
+        acked_s: time since an acknowledgement was last received.
+        timeout_count: how often in a row a packet was not acknowledged in time.
     """
 
     round_trip_s: float = 0.0
     heard_s: float = 0.0
     usual_round_trip_s: float = 0.0
     acked_bytes: int = 0
+    acked_s: float = 0.0
+    timeout_count: int = 0
 
 
 def tcp_info(connection: Any) -> TcpInfo:
@@ -48,6 +54,14 @@ def tcp_info(connection: Any) -> TcpInfo:
             (round_trip_us,) = struct.unpack_from("=I", found, _MIN_RTT_US_AT)
             (usual_us,) = struct.unpack_from("=I", found, _RTT_US_AT)
             (acked_bytes,) = struct.unpack_from("=Q", found, _ACKED_BYTES_AT)
+            (acked_ms,) = struct.unpack_from("=I", found, _LAST_ACK_MS_AT)
             # Before its first sample, the kernel reports the largest number as the minimum.
-            return TcpInfo(min(round_trip_us, usual_us) / 1e6, heard_ms / 1e3, usual_us / 1e6, acked_bytes)
+            return TcpInfo(
+                round_trip_s=min(round_trip_us, usual_us) / 1e6,
+                heard_s=heard_ms / 1e3,
+                usual_round_trip_s=usual_us / 1e6,
+                acked_bytes=acked_bytes,
+                acked_s=acked_ms / 1e3,
+                timeout_count=found[_RETRANSMITS_AT],
+            )
     return TcpInfo()

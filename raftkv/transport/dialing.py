@@ -12,7 +12,7 @@ from typing import Any, Final, cast
 
 from raftkv.net.addresses import address_of, is_tls
 from raftkv.net.connect_reason import reason_of
-from raftkv.net.connecting import NEXT_ADDRESS_S, first_to_accept, resolved
+from raftkv.net.connecting import NEXT_ADDRESS_S, first_to_accept, is_remote_address, resolved
 from raftkv.net.grpc_status import request_headers, timeout_header
 from raftkv.net.http2 import Connection, Http2Error, Limits
 from raftkv.net.lookup import SILENT_S, is_ip_address
@@ -43,11 +43,12 @@ async def dial(
     timeout_s: float | None = None,
     tls: ClientContext | None = None,
     wait_s: float = DIAL_WAIT_S,
+    small_packets: bool = True,
 ) -> PeerStream:
     """Call a method of the peer at `host:port` or `https://host:port`. The connection is closed with the stream.
 
     `timeout_s` is sent to the peer with the call. `tls` is None if this node has no certificate. `wait_s` limits
-    the time for connecting, after the lookup of the name.
+    the time for connecting, after the lookup of the name. For `small_packets`, see `SMALL_SEGMENT_BYTES`.
 
     Raises:
         NotConnected: the connection failed.
@@ -63,7 +64,7 @@ async def dial(
     headers = request_headers(place, path, is_secure=context is not None) + timeout_header(timeout_s)
     dialed = _Dialed(headers)
     try:
-        await _connect(dialed, host, int(port), context, wait_s)
+        await _connect(dialed, host, int(port), context, wait_s, small_packets=small_packets)
     except ssl.SSLError as error:
         raise NotConnected(f"TLS failed: {getattr(error, 'verify_message', '') or error.reason or error}") from None
     except OSError as error:
@@ -73,18 +74,20 @@ async def dial(
     return dialed.stream
 
 
-async def _connect(dialed: _Dialed, host: str, port: int, context: ssl.SSLContext | None, wait_s: float) -> None:
+async def _connect(
+    dialed: _Dialed, host: str, port: int, context: ssl.SSLContext | None, wait_s: float, *, small_packets: bool = False
+) -> None:
     """Open the connection. Each step has its own time limit, and raises NotConnected if it takes too long."""
     loop = asyncio.get_running_loop()
     security: dict[str, Any] = {"ssl": context, "server_hostname": host} if context else {}
-    if is_ip_address(host):
+    if is_ip_address(host) and not (small_packets and is_remote_address(host)):
         async with _step("no connection", 2 * wait_s if context else wait_s):
             await loop.create_connection(lambda: dialed, host, port, **security)
         return
     async with _step("no answer from the name server", LOOKUP_WAIT_S):
         addresses = await resolved(host, port, SILENT_S)
     async with _step("no connection", wait_s + (len(addresses) - 1) * NEXT_ADDRESS_S):
-        connected = await first_to_accept(addresses)
+        connected = await first_to_accept(addresses, small_packets=small_packets)
     async with _step("no TLS handshake", wait_s):
         await loop.create_connection(lambda: dialed, sock=connected, **security)
 

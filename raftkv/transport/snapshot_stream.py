@@ -70,6 +70,7 @@ async def send_snapshot(
     result_timeout_s: float = RESULT_TIMEOUT_S,
     tls: ClientContext | None = None,
     dial_wait_s: float = DIAL_WAIT_S,
+    small_packets: bool = False,
     on_slow: Callable[[], None] = lambda: None,
 ) -> int:
     """Send a snapshot to a member. Returns the index up to which both logs then match.
@@ -85,7 +86,7 @@ async def send_snapshot(
     size_bytes, disk_bytes = await asyncio.to_thread(_sizes, source)
     result_timeout_s += size_bytes / STORED_BYTES_PER_S
     header = peer_pb2.SnapshotChunk(hello=hello, message=wire.encode_message(message), disk_bytes=disk_bytes)
-    stream = await dial(address, SNAPSHOT_PATH, tls=tls, wait_s=dial_wait_s)
+    stream = await dial(address, SNAPSHOT_PATH, tls=tls, wait_s=dial_wait_s, small_packets=small_packets)
     _watch_speed(stream, on_slow)
     try:
         async with aclosing(_chunks_of(header, source)) as chunks:

@@ -18,6 +18,7 @@ from raftkv.raft.messages import Message
 from raftkv.raft.types import NodeId
 from raftkv.system.log_once import LogOnce
 from raftkv.transport.clones import CloneCheck
+from raftkv.transport.dead_path import watch_path
 from raftkv.transport.dialing import DIAL_WAIT_S, ClientContext, dial
 from raftkv.transport.events import (
     DataRefused,
@@ -265,6 +266,7 @@ class Streams:
         log.debug("connected with %s", link.name)
         try:
             pace.start()
+            watch_path(stream)
             stream.start_receiving(partial(self._receive, link, stream, pace, Pieces()), link.flush, pace.arriving)
             while not stream.ended.done():
                 await self._watch(link, stream, KEEPALIVE_S + 2 * pace.round_trip_s)

@@ -17,7 +17,7 @@ from raftkv.client.transport.interface import NO_SIGN_OF_LIFE
 from raftkv.errors import Code, RequestError
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.connect_reason import HUNG_UP, reason_of
-from raftkv.net.connecting import first_to_accept, resolved
+from raftkv.net.connecting import first_to_accept, is_remote_address, resolved
 from raftkv.net.endpoints import target_of
 from raftkv.net.grpc_messages import Messages, framed
 from raftkv.net.grpc_status import (
@@ -207,7 +207,8 @@ class Channel(asyncio.Protocol):
     async def connect(cls, address: str, tls: ClientTls | None, rotation: int = 0) -> Channel:
         """Connect to an endpoint from `parse_endpoints`, or raise NotConnected. The caller sets the time limit.
 
-        The first `rotation` addresses of a host name are tried last.
+        The first `rotation` addresses of a host name are tried last. A rotation follows a dial without an answer, so
+        it also selects small packets: the route might have dropped the large ones of a TLS handshake.
         """
         target = target_of(address)
         loop = asyncio.get_running_loop()
@@ -218,12 +219,12 @@ class Channel(asyncio.Protocol):
                 security = {"ssl": await (tls or ClientTls()).context_async(), "server_hostname": target.host}
             if target.path:
                 await loop.create_unix_connection(lambda: channel, target.path, **security)
-            elif is_ip_address(target.host):
+            elif is_ip_address(target.host) and not (rotation and is_remote_address(target.host)):
                 await loop.create_connection(lambda: channel, target.host, target.port, **security)
             else:
                 found = await resolved(target.host, target.port)
                 first = rotation % len(found)
-                connected = await first_to_accept(found[first:] + found[:first])
+                connected = await first_to_accept(found[first:] + found[:first], small_packets=rotation > 0)
                 await loop.create_connection(lambda: channel, sock=connected, **security)
             await channel._greeted
         except (OSError, ValueError, NotConnected) as error:
