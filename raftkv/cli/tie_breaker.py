@@ -36,7 +36,7 @@ tie_breaker = LazyGroup(
 def show(ctx: click.Context, settings: Settings) -> None:
     """Show the tie-breaker record, which members can read it, and which could take over if half of them failed.
 
-    The exit code is 1 if there is no record, if a member cannot read it, or if it has a later term than the cluster.
+    The exit code is 1 if there is no record, if a member cannot read or write it, or if it has a later term than the cluster.
     """
     is_json = wants_json(settings)
 

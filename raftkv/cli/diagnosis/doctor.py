@@ -98,6 +98,8 @@ def _examine(cluster: Cluster, of_grpcio: list[Finding], as_json: bool) -> int:
         more = "1 more may fail" if cluster.spare == 1 else f"{cluster.spare} more may fail"
         if zones := zone_loss.in_words(cluster):
             more += f"; {zones}"
+        elif cluster.without_zone:
+            more += "; the loss of a zone cannot be judged"
         elif cluster.zones:
             more += f"; all are in zone {cluster.zones[0]}"
         click.echo(f"healthy: {cluster.name_of(cluster.leader)} leads {len(cluster.members)} members, {more}")

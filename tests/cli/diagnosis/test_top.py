@@ -97,7 +97,7 @@ def test_top_shows_the_zones_and_which_losses_would_stop_the_cluster() -> None:
     console.print(screen.draw())
 
     text = console.file.getvalue()
-    assert text.splitlines()[1] == "the loss of zone a would stop the cluster"
+    assert text.splitlines()[1:3] == ["zone c is down", "the loss of zone a would stop the cluster"]
     assert re.search(r"(?m)^c +c1 +silent", text)
 
 

@@ -20,6 +20,7 @@ def test_the_page_groups_members_by_zone_also_while_one_is_down(browser, tmp_pat
 
         browser.see("[data-level=critical] #zones", "loss of zone a or b would stop the cluster")
         browser.see("#spare", r"1\s+more may fail")
+        browser.see("#leading h1", "Zone <i>c is down · n. leads")
         browser.see("tr.zone", "Zone <i>c is down")
         browser.see("tr.zone", "Zone a its loss would stop the cluster")
         rows = browser.texts("tr.zone b, #members .name")
