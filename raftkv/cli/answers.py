@@ -6,10 +6,10 @@ The functions import protobuf only when they are called, so that --help and shel
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from raftkv.cli.clients import caller_of
+from raftkv.cli.clients import HALF, await_names, caller_of
 from raftkv.cli.goformat import quote
 from raftkv.cli.options import Settings
 from raftkv.errors import PermissionDenied
@@ -36,7 +36,7 @@ def _denial(settings: Settings, path: str, key: bytes) -> str:
     return f"no role of {who} allows this request: {what}"
 
 
-def call_each(settings: Settings, endpoints: Iterable[str], path: str, /, **fields: Any) -> list[Any]:
+def call_each(settings: Settings, endpoints: Sequence[str], path: str, /, **fields: Any) -> list[Any]:
     """Send a request to all endpoints in parallel, and return a response or a `RequestError` for each."""
     from raftkv.net.caller import ask_all
 
@@ -44,6 +44,7 @@ def call_each(settings: Settings, endpoints: Iterable[str], path: str, /, **fiel
         with caller_of(settings, [endpoint]) as caller:
             return caller.call(path, **fields)
 
+    await_names(settings, endpoints, share=HALF)
     return ask_all(endpoints, ask)
 
 

@@ -8,14 +8,14 @@ certificate is given, if --insecure-transport is off, or if another endpoint has
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import cache
 from typing import TYPE_CHECKING
 
 import click
 
 from raftkv.cli.options import Settings
-from raftkv.net.endpoints import SECURE, parse_endpoints
+from raftkv.net.endpoints import SECURE, hosts_of, parse_endpoints
 
 if TYPE_CHECKING:
     from raftkv.client import AsyncClient, Client
@@ -26,8 +26,22 @@ if TYPE_CHECKING:
     from raftkv.net.namespace import Namespace
 
 FLAGS = ("--cacert", "--cert", "--key")
+HALF = 0.5
+"""The share of names that a command awaits if it asks each member. A lost zone has no more than the rest."""
 DIALS = 3
 """A load balancer without health checks can choose both members of a lost zone in a row."""
+
+
+def await_names(settings: Settings, endpoints: Iterable[str] = (), *, share: float = 0.0) -> None:
+    """Call `await_answers` for these endpoints, by default those in `settings`. One silent name server takes longer
+    than the default timeouts. A user who has shortened them prefers a quick failure.
+    """
+    from raftkv.net.lookup import FIRST_ANSWER_S, await_answers
+
+    usual = Settings()
+    is_hurried = settings.dial_timeout < usual.dial_timeout or settings.command_timeout < usual.command_timeout
+    limit_s = 0.0 if is_hurried else max(FIRST_ANSWER_S, settings.dial_timeout)
+    await_answers(hosts_of(endpoints or settings.endpoints), share=share, limit_s=limit_s)
 
 
 def caller_of(settings: Settings, endpoints: Sequence[str] = ()) -> Caller:
@@ -38,6 +52,7 @@ def caller_of(settings: Settings, endpoints: Sequence[str] = ()) -> Caller:
     """
     from raftkv.net.caller import Caller, Timeouts
 
+    await_names(settings)
     return Caller(
         endpoints or settings.endpoints,
         Timeouts(
@@ -66,6 +81,7 @@ def client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> Client
     from raftkv.client import Client
 
     tls = tls_of_settings(settings, names)
+    await_names(settings)
     return Client(
         _addresses_in_turn(settings),
         timeout=settings.command_timeout,
@@ -80,6 +96,7 @@ def async_client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> 
     from raftkv.client import AsyncClient
 
     tls = tls_of_settings(settings, names)
+    await_names(settings)
     return AsyncClient(
         _addresses_in_turn(settings),
         timeout=settings.command_timeout,
@@ -93,6 +110,7 @@ def target_of(settings: Settings) -> Target:
     """Return the cluster for a command that measures it."""
     from raftkv.lab.bench.target import Target
 
+    await_names(settings, share=HALF)
     return Target(
         addresses_of(settings),
         settings.command_timeout,

@@ -31,8 +31,9 @@ from raftkv.errors import (
     request_error,
 )
 from raftkv.net.blocking_channel import Call, Channel, Metadata
-from raftkv.net.endpoints import EndpointOrder, parse_endpoint
+from raftkv.net.endpoints import EndpointOrder, hosts_of, parse_endpoint
 from raftkv.net.grpc_status import CallEnded, End, NotConnected
+from raftkv.net.lookup import look_ahead
 from raftkv.net.redial import first_channel
 from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.services import method_at
@@ -124,6 +125,7 @@ class Caller:
         self.login = login
         self.token = token
         self.order = order or EndpointOrder()
+        self._hosts = hosts_of(endpoints)
         self._tls = tls
         self._is_tls_default = is_tls_default
         self._log = log
@@ -144,6 +146,7 @@ class Caller:
 
     def in_turn(self) -> list[str]:
         """Return the endpoints in the order in which the next request should try them."""
+        look_ahead(self._hosts)  # The name servers might fail together with the endpoint in use.
         return self.order.of(self.endpoints)
 
     def call(self, path: str, request: Message | None = None, /, **fields: Any) -> Any:

@@ -7,6 +7,7 @@ import re
 import time
 import warnings
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -68,6 +69,15 @@ def target_of(endpoint: str) -> Target:
         return Target(is_secure=_SOCKETS[scheme], authority="localhost", path=rest)
     host, _, port = rest.rpartition(":")
     return Target(is_secure=bool(separator), authority=rest, host=host.strip("[]"), port=int(port))
+
+
+def hosts_of(endpoints: Iterable[str]) -> list[str]:
+    """Return the hosts of endpoints in any form. A malformed one has none, and fails when it is dialed."""
+    hosts = []
+    for endpoint in endpoints:
+        with suppress(ConfigError):
+            hosts.append(target_of(parse_endpoint(without_login(endpoint), ())).host)
+    return hosts
 
 
 def without_login(endpoint: str) -> str:

@@ -22,7 +22,6 @@ import re
 import socket
 import time
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from raftkv.system.daemon_call import DaemonCall
@@ -49,6 +48,7 @@ FIRST_ANSWER_S: Final = 20.0
 """Time for a command's first answer. A silent server costs five seconds for each domain of the search list."""
 NAMES_MAX: Final = 1000
 """Beyond this, the name that was looked up least recently is dropped."""
+_POLL_S: Final = 0.002
 _IP_ADDRESS: Final = re.compile(r"[0-9]+(\.[0-9]+){3}|.*:.*")
 _NO_SUCH_NAME: Final = {socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)}
 
@@ -59,18 +59,20 @@ class Name:
     Attributes:
         answer: the remembered addresses, without a port.
         call: the last lookup, which might be in progress.
+        took_s: the duration of the last successful lookup.
         is_doubtful: whether the answer was stored before this host moved, so that it might name the host's old address.
         recalled_at: when a caller last got an answer that no lookup had recently confirmed.
     """
 
     def __init__(self, host: str) -> None:
         self.host = host
+        self.known_since = time.monotonic()
         self.answer: Addresses = []
         self.call: DaemonCall[Addresses] | None = None
         self.is_doubtful = False
         self.asked_at = self.recalled_at = -math.inf
         self._valid_until = -math.inf
-        self._took_s = 0.0
+        self.took_s = 0.0
         self._has_failed = False
 
     @property
@@ -81,7 +83,7 @@ class Name:
     def is_unanswered(self) -> bool:
         """Whether the name server fails, or is silent for `SILENT_S`."""
         waited_s = time.monotonic() - self.asked_at if self.is_asking else 0.0
-        return self._has_failed or max(self._took_s, waited_s) >= SILENT_S
+        return self._has_failed or max(self.took_s, waited_s) >= SILENT_S
 
     def look_up(self) -> Future[Addresses]:
         """Return the future result of `addresses_of`, which other callers might share. It cannot be cancelled."""
@@ -98,7 +100,7 @@ class Name:
         if self.is_unanswered:
             patience_s = PATIENCE_MIN_S
         elif patience_s is None:
-            patience_s = min(PATIENCE_MIN_S + 2 * self._took_s, PATIENCE_MAX_S)
+            patience_s = min(PATIENCE_MIN_S + 2 * self.took_s, PATIENCE_MAX_S)
         return max(0.0, self.asked_at + patience_s - time.monotonic())
 
     def addresses(self, lookup: Future[Addresses], port: int) -> Addresses:
@@ -119,8 +121,8 @@ class Name:
             raise
         finally:
             self.is_doubtful = False
-        self._took_s = time.monotonic() - began
-        self._valid_until = began + 2 * self._took_s
+        self.took_s = time.monotonic() - began
+        self._valid_until = began + 2 * self.took_s
         self._has_failed = False
         self.answer = found
         return found
@@ -205,18 +207,21 @@ def look_ahead(hosts: Iterable[str]) -> None:
             name.look_up()
 
 
-def await_first_answer(hosts: Iterable[str]) -> None:
-    """Look up all hosts at once, and wait until one has an address, so that a command's timeouts begin only then."""
-    hosts = list(hosts)
-    look_ahead(hosts)
-    names = [name_of(host) for host in hosts if can_move(host)]
-    if names and len(names) == len(hosts) and not any(name.answer for name in names):
-        from concurrent.futures import as_completed
+def await_answers(hosts: Iterable[str], *, share: float = 0.0, limit_s: float = FIRST_ANSWER_S) -> None:
+    """Look up all hosts at once, and wait for their first answers, so that a command's timeouts begin only then.
 
-        with suppress(TimeoutError):
-            for lookup in as_completed([name.call.future for name in names if name.call], FIRST_ANSWER_S):
-                if lookup.exception() is None:
-                    return
+    Wait up to `limit_s` until one host, and this `share` of them, has an address. The others get about as long as the
+    slowest answer took, so a single silent name costs little. Both times count from a name's first lookup.
+    """
+    hosts = set(hosts)
+    look_ahead(hosts)
+    while missing := [name for name in map(name_of, filter(can_move, hosts)) if not name.answer]:
+        has_enough = len(hosts) - len(missing) >= max(1, share * len(hosts))
+        usual_s = 1.2 * max(name.took_s for name in _all_names())
+        since = time.monotonic() - max(usual_s, 0.0 if has_enough else limit_s)
+        if not any(name.is_asking and name.known_since > since for name in missing):
+            return
+        time.sleep(_POLL_S)
 
 
 def was_recalled(host: str, since: float) -> bool:

@@ -21,7 +21,7 @@ import click
 
 from raftkv.cli import goformat
 from raftkv.cli.backup.common import confirm, key_file_option, steps_shown, work_dir_option
-from raftkv.cli.clients import caller_of
+from raftkv.cli.clients import await_names, caller_of
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import ENVIRONMENT_PREFIXES, Integer, Settings, flag, given, wants_json
@@ -228,6 +228,7 @@ def _check_gone(settings: Settings) -> None:
         with caller_of(replace(settings, command_timeout=OLD_CLUSTER_S), [endpoint]) as caller:
             return ask(caller, endpoint, paths.BACKUP_READ, ReadRequest(), OLD_CLUSTER_S)
 
+    await_names(settings, share=1)  # A slow name server must not make a running cluster look dead.
     for endpoint, answer in zip(settings.endpoints, ask_all(settings.endpoints, read), strict=True):
         if how := sign_of_life(answer):
             raise Failure(f"the old cluster still {how} at {endpoint}; stop it first, or pass --force")

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
-from raftkv.cli.clients import caller_of
+from raftkv.cli.clients import HALF, await_names, caller_of
 from raftkv.cli.exits import Failure
 from raftkv.cli.options import Settings
 from raftkv.diagnosis.doctor.cluster import OLDER, Answer, Cluster, assembled
@@ -63,7 +63,7 @@ class Reports:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = impatient(settings)
-        self._login_s = settings.command_timeout
+        self._patient = settings
         self._callers: dict[str, Caller] = {}
         self.members: dict[int, rpc_pb2.Member] = {}
         self.reached: list[Caller] = []
@@ -121,8 +121,11 @@ class Reports:
         of those answers. Then ask the remaining members that the responses list.
         """
         survey = Survey()
-        self._ask(path, [url for member in self.members.values() for url in urls_of(member)], survey)
+        if self.members:
+            self._await_member_names()
+            self._ask(path, self._member_urls(), survey)
         if not survey.replies:
+            await_names(self._patient, share=HALF)
             self._ask(path, self._settings.endpoints, survey)
         if survey.replies:
             self.members = {
@@ -131,8 +134,16 @@ class Reports:
             others = [
                 one for one in self.members.values() if one.ID not in survey.replies and f"{one.ID:x}" not in known
             ]
-            self._ask(path, [url for one in others for url in urls_of(one) if not survey.refusals_at([url])], survey)
+            if urls := [url for one in others for url in urls_of(one) if not survey.refusals_at([url])]:
+                self._await_member_names()
+                self._ask(path, urls, survey)
         return survey
+
+    def _member_urls(self) -> list[str]:
+        return [url for member in self.members.values() for url in urls_of(member)]
+
+    def _await_member_names(self) -> None:
+        await_names(self._patient, self._member_urls(), share=HALF)
 
     def _ask(self, path: str, endpoints: Iterable[str], survey: Survey) -> None:
         targets = {without_scheme(endpoint): endpoint for endpoint in endpoints}
@@ -142,7 +153,9 @@ class Reports:
         def ask(address: str) -> Reply:
             caller = self._callers[address]
             # Without a quorum, a login first waits for half of its time, and then has to hash the password.
-            call_s = self._login_s if caller.login and not caller.token else self._settings.command_timeout
+            call_s = (
+                self._patient.command_timeout if caller.login and not caller.token else self._settings.command_timeout
+            )
             caller.timeouts = replace(caller.timeouts, call_s=call_s)
             if path == paths.FLIGHT_RECORD and address in new:
                 # Connect and log in first. A shorter round trip gives tighter bounds for the member's clock.

@@ -19,6 +19,7 @@ from raftkv.diagnosis.doctor.finding import Finding
 from raftkv.extras import how_to_install
 from raftkv.net.caller import Caller, ask_all
 from raftkv.net.endpoints import Target, parse_endpoint, target_of
+from raftkv.net.lookup import remembered_names
 from raftkv.net.pem import read_pem
 from raftkv.pb import paths
 
@@ -48,6 +49,9 @@ def findings(settings: Settings, reached: Sequence[Caller]) -> list[Finding]:
         target = target_of(parse_endpoint(endpoint, (), tls=is_tls_default(settings)))
         if target.is_secure and settings.insecure_skip_tls_verify:
             click.echo(f"note: {endpoint} was not checked with grpcio, which always verifies certificates", err=True)
+            return None
+        if target.host in remembered_names():  # grpcio has its own resolver, which would time out.
+            click.echo(f"note: {endpoint} was not checked with grpcio: a name server is slow or fails", err=True)
             return None
         trouble = _trouble(target, settings, caller.token)
         if not trouble:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, cast
 import click
 
 from raftkv.cli.answers import call, call_each
-from raftkv.cli.clients import caller_of
+from raftkv.cli.clients import HALF, await_names, caller_of
 from raftkv.cli.exits import AlreadyReported, Failure
 from raftkv.cli.lab.reaching import advice_after
 from raftkv.cli.lazy import LazyGroup, takes
@@ -96,6 +96,7 @@ def health(ctx: click.Context) -> None:
             error = _trouble_of(caller)
         return EndpointHealth(endpoint=address, took_s=time.monotonic() - started, error=error)
 
+    await_names(settings, share=HALF)
     found = cast("list[EndpointHealth]", ask_all(settings.endpoints, ask))  # `ask` raises no RequestError.
     show(found)
     sick = [one for one in found if one.error]

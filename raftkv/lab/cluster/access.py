@@ -24,7 +24,8 @@ from raftkv.lab.errors import LabError
 from raftkv.net.blocking_channel import NO_ANSWER
 from raftkv.net.caller import Caller, Timeouts, ask_all
 from raftkv.net.client_tls import ClientTls
-from raftkv.net.endpoints import parse_endpoints
+from raftkv.net.endpoints import hosts_of, parse_endpoints
+from raftkv.net.lookup import await_answers
 
 VALID_FOR = timedelta(days=365)
 TIMEOUT_S = 5.0
@@ -86,7 +87,7 @@ def signed_in(endpoints: Iterable[str], tls: ClientTls | None, login: Login | No
         LabError: no endpoint accepts the login.
     """
     if login is not None:
-        login.token = _token(endpoints, tls, login)
+        login.token = _token(list(endpoints), tls, login)
     before = _login.set(login)
     try:
         yield
@@ -94,7 +95,8 @@ def signed_in(endpoints: Iterable[str], tls: ClientTls | None, login: Login | No
         _login.reset(before)
 
 
-def _token(endpoints: Iterable[str], tls: ClientTls | None, login: Login) -> str | None:
+def _token(endpoints: list[str], tls: ClientTls | None, login: Login) -> str | None:
+    await_answers(hosts_of(endpoints))
     refusal = "no endpoint"
     for endpoint in endpoints:
         with _caller(endpoint, tls, TIMEOUT_S) as caller:

@@ -17,8 +17,9 @@ from raftkv.lab.cluster.access import CALL_TIMEOUT_S, call, metadata, reason
 from raftkv.lab.drill.options import DrillError
 from raftkv.net.blocking_channel import Channel
 from raftkv.net.client_tls import ClientTls
-from raftkv.net.endpoints import parse_endpoints
+from raftkv.net.endpoints import hosts_of, parse_endpoints
 from raftkv.net.grpc_status import CallEnded, NotConnected
+from raftkv.net.lookup import await_answers
 from raftkv.pb import paths, report_pb2, rpc_pb2
 from raftkv.raft.lag import Lag, has_caught_up
 
@@ -71,12 +72,13 @@ def discover(endpoints: Sequence[str], tls: ClientTls | None = None) -> Target:
         DrillError: no endpoint responds, the endpoint is not a raftkv node, a member has no client URL, or the cluster
             has fewer than three voters and no tie-breaker.
     """
+    await_answers(hosts_of(endpoints))
     answer, asked = _member_list(endpoints, tls)
     _refuse_foreign(asked, tls)
     end = time.monotonic() + ANNOUNCED_S
     while not all(member.clientURLs for member in answer.members) and time.monotonic() < end:
         time.sleep(POLL_S)
-        answer, asked = _member_list(endpoints, tls)
+        answer, asked = _member_list([asked, *endpoints], tls)
     members = []
     for member in answer.members:
         if not member.clientURLs:
@@ -86,6 +88,7 @@ def discover(endpoints: Sequence[str], tls: ClientTls | None = None) -> Target:
     voters = _voters(answer)
     by_name = tuple(sorted(members, key=lambda member: member.name))
     target = Target(cluster_id=answer.header.cluster_id, members=by_name, tls=tls, voters=voters)
+    await_answers(hosts_of(target.endpoints.values()), share=1)
     if voters < VOTERS_MIN and not _has_tie_breaker(target):
         raise DrillError(
             f"this cluster has {voters} voting node{'s'[: voters != 1]}: a failover needs {VOTERS_MIN} voters, "
