@@ -87,7 +87,9 @@ PARTS: Final = {
     "fleet-faults": Part(
         650, f"fleet {each('--column', 'raftkv release etcd')}", _FLEET_FAULTS, f"--scenario=idle {_SMALL_FLEET}"
     ),
-    "zone-outage": Part(130, f"{_ACROSS_ZONES} --trial=outage --layout=tie-breaker", "", "--seconds=0.5"),
+    "zone-outage": Part(
+        180, f"{_ACROSS_ZONES} --trial=outage --layout=tie-breaker --layout=names", "", "--seconds=0.5"
+    ),
     "zone-latency": Part(
         520, f"{_ACROSS_ZONES} --trial=latency --parallel=2", "", "--event=kill --seconds=0.5 --settle-seconds=0"
     ),

@@ -59,7 +59,7 @@ def _several(flag: str, name: str, choices: Sequence[str], text: str, default: S
 
 @benchmark("zones")
 @_several("--column", "systems", ("raftkv", "release", "etcd"), "This build, the last release, or etcd.", ["raftkv"])
-@_several("--layout", "layouts", list(LAYOUTS), "With a tie-breaker, only the outage of raftkv is measured.")
+@_several("--layout", "layouts", list(LAYOUTS), "With names or a tie-breaker, only the outage is measured.")
 @_several("--trial", "kinds", KINDS, "What to measure.")
 @_several("--event", "events", list(EVENTS), "After what to measure the latency.")
 @option("--rounds", type=click.IntRange(1), default=1, help="New clusters for each trial, with other IDs.")
@@ -91,10 +91,10 @@ def main(
     trials = [
         Trial(kind, layout, system, first + number, list(events), settle_seconds, seconds)
         for kind, number, layout, system in product(kinds, range(rounds), layouts, systems)
-        if not LAYOUTS[layout].has_tie_breaker or (kind == "outage" and system != "etcd")
+        if LAYOUTS[layout].has_trial(kind, system)
     ]
     if not trials:
-        raise click.UsageError("--layout tie-breaker needs --trial outage, and --column raftkv or release")
+        raise click.UsageError("--layout names and tie-breaker need --trial outage, and etcd has no tie-breaker")
     environment = release_environment() if "release" in systems else nullcontext()
     with environment as release, ThreadPoolExecutor(parallel) as pool:
         cells = list(pool.map(partial(_cell, release), trials))

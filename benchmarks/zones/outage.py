@@ -69,8 +69,10 @@ async def measure(zones: Zones, layout: Layout, dark_s: float) -> dict[str, Any]
         began = time.monotonic()
         await asyncio.sleep(dark_s)
         ended = time.monotonic()
-        await new_client().get("key")
-        seconds = {"new": time.monotonic() - ended}
+        seconds = {}
+        if not layout.name_servers:  # A new process would find no member, but this one remembers their addresses.
+            await new_client().get("key")
+            seconds["new"] = time.monotonic() - ended
         await asyncio.gather(*(caller.stop() for caller in callers.values()))
         for name, caller in callers.items():
             seconds[name] = longest_outage(caller.acknowledged_at, since=began, until=ended).seconds

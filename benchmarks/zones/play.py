@@ -48,7 +48,12 @@ def play(trial: Trial) -> dict[str, Any]:
     layout, command = LAYOUTS[trial.layout], COMMANDS["etcd" if trial.system == "etcd" else "raftkv"]
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=scratch_directory())))
-        zones = stack.enter_context(distant_zones(layout.round_trips_ms, layout.members, directory, command))
+        domain = "zones.test" if layout.name_servers else ""
+        zones = stack.enter_context(
+            distant_zones(layout.round_trips_ms, layout.members, directory, command, domain=domain)
+        )
+        if layout.name_servers:
+            stack.enter_context(zones.name_servers(layout.name_servers))
         stack.enter_context(zones.inside("b" if trial.kind == "outage" else "a"))
         flags = ["--initial-cluster-token", f"zones-{trial.seed}"]
         if layout.has_tie_breaker:

@@ -39,7 +39,7 @@ def outage_rows(result: Json) -> Rows:
         if "failure" in cell:
             yield title, _FAILED, *[None] * (len(OUTAGES) + 1)
         elif cell["system"] == "etcd":
-            seconds = {name: cell["seconds"][name] for name in ("get", "go", "new")}
+            seconds = {name: cell["seconds"].get(name) for name in ("get", "go", "new")}
             yield title, *map(seconds.get, OUTAGES), None, None
         else:
             yield title, *map(cell["seconds"].get, OUTAGES), cell["errors"], cell["lost_locks"]

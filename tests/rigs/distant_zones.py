@@ -21,6 +21,8 @@ from typing import BinaryIO
 from raftkv.lab.cluster import SERVE
 from tests.rigs.hosted_members import START_S, Member, elect, leader_of, start_all
 from tests.rigs.hosts import Host, namespace
+from tests.rigs.name_server import NameServer
+from tests.rigs.resolver import use_name_servers
 from tests.rigs.slow_network import Link, RoundTrips, wide_area_devices
 
 
@@ -67,12 +69,23 @@ class Zones:
             finally:
                 _enter(former)
 
+    @contextmanager
+    def name_servers(self, names: str) -> Iterator[None]:
+        """Serve the members' names on hosts such as "a0 b1", and `use_name_servers` for the rest of this process."""
+        records = {member.advertised_host: member.host.address for member in self.members.values()}
+        use_name_servers([address_of(name) for name in names.split()])
+        with ExitStack() as servers:
+            for name in names.split():
+                with self.inside(name[0]):
+                    servers.enter_context(NameServer(address_of(name), records))
+            yield
+
     def client_host(self, zone: str) -> Host:
         return Host(address_of(f"{zone}0"), self._pids[zone])
 
     def endpoints(self, names: str = "") -> list[str]:
         """Return the client addresses of members such as "c1 a1", or of all."""
-        return [self.members[name].endpoint for name in names.split() or self.members]
+        return [f"{self.members[name].advertised_host}:2379" for name in names.split() or self.members]
 
     def start(self) -> None:
         """Start the members that do not run, and wait until all serve."""
@@ -93,9 +106,17 @@ class Zones:
 
 @contextmanager
 def distant_zones(
-    round_trips_ms: Mapping[str, float], names: str, directory: Path, command: Sequence[str] = SERVE
+    round_trips_ms: Mapping[str, float],
+    names: str,
+    directory: Path,
+    command: Sequence[str] = SERVE,
+    *,
+    domain: str = "",
 ) -> Iterator[Zones]:
-    """Create the zones, and members that do not run yet. Zones whose link is not listed are not apart."""
+    """Create the zones, and members that do not run yet. Zones whose link is not listed are not apart.
+
+    With a `domain`, members advertise host names, which need `Zones.name_servers`.
+    """
     with ExitStack() as stack:
         pids = {zone: namespace(stack) for zone in sorted(set("".join(round_trips_ms)))}
         clients = [f"{zone}0" for zone in pids]
@@ -104,9 +125,11 @@ def distant_zones(
         for host in hosts.values():
             host.run(f"ip address add {host.address}/24 dev wan")
             host.run("ip link set lo up")
-        listed = ",".join(f"{name}=http://{address_of(name)}:2380" for name in names.split())
+        advertised = {name: f"{name}.{domain}" if domain else address_of(name) for name in names.split()}
+        listed = ",".join(f"{name}=http://{host}:2380" for name, host in advertised.items())
         members = {name: Member(command, name, hosts[name], directory / name, listed) for name in names.split()}
         for name, member in members.items():
+            member.advertised_host = advertised[name]
             if command[0] != "etcd":
                 member.flags += ["--zone", name[0]]
             stack.callback(member.kill)

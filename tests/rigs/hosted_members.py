@@ -27,6 +27,7 @@ class Member:
     def __init__(self, command: Sequence[str], name: str, host: Host, data: Path, initial_cluster: str) -> None:
         self.name, self.host, self.data = name, host, data
         self.flags: list[str] = []
+        self.advertised_host = host.address
         self.has_own_session = False
         """Linux divides the processors among sessions. Such a member does not get Ctrl-C."""
         self._command = [*command, "--name", name, "--data-dir", str(data)]
@@ -47,8 +48,10 @@ class Member:
             clients, peers = f"http://{self.endpoint}", f"http://{self.host.address}:2380"
             command = self.host.command(
                 *("env", *environment, *self._command, "--initial-cluster", self._initial_cluster),
-                *("--listen-client-urls", clients, "--advertise-client-urls", clients),
-                *("--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, *self.flags, *flags),
+                *("--listen-client-urls", clients, "--advertise-client-urls", f"http://{self.advertised_host}:2379"),
+                *("--listen-peer-urls", peers, "--initial-advertise-peer-urls", f"http://{self.advertised_host}:2380"),
+                *self.flags,
+                *flags,
             )
             with self.data.with_suffix(".log").open("ab") as log:
                 self._process = subprocess.Popen(
