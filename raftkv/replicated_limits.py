@@ -25,7 +25,7 @@ ANSWER_BYTES_MIN: Final = 64 * 1024
 because those commands might come from other clients.
 """
 WORK_SLICE_KEYS: Final = 1000
-"""Keys are counted in slices, so their size decides what is left for the commands after one that reached a limit."""
+"""Below cluster version 11, the size of slices decides what is left for the commands after one that reached a limit."""
 LONG_KEY_COST: Final = 8
 """Reading a long key takes about as long as this many short ones, so a slice contains fewer of them."""
 SLICE_BYTES: Final = 1 << 20

@@ -42,7 +42,9 @@ JOB_CLAIMS: Final = 10
 """From this cluster version on, the store hands out the jobs of a queue."""
 WAITING_FOR_TURNS: Final = 10
 """From this cluster version on, all members let clients wait for a lock with one call."""
-CLUSTER_VERSION: Final = 10
+EXISTING_KEYS: Final = 11
+"""From this cluster version on, only existing keys count as work, and a response that reaches one limit uses up both."""
+CLUSTER_VERSION: Final = 11
 """The highest *cluster version* that this release supports.
 
 The cluster version is a number in the replicated log. It never falls, and rises only when every member supports the

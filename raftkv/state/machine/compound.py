@@ -18,7 +18,7 @@ from raftkv.state.mvcc.store import Store
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,%d}" % DIGITS_MAX)
 """`int` accepts more, but its limits depend on the interpreter, and all members must agree."""
 COUNTED_KEYS_MAX: Final = 64
-"""A queue with more keys, including deleted ones, is not read while an entry is applied. Its client reads it instead."""
+"""A queue that takes reading more keys is not counted while an entry is applied. Its client reads it instead."""
 
 
 def increment(store: Store, request: store_pb2.IncrementRequest) -> store_pb2.IncrementResponse:

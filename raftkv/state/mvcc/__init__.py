@@ -22,8 +22,8 @@ A read at revision R returns a key's last version at or below R. A value is stor
 in which it is sent to clients, so a range response only concatenates stored values. All versions of a frequently
 written key are in a separate tree in LMDB, so the last of a million versions is found as quickly as the last of three.
 
-Besides the index, only some counters, a round of compaction, `free_jobs` and the caches of `key_blocks` and
-`creation_order` use memory.
+Besides the index, only some counters, a round of compaction, `free_jobs` and the caches of `key_blocks`,
+`sparse_ranges` and `creation_order` use memory.
 LMDB's write transaction stays open between commits, and reads use it. Reads therefore see all applied changes, even
 uncommitted ones.
 
@@ -48,7 +48,7 @@ uncommitted ones.
     memory_maps     advice to the kernel about the maps, such as for core dumps
     work_limit      limits the work of one log entry
     response_limit  a reserve for the responses to its writes
-    live_keys       reads that use and fill `creation_order`
+    sparse_ranges   lets reads skip deleted keys index_entries   walks the index
     long_keys       keys that are too long for LMDB
     change_search   finds the changes of some keys in the index
     history_share   estimates the share of old versions

@@ -23,10 +23,8 @@ from typing import Final, NamedTuple
 from raftkv.pb.key_queue_requests import end_of
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 
-RANGE_KEYS_MIN: Final = 100
-"""A range with fewer keys is not cached, because reading it from the index takes no longer. Deleted keys count,
-because each use of a lock leaves one in the index until it is compacted.
-"""
+RANGE_KEYS_MIN: Final = 64
+"""A range with fewer keys is not cached, because reading it from the index takes no longer."""
 UNREAD_CHANGES_MAX: Final = 10_000
 """After this many changes without a search, ranges with few existing keys are dropped, so that they slow no writes."""
 KEYS_MAX: Final = 50_000
@@ -64,15 +62,10 @@ class CreationOrder:
 
     Attributes:
         is_too_long: whether keys were left out, so that the range cannot become complete.
-        deleted_count: estimated number of deleted keys that the range has in the index.
-        candidates: `complete` fills this list with every key that has existed since the first read began, and leaves it
-            to the reads that are still in progress.
     """
 
     def __init__(self) -> None:
         self.is_complete = self.is_too_long = False
-        self.deleted_count = 0
-        self.candidates: list[bytes] = []
         self._revisions: dict[bytes, int] = {}
         self._ordered: list[Created] = []
         """The keys in the order of their creation; empty until all existing keys of the range were added."""
@@ -88,18 +81,15 @@ class CreationOrder:
     def add(self, keys: Iterable[Created]) -> None:
         """Add existing keys, which a read of this range has found in the index."""
         self.is_too_long |= len(self) > KEYS_MAX
-        if self.is_too_long:
+        if self.is_too_long or self.is_complete:  # Another read can have been faster.
             return
         for revision, key in keys:
             if key not in self._gone:
                 self._revisions.setdefault(key, revision)
 
-    def complete(self, deleted_count: int) -> None:
+    def complete(self) -> None:
         """Mark the range as complete, because all its existing keys were added."""
         self._ordered = sorted((revision, key) for key, revision in self._revisions.items())
-        self.candidates.extend([*self._revisions, *self._gone.difference(self._revisions)])
-        self.candidates = []
-        self.deleted_count = deleted_count
         self._gone.clear()
         self.is_complete = True
 
@@ -113,7 +103,6 @@ class CreationOrder:
         if not self.is_complete:
             self._gone.add(key)
         elif revision is not None:
-            self.deleted_count += 1
             del self._ordered[bisect_left(self._ordered, (revision, key))]
 
     def oldest(self, count: int) -> list[bytes]:
@@ -193,7 +182,7 @@ class CreationOrders:
         self._incomplete[range_] = weakref.ref(order)
         return order
 
-    def end(self, range_: Range, order: CreationOrder, deleted_count: int = 0) -> None:
+    def end(self, range_: Range, order: CreationOrder) -> None:
         """Mark a range as complete after its last key was added, or drop it if it has too few or too many keys."""
         known = self._incomplete.get(range_)
         if known is None or known() is not order:
@@ -204,8 +193,8 @@ class CreationOrders:
         start, end = range_
         if start.endswith(b"/") and end == end_of(start):
             self.count_children(start, order)
-        if len(order) + deleted_count >= RANGE_KEYS_MIN:
-            order.complete(deleted_count)
+        if len(order) >= RANGE_KEYS_MIN:
+            order.complete()
             self._add(range_, order)
             self._make_room()
 

@@ -239,11 +239,6 @@ class KeyBlocks:
         block = self._around(key)
         if block is None:
             return
-        if by > 0 and not block.count and block.start < key and len(self._starts) < BLOCKS_MAX:
-            # Keep the deleted keys before the new key in an empty block, which reads skip.
-            end, block.end = block.end, key
-            self._add(Block(key, end, 1, revision))
-            return
         if block.answers:
             self._drop_answers(block)
         if by:

@@ -19,7 +19,9 @@ from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import Allowance
 
 
-def read_txn_slices(store: Store, txn: Txn, *, slice_keys: int = SLICE_KEYS) -> Iterator[bytes]:
+def read_txn_slices(
+    store: Store, txn: Txn, *, slice_keys: int = SLICE_KEYS, rules: type[Allowance] = Allowance
+) -> Iterator[bytes]:
     """Yield the serialized response in pieces, some of them empty, with only `revision` in the header. Between two
     pieces, the caller may write, commit, or compact. An error can come after some pieces.
 
@@ -30,7 +32,7 @@ def read_txn_slices(store: Store, txn: Txn, *, slice_keys: int = SLICE_KEYS) -> 
         ResourceExhausted: the response is too large.
     """
     revision = store.revision
-    return pinned(store, revision, _pieces(store, txn, revision, slice_keys))
+    return pinned(store, revision, _pieces(store, txn, revision, slice_keys, rules(COMPARED_BYTES_MAX)))
 
 
 def read_short_txn(store: Store, txn: Txn) -> bytes | None:
@@ -64,8 +66,8 @@ def _without_results(revision: int, succeeded: bool) -> bytes:
     return txn_start(revision, succeeded=succeeded)
 
 
-def _pieces(store: Store, txn: Txn, revision: int, slice_keys: int) -> Iterator[bytes]:
-    succeeded = yield from all_hold(store, txn.compares, Allowance(COMPARED_BYTES_MAX), revision)
+def _pieces(store: Store, txn: Txn, revision: int, slice_keys: int, work: Allowance) -> Iterator[bytes]:
+    succeeded = yield from all_hold(store, txn.compares, work, revision)
     head, ranges = _branch(store, txn, revision, succeeded=succeeded)
     with store.compactor.pinned(min([revision, *(one.revision for one in ranges if one.revision > 0)])):
         yield from _answers(store, ranges, revision, head, slice_keys)

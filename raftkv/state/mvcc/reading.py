@@ -23,7 +23,6 @@ from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.pb.encode_responses import kvs_fields, range_of_one, revision_header
 from raftkv.replicated_limits import SLICE_BYTES
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX, Block
-from raftkv.state.mvcc.live_keys import live_slices
 from raftkv.state.mvcc.range_options import (
     RANK_OF_VERSION,
     VALUE,
@@ -33,6 +32,7 @@ from raftkv.state.mvcc.range_options import (
     summary,
     without_values,
 )
+from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.selection import (
     SLICE_KEYS,
     Found,
@@ -107,6 +107,7 @@ def read_range_slices(
     pin: bool = True,
     looked: Looked = None,
     may_cache: bool = True,
+    with_deleted: bool = False,
     present: int | None = None,
 ) -> Iterator[bytes]:
     """Yield the response of `read_range` in pieces, some of them empty. Each takes about as long as reading
@@ -114,9 +115,9 @@ def read_range_slices(
 
     Between two pieces, the caller may write, commit, or compact. The revision is fixed by this call, and compaction
     keeps its records until the iterator ends or is closed. `looked` is called with each slice of keys, so that the
-    caller can limit the work. These slices differ between members, unless `may_cache` is False. Cached parts are
-    joined up to `joined_bytes_max` bytes. `present` is an earlier revision to treat as the current one; the caller must
-    pin it (`Store.pinned`).
+    caller can limit the work. If `may_cache` is False, these slices have every existing key of the range, and with
+    `with_deleted` also the deleted ones. Cached parts are joined up to `joined_bytes_max` bytes. `present` is an earlier
+    revision to treat as the current one; the caller must pin it (`Store.pinned`).
 
     Raises:
         Compacted, FutureRevision: raised by the call. The iterator only raises Compacted, if a snapshot has replaced
@@ -131,7 +132,7 @@ def read_range_slices(
         return iter((_found(store, store.version_at(request.key, revision), present),))
 
     def short_or_long() -> Iterator[bytes]:
-        if short := _short_pieces(store, request, revision, present, slice_keys, looked, may_cache=may_cache):
+        if short := _short_pieces(store, request, revision, present, slice_keys, looked, may_cache, with_deleted):
             yield from short
             return
         if may_cache and request.range_end and not is_sorted(request) and filter_of(request) is None:
@@ -139,10 +140,9 @@ def read_range_slices(
         elif may_cache and is_search_by_creation(request):
             pieces = _created_pieces(store, request, revision, present, slice_keys, looked)
         else:
-            if may_cache and looked is not None:  # All writes wait for a range in a log entry.
-                slices = live_slices(store, request, revision, slice_keys, looked)
-            else:
-                slices = select_slices(store, request.key, request.range_end, revision, slice_keys, looked)
+            slices = select_slices(
+                store, request.key, request.range_end, revision, slice_keys, looked, with_deleted=with_deleted
+            )
             pieces = _range_pieces(store, request, slices, present, slice_keys)
         yield from pinned(store, revision, pieces) if pin else pieces
 
@@ -156,15 +156,15 @@ def _short_pieces(
     present: int,
     slice_keys: int,
     looked: Looked,
-    *,
     may_cache: bool,
+    with_deleted: bool,
 ) -> tuple[bytes, ...] | None:
     """Return all pieces of a range that is not much longer than a slice; otherwise None."""
     if may_cache:
         whole = select_short(store, request, revision, min(SHORT_KEYS, slice_keys + slice_keys // 3))
     elif request.range_end:
         end = None if request.range_end == FROM_KEY else request.range_end
-        whole = select_whole(store, request.key, end, revision, min(SHORT_KEYS, slice_keys))
+        whole = select_whole(store, request.key, end, revision, min(SHORT_KEYS, slice_keys), with_deleted)
     else:
         return None
     if whole is None or (parts := short_response(store, request, whole, present, values_together)) is None:
@@ -266,8 +266,9 @@ def _plain_pieces(
         count += found
         slice_end, known_block, block_count = next_start or border, None, len(blocks)
         if piece.is_current:
-            # A slice of long keys is full with fewer of them.
-            entries = max(piece.looked_at, slice_keys) if next_start else piece.looked_at - 1
+            # A slice of long keys is full with fewer of them. The next read skips deleted keys if they are many.
+            is_full = next_start is not None and 2 * found > piece.looked_at
+            entries = max(piece.looked_at, slice_keys) if is_full else found
             known_block = blocks.learn(start, slice_end, found, revision, entries)
         answers = _slice_pieces(store, piece, known_block, revision, left, keys_only=keys_only)
         first = next(answers)
@@ -348,7 +349,9 @@ def _created_pieces(
     is_present = store.read_revision == revision  # The read is at the current revision.
     order = store.creation_orders.find((start, end)) if is_present else None
     if order is None:
-        slices = live_slices(store, request, revision, slice_keys, looked)
+        slices = select_slices(store, start, end, revision, slice_keys, looked)
+        if is_present and end != FROM_KEY:
+            slices = _cached_by_creation(store, (start, end), slices)
         yield from _range_pieces(store, request, slices, present, slice_keys)
         return
     is_last = request.sort_order == RangeRequest.DESCEND
@@ -359,6 +362,15 @@ def _created_pieces(
         assert len(versions) == len(keys), f"one of {keys!r} is gone, and still cached from {start!r} to {end!r}"
         yield from _value_pieces(store, keys, versions, keys_only=request.keys_only)
     yield summary(present, total, more=matched > request.limit)
+
+
+def _cached_by_creation(store: Store, range_: tuple[bytes, bytes], slices: Iterator[Slice]) -> Iterator[Slice]:
+    """Yield the slices of a range at the current revision, and add their keys to `creation_order`."""
+    order = store.creation_orders.begin(range_)
+    for piece in slices:
+        order.add((VERSION.unpack(packed)[2], key) for key, packed in piece.found)
+        yield piece
+    store.creation_orders.end(range_, order)
 
 
 def _found_pieces(store: Store, found: list[Found], *, keys_only: bool) -> Iterator[bytes]:

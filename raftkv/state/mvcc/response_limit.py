@@ -14,7 +14,6 @@ from typing import Final
 from raftkv.errors import ANSWERS_READ_TOO_MUCH, ANSWERS_TOO_LARGE, SMALL_ANSWERS_TOO_LARGE, Outcome, ResourceExhausted
 from raftkv.pb import rpc_pb2
 from raftkv.state.mvcc.reading import read_range, read_range_slices
-from raftkv.state.mvcc.selection import Slice
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import Allowance, too_large
 
@@ -62,7 +61,7 @@ class ResponseLimit:
     def read_key(self, store: Store, request: rpc_pb2.RangeRequest) -> bytes:
         """See `Allowance.read_key`."""
         if not self._uses_reserve:
-            self._allowance.count_key()
+            self._allowance.count_keys(1)
         answer = read_range(store, request)
         return answer if self.has_room(len(answer)) else b""
 
@@ -75,7 +74,7 @@ class ResponseLimit:
             request,
             joined_bytes_max=SMALL_BYTES_MAX,
             pin=False,
-            looked=lambda keys: self._count(store, keys),
+            looked=lambda found: self._count(store, found.counted if request.revision > 0 else len(found.keys)),
         ):
             if not self.has_room(len(piece)):
                 return
@@ -98,14 +97,14 @@ class ResponseLimit:
             return False
         return True
 
-    def _count(self, store: Store, piece: Slice) -> None:
+    def _count(self, store: Store, keys: int) -> None:
         if not self._uses_reserve:
-            self._allowance.count_slice(piece)
+            self._allowance.count_keys(keys)
             return
         if self._keys is None:
             self._keys = max(RESERVE_KEYS_MIN, store.index_txn.stat(store.environment.index.short_keys)["entries"])
-        self._keys -= piece.counted
-        self.is_spent |= self._keys < 0 and piece.counted > 1  # As for a get, one key is always allowed.
+        self._keys -= keys
+        self.is_spent |= self._keys < 0 and keys > 1  # As for a get, one key is always allowed.
 
     def check_answer(self) -> None:
         """End the response. Raises ResourceExhausted if it is incomplete, although the command was applied."""

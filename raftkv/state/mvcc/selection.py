@@ -1,17 +1,26 @@
-"""Finds the keys in a range, one slice at a time, and for each key the version that is visible at a revision."""
+"""Finds the keys in a range, one slice at a time, and for each key the version that is visible at a revision.
+
+The `select_` functions skip deleted keys (`sparse_ranges`). Where their slices end differs between members, but the
+existing keys and their versions do not. `with_deleted` turns the skipping off, for limits that count deleted keys.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from itertools import islice, takewhile
+from itertools import compress
+from operator import not_, or_
 from typing import Final, NamedTuple
 
 from raftkv.replicated_limits import LONG_KEY_COST
-from raftkv.state.mvcc.schema import KEY_BYTES_MAX, REVISION, VERSION
+from raftkv.state.mvcc.index_entries import Entries, has_long_key, look_up, might_have_long_keys, walk, walk_whole
+from raftkv.state.mvcc.schema import REVISION, VERSION
+from raftkv.state.mvcc.sparse_ranges import SparseRange
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.validate import FROM_KEY
 
 SLICE_KEYS: Final = 1000
+FEW_KEYS: Final = 32
+"""Fewer deleted keys are not worth a sparse range, and fewer existing ones are not worth leaving out of one."""
 
 _pack_revision = REVISION.pack
 _unpack_version = VERSION.unpack
@@ -35,7 +44,7 @@ class Slice(NamedTuple):
         keys: the keys that exist at the revision of the read, in ascending order.
         versions: the version of each of these keys that the read sees, packed as `VERSION`.
         unseen: the keys that do not exist at that revision. Keys whose deletion is compacted are left out, because
-            other members might have removed them already.
+            other members might have removed them already. The list is only complete with `with_deleted`.
         looked_at: number of keys that were read, including keys that only this member still has.
         is_current: whether none of these keys was written after the revision of the read.
     """
@@ -53,7 +62,7 @@ class Slice(NamedTuple):
 
     @property
     def counted(self) -> int:
-        """The number of keys that count as work."""
+        """The work of a read that cannot skip deleted keys."""
         return len(self.keys) + len(self.unseen)
 
     @property
@@ -68,7 +77,14 @@ Looked = Callable[[Slice], object] | None
 
 
 def select_slices(
-    store: Store, key: bytes, range_end: bytes, revision: int, slice_keys: int, looked: Looked = None
+    store: Store,
+    key: bytes,
+    range_end: bytes,
+    revision: int,
+    slice_keys: int,
+    looked: Looked = None,
+    *,
+    with_deleted: bool = False,
 ) -> Iterator[Slice]:
     """Yield the keys of a range at a revision, in slices of at most `slice_keys`, between which the store may change.
     `looked` is called with each slice, so that the caller can limit the work.
@@ -84,116 +100,149 @@ def select_slices(
     end = None if range_end == FROM_KEY else range_end
     start: bytes | None = key
     while start is not None:
-        # In clusters with an old version, the size of the slices affects which log entries exceed the work limit, so
-        # all members must use the same size.
-        long_cost = LONG_KEY_COST if looked is None else 1
-        piece, start = select_slice(store, start, end, revision, slice_keys, long_cost=long_cost)
+        if with_deleted:
+            store.begin()
+            # In clusters with an old version, the size of the slices affects which log entries exceed the work limit,
+            # so all members must use the same size.
+            names, versions, count, start = walk(store, start, end, slice_keys, LONG_KEY_COST if looked is None else 1)
+            piece = _visible(store, names, versions, revision, count)
+        else:
+            piece, start = select_slice(store, start, end, revision, slice_keys)
         if looked is not None:
             looked(piece)
         yield piece
 
 
-def select_slice(
-    store: Store, start: bytes, end: bytes | None, revision: int, keys: int, *, long_cost: int = LONG_KEY_COST
-) -> tuple[Slice, bytes | None]:
+def select_slice(store: Store, start: bytes, end: bytes | None, revision: int, keys: int) -> tuple[Slice, bytes | None]:
     """Return a slice of at most `keys` keys from `start` on, and the start of the next; None at the end of the range."""
     store.begin()
-    names, count = _short_keys(store, start, end, keys)
-    versions = _latest_versions(store, names)
-    next_start = None if len(names) < keys else names[-1] + b"\0"
-    if store.long_keys is not None:
-        long_max = max(1, keys // long_cost)
-        long, next_start = _long_keys(store, start, end if next_start is None else next_start, long_max, next_start)
-        if long:
-            count += len(long)
-            short = [one for one in zip(names, versions, strict=True) if next_start is None or one[0] < next_start]
-            names, versions = map(list, zip(*sorted(short + long), strict=True))
-    return _visible(store, names, versions, revision, count), next_start
+    names: list[bytes] = []
+    versions: list[bytes] = []
+    looked_at = 0
+    while True:
+        sparse, border = store.sparse_ranges.at(start, end)
+        if sparse is not None and sparse.since <= revision:
+            entries = _listed(store, sparse, start, border or b"", revision, keys - looked_at)
+        else:
+            entries = walk(store, start, border, keys - looked_at, LONG_KEY_COST)
+            if sparse is None:
+                entries = _note_deleted(store, start, border, entries, revision)
+        more_names, more_versions, count, next_start = entries
+        names += more_names
+        versions += more_versions
+        looked_at += count
+        if next_start is not None or border is None or border == end:
+            break
+        start = next_start = border
+        if looked_at >= keys:
+            break
+    return _visible(store, names, versions, revision, looked_at), next_start
 
 
-def select_whole(store: Store, start: bytes, end: bytes | None, revision: int, keys: int) -> Slice | None:
-    """Like `select_slice`, but return None unless the slice is the whole range."""
+def select_whole(
+    store: Store, start: bytes, end: bytes | None, revision: int, keys: int, with_deleted: bool = False
+) -> Slice | None:
+    """Like `select_slice`, but return None unless the slice is the whole range, and has no long keys."""
     store.begin()
-    names, count = _short_keys(store, start, end, keys)
-    if len(names) == keys or _might_have_long_keys(store, start, end):
+    sparse, border = (None, end) if with_deleted else store.sparse_ranges.at(start, end)
+    if sparse is None and border == end:
+        entries = walk_whole(store, start, end, keys)
+        if entries is None:
+            return None
+        names, versions, count, _ = entries
+        if count >= FEW_KEYS and not with_deleted:
+            names, versions, _, _ = _note_deleted(store, start, end, entries, revision)
+        return _visible(store, names, versions, revision, count)
+    if might_have_long_keys(store, start, end):
         return None
-    return _visible(store, names, _latest_versions(store, names), revision, count)
+    if (
+        sparse is not None
+        and len(sparse.keys) >= keys
+        and len(sparse.candidates(start, border or b"", revision, keys)) == keys
+    ):
+        return None
+    piece, next_start = select_slice(store, start, end, revision, keys)
+    return piece if next_start is None else None
 
 
 def select_first(store: Store, start: bytes, end: bytes | None, revision: int, keys: int) -> Slice | None:
     """Like `select_slice`, but return None if the range might have long keys."""
     store.begin()
-    if _might_have_long_keys(store, start, end):
-        return None
-    names, count = _short_keys(store, start, end, keys)
-    return _visible(store, names, _latest_versions(store, names), revision, count)
+    return None if might_have_long_keys(store, start, end) else select_slice(store, start, end, revision, keys)[0]
 
 
-def _might_have_long_keys(store: Store, start: bytes, end: bytes | None) -> bool:
-    """A long key can be as large as a value, and merely finding it can take 20 ms."""
-    return store.long_keys is not None and store.long_keys.order.might_have(start, end)
+# --- deleted keys -----------------------------------------------------------------------------------------------------
+
+
+def _note_deleted(store: Store, start: bytes, end: bytes | None, entries: Entries, revision: int) -> Entries:
+    """Make the result of a walk a sparse range if that pays. Returns the entries that a read at `revision` needs."""
+    names, versions, count, next_start = entries
+    existing, current, deleted, tombstones = _separate(names, versions)
+    is_sparse = len(deleted) >= max(len(existing), 1 if next_start else FEW_KEYS)
+    is_short_rest = not next_start and len(existing) < FEW_KEYS and store.sparse_ranges.touches(start, end)
+    if is_sparse or is_short_rest:
+        reached = next_start or end or (names[-1] + b"\0" if names else start)
+        if start < reached:
+            store.sparse_ranges.add(start, reached, existing, deleted, tombstones, store.revision)
+    return entries if _has_later(tombstones, revision) else (existing, current, count, next_start)
+
+
+def _listed(store: Store, sparse: SparseRange, start: bytes, end: bytes, revision: int, keys: int) -> Entries:
+    """Like `walk`, within a sparse range."""
+    names = sparse.candidates(start, end, revision, keys)
+    if not names:
+        return [], [], 1, None
+    if has_long_key(store, names):
+        keys = max(1, keys // LONG_KEY_COST)
+        del names[keys:]
+    next_start = names[-1] + b"\0" if len(names) == keys else None
+    versions = look_up(store, names)
+    existing, current, deleted, tombstones = _separate(names, versions)
+    if deleted and revision >= sparse.last_retired:  # Otherwise, some of them are retired already.
+        store.sparse_ranges.retire(sparse, deleted, tombstones)
+    elif len(existing) >= FEW_KEYS and sparse.checked_at != store.compactor.swept_revision:
+        # After a compaction or many new keys, a walk can be faster again.
+        is_sparse = walk_whole(store, sparse.start, sparse.end, len(sparse.keys) * 3 // 2 + 1) is None
+        store.sparse_ranges.checked(sparse, store.compactor.swept_revision, is_sparse=is_sparse)
+    if _has_later(tombstones, revision):
+        return names, versions, len(names), next_start
+    return existing, current, len(names), next_start
+
+
+def _separate(keys: list[bytes], versions: list[bytes]) -> tuple[list[bytes], list[bytes], list[bytes], list[bytes]]:
+    """Return the existing keys and their versions, and then the deleted keys and their tombstones."""
+    if not _has_tombstone(versions):
+        return keys, versions, [], []
+    words = memoryview(b"".join(versions)).cast("I")
+    upper, lower = words[_COUNT_WORD - 1 :: _VERSION_WORDS], words[_COUNT_WORD::_VERSION_WORDS]
+    if upper.tobytes() == lower.tobytes() == _NO_COUNT * len(keys):
+        return [], [], keys, versions
+    exists = list(map(or_, upper, lower))
+    is_gone = list(map(not_, exists))
+    return (
+        [*compress(keys, exists)],
+        [*compress(versions, exists)],
+        [*compress(keys, is_gone)],
+        [*compress(versions, is_gone)],
+    )
+
+
+def _has_later(versions: list[bytes], revision: int) -> bool:
+    return bool(versions) and max(versions) >= _pack_revision(revision + 1, 0)
+
+
+# --- versions ---------------------------------------------------------------------------------------------------------
 
 
 def _visible(store: Store, keys: list[bytes], versions: list[bytes], revision: int, looked_at: int) -> Slice:
     """Return what a read at `revision` sees of keys with these latest versions."""
     if not keys:
         return Slice([], [], [], looked_at)
-    if store.deferred_deletions:
-        versions = store.deferred_deletions.with_tombstones(keys, versions)
     # Between two steps of a write, the index is ahead even of the current revision.
     is_current = max(versions) < _pack_revision(revision + 1, 0)
     if is_current and not _has_tombstone(versions):
         return Slice(keys, versions, [], looked_at)
     return _seen_at(store, keys, versions, revision, looked_at, is_current)
-
-
-def _short_keys(store: Store, start: bytes, end: bytes | None, keys: int) -> tuple[list[bytes], int]:
-    """Return up to `keys` short keys, and the number of keys read."""
-    cursor = store.index_cursor
-    first = start[:KEY_BYTES_MAX]
-    is_found = cursor.set_range(first) if first else cursor.first()
-    if is_found and len(start) > KEY_BYTES_MAX and cursor.key() == first:
-        is_found = cursor.next_nodup()
-    if not is_found:
-        return [], 0
-    every_key = cursor.iternext_nodup(keys=True, values=False)
-    inside = every_key if end is None else takewhile(end.__gt__, every_key)
-    found = list(islice(inside, keys))
-    is_whole = len(found) < keys
-    # `looked_at` also counts the first key after the range, because this key was read, too.
-    return found, len(found) + (is_whole and bool(cursor.key()))
-
-
-def _latest_versions(store: Store, found: list[bytes]) -> list[bytes]:
-    """Return the latest version of each of these neighbouring short keys."""
-    if not found:
-        return []
-    cursor = store.index_cursor
-    # Iterating backwards from the last version of the last key returns the last version of each key, and is faster than
-    # one call for each key.
-    is_here = cursor.set_key(found[-1]) and cursor.last_dup()
-    assert is_here, f"{found[-1]!r} has no version"
-    versions = list(islice(cursor.iterprev_nodup(keys=False, values=True), len(found)))
-    versions.reverse()
-    return versions
-
-
-def _long_keys(
-    store: Store, start: bytes, end: bytes | None, keys: int, next_start: bytes | None
-) -> tuple[list[Found], bytes | None]:
-    """Return up to `keys` long keys with their latest versions, and the start of the next slice. If more long keys
-    remain, the next slice starts after the last returned key, and otherwise at `next_start`.
-    """
-    assert store.long_keys is not None, "the store has no long keys"
-    latest: list[Found] = []
-    for key in store.long_keys.order.in_range(start, end):
-        if len(latest) == keys:
-            return latest, latest[-1][0] + b"\0"
-        index, place = store.place_of(key)
-        is_here = index.seek(place) and index.last_version()
-        assert is_here, f"a key of {len(key)} bytes has a place and no version"
-        latest.append((key, index.found_version()))
-    return latest, next_start
 
 
 def _has_tombstone(versions: list[bytes]) -> bool:

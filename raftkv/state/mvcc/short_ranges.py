@@ -1,7 +1,7 @@
 """Reads a range with any options in one step, unless it turns out to be long.
 
 A range is short if it has few keys, or if the blocks of earlier reads (`key_blocks`) leave few keys to read.
-Such a read needs no pin, and adds to no cache. Like a get, it may therefore run on the event loop, during a commit, and
+Such a read needs no pin, and adds no blocks. Like a get, it may therefore run on the event loop, during a commit, and
 between two steps of a write. Whether a range is short can differ between members, but its response cannot.
 """
 
@@ -29,7 +29,7 @@ from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.validate import FROM_KEY
 
 SHORT_KEYS: Final = 128
-"""A short range has fewer keys than this in the index, including deleted ones."""
+"""A short range has fewer keys than this in the index, including the deleted ones that it cannot skip."""
 SHORT_QUEUE_KEYS: Final = 64
 """The same for a search by creation. A longer queue of a lock must get into the cache of `creation_order`."""
 SHORT_BYTES: Final = 64 << 10

@@ -2,8 +2,13 @@
 
 Every node applies every command on the thread that also answers reads, and perhaps again after a restart. A command
 that takes minutes, or whose response cannot be sent, would stop all nodes. The limits count keys and bytes, not time,
-because all nodes must make the same decision. Deleted keys that are compacted do not count, because some members might
-have removed them already.
+because all nodes must make the same decision.
+
+Invariant: a result depends on the existing keys, never on how a member finds them. Slices end at other keys on each
+member, so a command either counts all keys of a range, or checks the limit at each key, or uses up both limits.
+
+Deleted keys are free, because a member reads them once, and then skips them (`sparse_ranges`). That is not certain for
+a range that names a revision. It counts them until they are compacted, which the log also decides.
 
 The limits for the size of a single request are in `validate`.
 """
@@ -12,6 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import dataclass, field
+from typing import ClassVar
 
 from raftkv.errors import (
     ANSWER_TOO_LARGE,
@@ -34,9 +40,9 @@ from raftkv.replicated_limits import (
     WORK_SLICE_KEYS,
 )
 from raftkv.state.mvcc.reading import read_range, read_range_slices
-from raftkv.state.mvcc.selection import Slice, select_slices
+from raftkv.state.mvcc.selection import Looked, Slice, select_slices
 from raftkv.state.mvcc.store import Store
-from raftkv.version import EQUAL_WORK
+from raftkv.version import EQUAL_WORK, EXISTING_KEYS
 
 STEP_KEYS = 1000
 STEP_BYTES = 1 << 20
@@ -49,6 +55,7 @@ class Allowance:
     """
 
     __slots__ = ("_before", "_break_at", "_bytes", "_bytes_max", "_keys", "_keys_max")
+    _counts_deleted: ClassVar[bool] = False
 
     def __init__(self, bytes_max: int | None = None, *, keys_max: int | None = None) -> None:
         """If `bytes_max` or `keys_max` is set, it replaces the default limit."""
@@ -76,6 +83,11 @@ class Allowance:
 
     def begin_answer(self) -> None:
         """Begin the response to the next command of the log entry."""
+        if self.is_spent:  # The rest of the other limit depends on where the last slice has ended.
+            self._keys = self._bytes = 0
+        self._grant_minimum()
+
+    def _grant_minimum(self) -> None:
         if self._keys < ANSWER_KEYS_MIN or self._bytes < ANSWER_BYTES_MIN:
             self._keys = max(self._keys, ANSWER_KEYS_MIN)
             self._bytes = max(self._bytes, ANSWER_BYTES_MIN)
@@ -96,8 +108,8 @@ class Allowance:
         self._bytes -= size
         return not self.is_spent
 
-    def count_key(self) -> None:
-        self._keys -= 1
+    def count_keys(self, count: int) -> None:
+        self._keys -= count
 
     def read_key(self, store: Store, request: rpc_pb2.RangeRequest) -> bytes:
         """Return the serialized response to a request for a single key; empty if it is too large."""
@@ -107,8 +119,16 @@ class Allowance:
 
     def read_range(self, store: Store, request: rpc_pb2.RangeRequest) -> Iterator[bytes]:
         """Yield the serialized response to a range request in pieces, and stop as soon as it is too large."""
+        with_deleted = self._counts_deleted or request.revision > 0
+        looked = self._count_with_deleted if with_deleted else self._count_slice
         for piece in read_range_slices(
-            store, request, slice_keys=WORK_SLICE_KEYS, pin=False, looked=self.count_slice, may_cache=False
+            store,
+            request,
+            slice_keys=WORK_SLICE_KEYS,
+            pin=False,
+            looked=looked,
+            may_cache=False,
+            with_deleted=with_deleted,
         ):
             if not self.has_room(len(piece)):
                 return
@@ -121,8 +141,8 @@ class Allowance:
 
     def select(self, store: Store, key: bytes, range_end: bytes) -> Iterator[Slice]:
         """Yield all keys that exist in a range, even if they exceed the limit."""
-        for piece in select_slices(store, key, range_end, store.read_revision, WORK_SLICE_KEYS):
-            self.count_slice(piece)
+        for piece in self._slices(store, key, range_end, store.read_revision):
+            self._count_slice(piece)
             yield piece
 
     def count_deletion(self) -> None:
@@ -142,9 +162,9 @@ class Allowance:
             self.check_left()
         if len(ranges) < 2:
             return
-        room = Allowance()
+        room = type(self)()
         for one in ranges:
-            for _ in select_slices(store, one.key, one.range_end, store.revision, WORK_SLICE_KEYS, room.count_slice):
+            for _ in self._slices(store, one.key, one.range_end, store.revision, room._count_slice):
                 if room.is_spent:
                     raise InvalidArgument(DELETIONS_TOO_MUCH.format(keys=KEYS_MAX))
                 if room.is_break_due():
@@ -164,21 +184,21 @@ class Allowance:
             ResourceExhausted: earlier commands of the log entry have used up the limit; see `check_left`.
         """
         self.check_left()
-        is_empty = True
-        for piece in select_slices(store, compare.key, compare.range_end, revision, WORK_SLICE_KEYS):
-            for place, (key, packed) in enumerate(piece.found):
-                if not is_match(packed):
-                    self._keys -= place + 1 + sum(one < key for one in piece.unseen)
+        result = None
+        for piece in self._slices(store, compare.key, compare.range_end, revision):
+            for packed in piece.versions:
+                result = is_match(packed)
+                self._keys -= 1
+                if self._keys < 0 or self._bytes < 0:
                     self._check_compares()
+                if not result:
                     return False
                 if self.is_break_due():
                     yield b""
-            self.count_slice(piece)
-            self._check_compares()
-            is_empty = is_empty and not piece.keys
+            self._hasten_break(piece)
             if self.is_break_due():
                 yield b""
-        return None if is_empty else True
+        return result
 
     def is_near_limit(self) -> bool:
         """Return whether one more key would exceed the limit. Only `match_in_steps` may compare keys then."""
@@ -209,11 +229,59 @@ class Allowance:
             raise InvalidArgument(COMPARES_TOO_LARGE.format(size=COMPARED_BYTES_MAX >> 30))
         raise _come_again()
 
-    def count_slice(self, piece: Slice) -> None:
+    def _slices(self, store: Store, key: bytes, end: bytes, revision: int, looked: Looked = None) -> Iterator[Slice]:
+        return select_slices(store, key, end, revision, WORK_SLICE_KEYS, looked, with_deleted=self._counts_deleted)
+
+    def _count_slice(self, piece: Slice) -> None:
+        self._keys -= len(piece.keys)
+        self._hasten_break(piece)
+
+    def _count_with_deleted(self, piece: Slice) -> None:
         self._keys -= piece.counted
 
+    def _hasten_break(self, piece: Slice) -> None:
+        """Deleted keys do not count as work, but their first scan takes time."""
+        keys, size = self._break_at
+        self._break_at = keys + piece.looked_at - len(piece.keys), size
 
-class FormerAllowance(Allowance):
+
+class WalkAllowance(Allowance):
+    """The rules for cluster versions below `EXISTING_KEYS`. Deleted keys count until they are compacted.
+
+    At a limit, the result can depend on the borders of slices, so these must stay as in release 0.10.
+    """
+
+    __slots__ = ()
+    _counts_deleted = True
+
+    def begin_answer(self) -> None:
+        self._grant_minimum()
+
+    def match_in_steps(
+        self, store: Store, compare: Comparison, is_match: Callable[[bytes], bool], revision: int
+    ) -> Generator[bytes, None, bool | None]:
+        self.check_left()
+        is_empty = True
+        for piece in self._slices(store, compare.key, compare.range_end, revision):
+            for place, (key, packed) in enumerate(piece.found):
+                if not is_match(packed):
+                    self._keys -= place + 1 + sum(one < key for one in piece.unseen)
+                    self._check_compares()
+                    return False
+                if self.is_break_due():
+                    yield b""
+            self._count_slice(piece)
+            self._check_compares()
+            is_empty = is_empty and not piece.keys
+            if self.is_break_due():
+                yield b""
+        return None if is_empty else True
+
+    def _count_slice(self, piece: Slice) -> None:
+        self._count_with_deleted(piece)
+
+
+class FormerAllowance(WalkAllowance):
     """The rules for cluster versions below `EQUAL_WORK`. Compacted keys that are still on disk count as work, and
     deletions do not.
     """
@@ -225,7 +293,7 @@ class FormerAllowance(Allowance):
         return iter(())
 
     def select(self, store: Store, key: bytes, range_end: bytes) -> Iterator[Slice]:
-        return Allowance().select(store, key, range_end)
+        return WalkAllowance().select(store, key, range_end)
 
     def count_deletion(self) -> None:
         pass
@@ -234,7 +302,7 @@ class FormerAllowance(Allowance):
         self, store: Store, compare: Comparison, is_match: Callable[[bytes], bool], revision: int
     ) -> Generator[bytes, None, bool | None]:
         is_empty = True
-        slices = select_slices(store, compare.key, compare.range_end, revision, WORK_SLICE_KEYS, self.count_slice)
+        slices = self._slices(store, compare.key, compare.range_end, revision, self._count_slice)
         for piece in slices:
             if self.is_spent:
                 raise InvalidArgument(COMPARES_TOO_MUCH.format(keys=KEYS_MAX))
@@ -251,8 +319,12 @@ class FormerAllowance(Allowance):
     def compared(self, size: int) -> None:
         pass
 
-    def count_slice(self, piece: Slice) -> None:
+    def _count_with_deleted(self, piece: Slice) -> None:
         self._keys -= piece.looked_at
+
+
+def rules_of(cluster_version: int) -> type[Allowance]:
+    return Allowance if cluster_version >= EXISTING_KEYS else WalkAllowance
 
 
 def too_large() -> ResourceExhausted:
@@ -282,4 +354,5 @@ class Allowances:
         """Return the limits for a log entry that is applied at this cluster version."""
         if version < EQUAL_WORK:
             return Allowances(FormerAllowance(), FormerAllowance())
-        return Allowances(Allowance(COMPARED_BYTES_MAX), Allowance())
+        rules = rules_of(version)
+        return Allowances(rules(COMPARED_BYTES_MAX), rules())

@@ -9,7 +9,7 @@ import pytest
 from raftkv import errors
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb.store_pb2 import Command
-from raftkv.state.mvcc import creation_order, live_keys, reading, response_limit, selection, work_limit
+from raftkv.state.mvcc import creation_order, index_entries, reading, response_limit, selection, work_limit
 from raftkv.version import CLUSTER_VERSION
 from tests.state.machine.support import US, apply, batch, delete, open_machine, put, txn
 from tests.state.machine.test_sessions import numbered, opened
@@ -39,9 +39,9 @@ def machine(tmp_path):
 @pytest.fixture
 def scanned(monkeypatch):
     """The number of keys in each walk over the index."""
-    counts, visible = [], selection._visible
+    counts, read = [], index_entries._latest_versions
     monkeypatch.setattr(
-        selection, "_visible", lambda store, keys, *rest: counts.append(len(keys)) or visible(store, keys, *rest)
+        index_entries, "_latest_versions", lambda store, keys: counts.append(len(keys)) or read(store, keys)
     )
     return counts
 
@@ -107,13 +107,15 @@ def test_cached_ranges_see_the_earlier_writes_of_their_txn_and_other_reads_do_no
     monkeypatch.setattr(reading, "SHORT_KEYS", 6)
     monkeypatch.setattr(reading, "COUNTED_KEYS", 3)
     monkeypatch.setattr(creation_order, "RANGE_KEYS_MIN", 1)
-    monkeypatch.setattr(live_keys, "DELETED_PER_KEY_MIN", seed)
+    monkeypatch.setattr(selection, "FEW_KEYS", 1 + 3 * seed)
     rng, keys, read_count = random.Random(seed), set(), 0
     requests = [rpc.RangeRequest(**below(b"q", **options)) for options in OPTIONS]
 
     def uncached():
         return machine.inspect(
-            lambda store: [b"".join(reading.read_range_slices(store, one, may_cache=False)) for one in requests]
+            lambda store: [
+                b"".join(reading.read_range_slices(store, one, may_cache=False, with_deleted=True)) for one in requests
+            ]
         )
 
     for _ in range(60):

@@ -161,7 +161,9 @@ def test_searches_that_began_together_share_one_scan_and_keep_their_revisions(st
     rng, request, searches = random.Random(0), oldest(QUEUE[0], 50), []
     for _ in range(40):
         search = read_range_slices(store, request, slice_keys=10)
-        searches.append((b"".join(read_range_slices(store, request, may_cache=False)), next(search), search))
+        searches.append(
+            (b"".join(read_range_slices(store, request, may_cache=False, with_deleted=True)), next(search), search)
+        )
         enter(store, rng.randrange(0, 1000, 100))
         apply_delete(store, rpc.DeleteRangeRequest(key=b"q/%06d" % rng.randrange(0, 1000, 100)), wanted=False)
     rng.shuffle(searches)
@@ -173,4 +175,4 @@ def test_searches_that_began_together_share_one_scan_and_keep_their_revisions(st
         assert b"".join([first, *rest]) == expected
 
     assert max(step_counts[1:]) < 10 < step_counts[0]
-    assert read_range(store, request) == b"".join(read_range_slices(store, request, may_cache=False))
+    assert read_range(store, request) == b"".join(read_range_slices(store, request, may_cache=False, with_deleted=True))

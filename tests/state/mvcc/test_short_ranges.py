@@ -10,7 +10,7 @@ from raftkv.state.mvcc import commands, reading
 from raftkv.state.mvcc.reading import read_range_slices, read_short_range
 from raftkv.state.mvcc.short_ranges import COLD_RECORDS, SHORT_BYTES, SHORT_KEYS
 from raftkv.state.mvcc.store import Store
-from raftkv.state.mvcc.work_limit import Allowance, FormerAllowance
+from raftkv.state.mvcc.work_limit import FormerAllowance, WalkAllowance
 from tests.state.mvcc.support import apply_delete
 
 FILTERS = ("min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision")
@@ -104,7 +104,7 @@ def test_short_and_long_ranges_with_random_options_equal_the_model(store, seed):
         assert response == expected, request
 
 
-@pytest.mark.parametrize("kind", [Allowance, FormerAllowance])
+@pytest.mark.parametrize("kind", [WalkAllowance, FormerAllowance])
 def test_a_short_range_in_a_log_entry_counts_as_the_same_work_as_in_slices(store, monkeypatch, kind):
     model = Model(store, 0)
     draw = model.random.randrange

@@ -129,8 +129,9 @@ def spend(allowance: Allowance) -> Allowance:
 @pytest.mark.long
 @pytest.mark.parametrize("slice_keys", [1, 5, 1000])
 @pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("rules", [Allowance, work_limit.WalkAllowance])
 def test_the_work_limit_does_not_depend_on_the_progress_of_compaction(
-    tmp_path: Path, seed: int, slice_keys: int, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, rules: type[Allowance], seed: int, slice_keys: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise one member could refuse a txn that another one applies."""
     monkeypatch.setattr(work_limit, "WORK_SLICE_KEYS", slice_keys)
@@ -149,7 +150,7 @@ def test_the_work_limit_does_not_depend_on_the_progress_of_compaction(
         store.compact_to(rng.randrange(1, store.revision + 1))
         if removed:
             store.compactor.compact_some(records=removed)
-        work = Allowance()
+        work = rules()
         for target in [rpc.Compare.VALUE, rpc.Compare.VERSION] * 5:
             start, end = sorted(b"%02d" % rng.randrange(41) for _ in range(2))
             compare = rpc.Compare(
@@ -260,7 +261,7 @@ def test_a_txn_refused_because_of_earlier_work_can_be_repeated(store: Store) -> 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("allowance", [Allowance, work_limit.FormerAllowance])
+@pytest.mark.parametrize("allowance", [Allowance, work_limit.WalkAllowance, work_limit.FormerAllowance])
 def test_the_short_way_for_a_comparison_and_a_put_changes_no_result(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, allowance: type[Allowance]
 ) -> None:

@@ -46,8 +46,8 @@ THRESHOLDS = {
     "machine.application": {"OPERATIONS_PER_STEP": 1},
     "machine.records": {"SESSIONS_PER_SLICE": 1},
     "mvcc.creation_order": {"RANGE_KEYS_MIN": 1, "DELETIONS_MAX": 3},
-    "mvcc.live_keys": {"DELETED_PER_KEY_MIN": 0},
     "mvcc.reading": {"SHORT_KEYS": 3, "COUNTED_KEYS": 2},
+    "mvcc.selection": {"FEW_KEYS": 1},
     "mvcc.work_limit": {"STEP_KEYS": 4},
 }
 """A tuned run uses these values, which must change no result."""
@@ -281,11 +281,18 @@ class Log:
         batch = CommandBatch(
             origin=1, incarnation=1, sequence=index, settled_below=index, commands=commands, callers=[caller]
         )
-        entries = [Entry(index, self.requests.term, EntryKind.COMMANDS, batch.SerializeToString())]
+        return self.apply_entry(Entry(index, self.requests.term, EntryKind.COMMANDS, batch.SerializeToString()), wanted)
+
+    def apply_entry(self, entry, wanted):
+        machine, entries = self.machine, [entry]
         machine.lend()
-        count, batches, _ = machine.apply_small(entries if index % 3 else [], wanted)
+        count, batches, _ = machine.apply_small(entries if entry.index % 3 else [], wanted)
         machine.take_back()
         return [answer for one in batches + machine.apply(entries[count:], wanted=wanted) for answer in one.answers]
+
+    def begin(self, cluster_version):
+        grants = [Command(lease_grant={"ID": lease, "TTL": 9999}) for lease in (1, 2)]
+        self.apply([Command(raise_version=cluster_version), *grants])
 
     def open_sessions(self):
         """Replace the sessions that have expired, or are from before the login, if there is room."""
@@ -380,7 +387,7 @@ def main(directory, seed, entry_count, cluster_version, is_tuned=False):
     bootstrap = Bootstrap(cluster_id=1, members=members, membership=Membership(voters=frozenset({1, 2})))
     machine = StateMachine.open(directory, create=bootstrap)
     log = Log(machine, seed)
-    log.apply([Command(raise_version=cluster_version), *(Command(lease_grant={"ID": n, "TTL": 9999}) for n in (1, 2))])
+    log.begin(cluster_version)
     others = {kind: weight for kind, weight in OTHER_WEIGHTS.items() if FIRST_VERSIONS.get(kind, 1) <= cluster_version}
     for has_users in (False, True):
         if has_users:
