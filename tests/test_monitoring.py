@@ -95,6 +95,9 @@ HEALTHY: Series = {
     **of_all("raftkv_last_drill_timestamp_seconds", "60x200"),
     **of_all("raftkv_last_drill_passed_timestamp_seconds", "60x200"),
     **of_all("raftkv_record_since_timestamp_seconds", "0x200"),
+    **of_all("raftkv_remembered_names", "0x200"),
+    **of_all("raftkv_silent_files", "0x200"),
+    **of_all("raftkv_logs_failing", "0x200"),
     **of_all("raftkv_certificate_end_timestamp_seconds", f"{90 * 86400}x200", ',flag="--cert-file",file="a.pem"'),
     **of_all("raftkv_build_info", "1x200", ',version="1.0"'),
     **of_all("raftkv_clock_timestamp_seconds", "0+60x200"),
@@ -229,6 +232,7 @@ SICK: dict[str, tuple[Mapping[str, str], set[str]]] = {
         {"raftkvFailoverTooSlow"},
     ),
     "a failed drill": (of_all("raftkv_last_drill_timestamp_seconds", "600x200"), {"raftkvLastDrillFailed"}),
+    "a log blocks": (of_all("raftkv_logs_failing", "1x200"), {"raftkvDependencyFails"}),
     "a certificate ends": (
         of_all("raftkv_certificate_end_timestamp_seconds", f"{9 * 86400}x200", ',flag="--cert-file",file="a.pem"'),
         {"raftkvCertificateEndsSoon"},

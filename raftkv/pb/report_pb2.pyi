@@ -14,7 +14,7 @@ class NodeRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class NodeReport(_message.Message):
-    __slots__ = ("header", "name", "version", "clock", "started_at", "members", "voters", "outgoing_voters", "leader", "leader_since", "commit_index", "applied_index", "followers", "severity", "reasons", "alarms", "links", "machine", "settings", "storage", "certificates", "load", "memories", "drill", "last_term", "last_index", "tie_breaker", "spares", "refusals", "held", "claim", "other_histories", "outvoted", "pacing", "lags", "backups")
+    __slots__ = ("header", "name", "version", "clock", "started_at", "members", "voters", "outgoing_voters", "leader", "leader_since", "commit_index", "applied_index", "followers", "severity", "reasons", "alarms", "links", "machine", "settings", "storage", "certificates", "load", "memories", "drill", "last_term", "last_index", "tie_breaker", "spares", "refusals", "held", "claim", "other_histories", "outvoted", "pacing", "lags", "backups", "surroundings")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -51,6 +51,7 @@ class NodeReport(_message.Message):
     PACING_FIELD_NUMBER: _ClassVar[int]
     LAGS_FIELD_NUMBER: _ClassVar[int]
     BACKUPS_FIELD_NUMBER: _ClassVar[int]
+    SURROUNDINGS_FIELD_NUMBER: _ClassVar[int]
     header: _rpc_pb2.ResponseHeader
     name: str
     version: str
@@ -87,7 +88,28 @@ class NodeReport(_message.Message):
     pacing: Pacing
     lags: _containers.RepeatedCompositeFieldContainer[Lag]
     backups: _containers.RepeatedCompositeFieldContainer[_backup_pb2.Status]
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., clock: _Optional[float] = ..., started_at: _Optional[float] = ..., members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., voters: _Optional[_Iterable[int]] = ..., outgoing_voters: _Optional[_Iterable[int]] = ..., leader: _Optional[int] = ..., leader_since: _Optional[float] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., followers: _Optional[_Iterable[_Union[Follower, _Mapping]]] = ..., severity: _Optional[str] = ..., reasons: _Optional[_Iterable[str]] = ..., alarms: _Optional[_Iterable[_Union[_rpc_pb2.AlarmMember, _Mapping]]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., machine: _Optional[_Union[Machine, _Mapping]] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., storage: _Optional[_Union[Storage, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., memories: _Optional[_Union[Memories, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., spares: _Optional[_Union[Spares, _Mapping]] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., held: _Optional[str] = ..., claim: _Optional[_Union[_peer_pb2.Claim, _Mapping]] = ..., other_histories: _Optional[_Iterable[_Union[OtherHistory, _Mapping]]] = ..., outvoted: _Optional[_Iterable[int]] = ..., pacing: _Optional[_Union[Pacing, _Mapping]] = ..., lags: _Optional[_Iterable[_Union[Lag, _Mapping]]] = ..., backups: _Optional[_Iterable[_Union[_backup_pb2.Status, _Mapping]]] = ...) -> None: ...
+    surroundings: Surroundings
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., clock: _Optional[float] = ..., started_at: _Optional[float] = ..., members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., voters: _Optional[_Iterable[int]] = ..., outgoing_voters: _Optional[_Iterable[int]] = ..., leader: _Optional[int] = ..., leader_since: _Optional[float] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., followers: _Optional[_Iterable[_Union[Follower, _Mapping]]] = ..., severity: _Optional[str] = ..., reasons: _Optional[_Iterable[str]] = ..., alarms: _Optional[_Iterable[_Union[_rpc_pb2.AlarmMember, _Mapping]]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., machine: _Optional[_Union[Machine, _Mapping]] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., storage: _Optional[_Union[Storage, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., memories: _Optional[_Union[Memories, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., spares: _Optional[_Union[Spares, _Mapping]] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., held: _Optional[str] = ..., claim: _Optional[_Union[_peer_pb2.Claim, _Mapping]] = ..., other_histories: _Optional[_Iterable[_Union[OtherHistory, _Mapping]]] = ..., outvoted: _Optional[_Iterable[int]] = ..., pacing: _Optional[_Union[Pacing, _Mapping]] = ..., lags: _Optional[_Iterable[_Union[Lag, _Mapping]]] = ..., backups: _Optional[_Iterable[_Union[_backup_pb2.Status, _Mapping]]] = ..., surroundings: _Optional[_Union[Surroundings, _Mapping]] = ...) -> None: ...
+
+class Surroundings(_message.Message):
+    __slots__ = ("remembered_names", "silent_files", "logs")
+    REMEMBERED_NAMES_FIELD_NUMBER: _ClassVar[int]
+    SILENT_FILES_FIELD_NUMBER: _ClassVar[int]
+    LOGS_FIELD_NUMBER: _ClassVar[int]
+    remembered_names: _containers.RepeatedScalarFieldContainer[str]
+    silent_files: _containers.RepeatedScalarFieldContainer[str]
+    logs: _containers.RepeatedCompositeFieldContainer[Log]
+    def __init__(self, remembered_names: _Optional[_Iterable[str]] = ..., silent_files: _Optional[_Iterable[str]] = ..., logs: _Optional[_Iterable[_Union[Log, _Mapping]]] = ...) -> None: ...
+
+class Log(_message.Message):
+    __slots__ = ("name", "dropped_lines", "trouble")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    DROPPED_LINES_FIELD_NUMBER: _ClassVar[int]
+    TROUBLE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    dropped_lines: int
+    trouble: str
+    def __init__(self, name: _Optional[str] = ..., dropped_lines: _Optional[int] = ..., trouble: _Optional[str] = ...) -> None: ...
 
 class Lag(_message.Message):
     __slots__ = ("member", "seconds")

@@ -3,7 +3,7 @@
 {"time":"2026-01-31T12:00:00.123Z","user":"bob","cn":"","address":"10.0.0.7:51234","method":"KV/Put","key":"config/mode","result":"OK"}
 
 Successful reads are not logged, because there are many and they change nothing. A thread writes the lines. If it falls
-behind, lines are dropped, and the next line reports how many. A full file is renamed with the suffix `.1`, replacing
+behind or fails, lines are dropped, and the next line reports how many. A full file is renamed with the suffix `.1`, replacing
 the previous `.1` file, so the log takes at most twice `BYTES_MAX`.
 """
 
@@ -14,6 +14,7 @@ import logging
 import os
 import queue
 import threading
+import time
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -26,6 +27,7 @@ from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import ConfigError, RequestError
 from raftkv.pb import auth_pb2, paths, rpc_pb2, store_pb2
 from raftkv.server.calls.context import Context
+from raftkv.system.log_output import trouble_of, write_some
 
 log = logging.getLogger("raftkv.server")
 
@@ -70,6 +72,8 @@ _TOLD: Final = ("key", "range_end", "name", "user", "role", "ID", "lease", "revi
 """The only fields of a request that are logged. Passwords and values are not among them."""
 _RIGHTS: Final = {number: name for name, number in auth_pb2.Permission.Type.items()}
 
+open_logs: Final[list[AuditLog]] = []
+
 
 class AuditLog:
     """The audit log of one node. `where` is `stderr`, or a file to append to.
@@ -87,16 +91,25 @@ class AuditLog:
         self._full_bytes = BYTES_MAX
         """When the current file of the audit log has this size, the log continues in a new file."""
         self._lines: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
-        self._left_out = 0
+        self.name = f"{where} ({FLAG})"
+        self.dropped_count = 0
+        self._reported_count = 0
+        self._writing_since: float | None = None
+        self._error = ""
         self._thread = threading.Thread(target=self._run, name="raftkv-audit", daemon=True)
         self._thread.start()
+        open_logs.append(self)
+
+    @property
+    def trouble(self) -> str:
+        return trouble_of(self._writing_since, self._error)
 
     def note(self, path: str, request: Message | None, error: BaseException | None, context: Context) -> None:
         """Write a call and its result to the audit log."""
         if error is None and path in READS:
             return
         if self._lines.qsize() >= WAITING_MAX:
-            self._left_out += 1
+            self.dropped_count += 1
             return
         line: dict[str, Any] = {
             "time": datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z"),
@@ -107,8 +120,6 @@ class AuditLog:
             **({} if request is None else told(request)),
             "result": _result_of(error),
         }
-        if self._left_out:
-            line["left_out"], self._left_out = self._left_out, 0
         self._lines.put(json.dumps(line, separators=(",", ":")).encode() + b"\n")
 
     def note_commands(self, commands: Iterable[store_pb2.Command], answers: Iterable[Any], context: Context) -> None:
@@ -122,6 +133,7 @@ class AuditLog:
 
     def close(self, timeout_s: float) -> None:
         """Write the remaining lines of the audit log, but wait at most `timeout_s` if the disk hangs."""
+        open_logs.remove(self)
         self._lines.put(None)
         self._thread.join(timeout_s)
 
@@ -136,15 +148,27 @@ class AuditLog:
 
     def _run(self) -> None:
         while (line := self._lines.get()) is not None:
+            self._writing_since = time.monotonic()
             try:
-                self._file.write(line)
-                self._file.flush()
+                self._write(line)
                 if self._replaced is not None and self._file.tell() >= self._full_bytes:
                     self._begin_next(self._replaced)
             except OSError as error:
-                log.error("the audit log cannot be written: %s", error)
+                if not self._error:
+                    log.error("the audit log cannot be written: %s", error)
+                self._error = (error.strerror or str(error)).lower()
+                self.dropped_count += 1
+            self._writing_since = None
         if self._path is not None:
             self._file.close()
+
+    def _write(self, line: bytes) -> None:
+        if left_out := self.dropped_count - self._reported_count:
+            line = line.removesuffix(b"}\n") + b',"left_out":%d}\n' % left_out
+        while line:
+            line = line[write_some(self._file.fileno(), line) :]
+        self._reported_count += left_out
+        self._error = ""
 
     def _begin_next(self, path: Path) -> None:
         """Continue in a new file. If that fails, keep the current one, and try again after `BYTES_MAX` more bytes."""

@@ -73,9 +73,7 @@ class LogOutput(io.TextIOBase):
 
     @property
     def trouble(self) -> str:
-        """Why lines are not written at present; empty if they are."""
-        since = self._writing_since
-        return "it blocks" if since is not None and time.monotonic() - since > BLOCKED_S else self._error
+        return trouble_of(self._writing_since, self._error)
 
     def write(self, text: str) -> int:
         data = text.encode(self.encoding, self.errors)
@@ -160,7 +158,7 @@ class LogOutput(io.TextIOBase):
         """Return the part that could not be written."""
         try:
             while data:
-                size = _write_some(self._descriptor(), data)
+                size = write_some(self._descriptor(), data)
                 self._is_torn = not data[:size].endswith(b"\n")
                 data = data[size:]
         except OSError as error:
@@ -170,7 +168,14 @@ class LogOutput(io.TextIOBase):
         return data
 
 
-def _write_some(descriptor: int, data: bytes) -> int:
+def trouble_of(writing_since: float | None, last_error: str) -> str:
+    """Return why a log is not written at present; empty if it is."""
+    is_blocked = writing_since is not None and time.monotonic() - writing_since > BLOCKED_S
+    return "it blocks" if is_blocked else last_error
+
+
+def write_some(descriptor: int, data: bytes) -> int:
+    """Like `os.write`, but it always waits for room."""
     while True:
         with suppress(BlockingIOError):  # Another process can make a shared pipe non-blocking.
             return os.write(descriptor, data)

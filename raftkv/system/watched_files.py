@@ -27,6 +27,8 @@ Contents = dict[Path, bytes | str]
 """The content of each file, or the reason why it cannot be read."""
 
 ANSWER_S: Final = 0.25
+REPORT_AFTER_S: Final = 2.0
+"""A shorter silence can be that of a busy host."""
 REFRESH_INTERVAL_S: Final = 10.0
 SHARED_MAX: Final = 64
 THREADS_MAX: Final = 16
@@ -74,9 +76,9 @@ class WatchedFiles(Generic[T]):
         self._loading: set[Stamps] = set()
 
     @property
-    def is_silent(self) -> bool:
+    def silent_s(self) -> float:
         since = self._unanswered_since
-        return since is not None and time.monotonic() - since >= ANSWER_S
+        return 0.0 if since is None else time.monotonic() - since
 
     def refresh(self) -> T:
         """Return the newest value. This blocks for up to `ANSWER_S`."""
@@ -92,7 +94,7 @@ class WatchedFiles(Generic[T]):
         if self._process != os.getpid():  # A fork has ended the threads, perhaps while one held the lock.
             self._reset()
         with self._lock:
-            has_hung = self._checker is not None and self.is_silent
+            has_hung = self._checker is not None and self.silent_s >= ANSWER_S
             is_overdue = time.monotonic() - self._began_at > ANSWER_S * 2**self._thread_count
             if (self._checker is None or is_overdue) and self._thread_count < THREADS_MAX:
                 self._start_thread()
@@ -176,7 +178,7 @@ async def refresh(watched: Iterable[WatchedFiles[Any]]) -> None:
 
 def silent_files() -> list[str]:
     """Return the files of this process whose last value is in use, because they, or one read with them, do not respond."""
-    return sorted({str(path) for files in _all_watched() if files.is_silent for path in files.paths})
+    return sorted({str(path) for files in _all_watched() if files.silent_s > REPORT_AFTER_S for path in files.paths})
 
 
 async def keep_refreshing() -> None:

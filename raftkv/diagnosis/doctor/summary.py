@@ -18,6 +18,7 @@ from raftkv.diagnosis.doctor import (
     overload,
     quorum,
     spares,
+    surroundings,
     tie_breaker,
     zone_loss,
 )
@@ -60,7 +61,20 @@ def summary(cluster: Cluster) -> dict[str, Any]:
 
 def examine(cluster: Cluster) -> list[Finding]:
     """Return all findings: a zone that is down, and then the most severe first."""
-    parts = (lineage, quorum, zone_loss, tie_breaker, spares, members, overload, machines, capacity, backups, overdue)
+    parts = (
+        lineage,
+        quorum,
+        zone_loss,
+        tie_breaker,
+        spares,
+        members,
+        overload,
+        machines,
+        surroundings,
+        capacity,
+        backups,
+        overdue,
+    )
     found = [finding for part in parts for finding in part.findings(cluster)]
     if not cluster.has_quorum:
         found = [
