@@ -88,7 +88,6 @@ def test_revert_refuses_a_revision_without_the_key(call: Command) -> None:
 class Recorded:
     """Answers like a server that sends one event in each response, and then its revision."""
 
-    endpoints = ("here",)
     timeouts = Timeouts(call_s=1.0, dial_s=1.0)
 
     def __init__(self, versions: dict[int, int], *, revision: int, compacted: int = 0) -> None:
@@ -100,6 +99,9 @@ class Recorded:
         at = revision or self._header.revision
         last = [one for one in self._kvs if one.mod_revision <= at][-1:]
         return rpc_pb2.RangeResponse(header=self._header, kvs=[one for one in last if one.version])
+
+    def in_turn(self):
+        return ["here"]
 
     def call_at(self, *_):
         return rpc_pb2.StatusResponse(version="3.5.30")
