@@ -20,7 +20,7 @@ from unittest.mock import patch
 
 from raftkv.cli import main
 
-SIZES, SEGMENTS, START_CACHE, VOTES = "sizes", "segments", "start-cache", "votes"
+SIZES, SCANS, SEGMENTS, START_CACHE, VOTES = "sizes", "scans", "segments", "start-cache", "votes"
 CACHE_RECORDS_MIN = 500
 
 TABLE: dict[str, dict[str, dict[str, float]]] = {
@@ -73,6 +73,8 @@ TABLE: dict[str, dict[str, dict[str, float]]] = {
     },
     VOTES: {"node.membership.spares": {"SETTLE_S": 0.4}},
     SEGMENTS: {"storage:WalOptions": {"segment_bytes": 128 << 10}},
+    # The pauses of a scan follow its CPU time, so the simulator cannot use this section.
+    SCANS: {"server.background.deleted_keys": {"DELETIONS_MIN": 100}},
     # A child process writes the cache, so the simulator cannot use this section.
     START_CACHE: {
         "state.machine.config:StoreLimits": {"cache_records_min": CACHE_RECORDS_MIN},

@@ -121,7 +121,9 @@ async def import_client() -> None:
         await asyncio.to_thread(importlib.import_module, f"raftkv.client.{module}")
 
 
-async def walk(node: Node, search: Callable[[Store], Steps], names_max: int) -> tuple[list[bytes], float]:
+async def walk(
+    node: Node, search: Callable[[Store], Steps], names_max: int, *, pause_factor: int = STEP_PAUSE_FACTOR
+) -> tuple[list[bytes], float]:
     """Run a search until it ends or has more than `names_max` names. Returns them, and its processor time."""
     steps: Steps | None = None
 
@@ -136,7 +138,7 @@ async def walk(node: Node, search: Callable[[Store], Steps], names_max: int) -> 
     while len(names) <= names_max:
         job = partial(StateMachine.inspect, read=step)
         found, step_s = await node.read_local(job, timeout_s=STEP_S, weight=READ_WEIGHT)
-        spent_s, owed_s = spent_s + step_s, owed_s + STEP_PAUSE_FACTOR * step_s
+        spent_s, owed_s = spent_s + step_s, owed_s + pause_factor * step_s
         if found is None:
             break
         names |= dict.fromkeys(found)

@@ -13,6 +13,7 @@ from raftkv.raft.types import NodeId
 from raftkv.replicated_limits import USES_TOLD_IN_A_TTL
 from raftkv.server.background.compaction import keep_compacting
 from raftkv.server.background.corruption import CorruptionCheck, check_data
+from raftkv.server.background.deleted_keys import keep_finding_deleted_keys
 from raftkv.server.background.only_voter import confirm_only_voter
 from raftkv.server.background.outvoted import leave_when_outvoted, withdraw_while_outvoted
 from raftkv.server.background.publish import publish, publish_peer_urls, with_current_host
@@ -78,6 +79,7 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     yield "corruption", check.run()
     yield "withdrawal", withdraw_while_outvoted(node, lambda: machine.records.alarms, services.withhold_data)
     yield "compaction", keep_compacting(node, machine, parts.profiles, parts.growth)
+    yield "deleted-keys", keep_finding_deleted_keys(node, machine)
     yield "freeing", services.space.keep_freeing()
     cache = CacheKeeper(node, machine, parts.space, free_bytes_min=config.watchdog_disk_free_bytes)
     yield "start-cache", cache.keep_current()
