@@ -39,6 +39,7 @@ from raftkv.raft import Raft, RaftConfig
 from raftkv.server.background.corruption import check_data
 from raftkv.server.background.leader_keeper import LeaderKeeper
 from raftkv.server.background.only_voter import STARTING, must_wait
+from raftkv.server.background.revision_check import read_revision
 from raftkv.server.background.settings import wait_for_voters_flag
 from raftkv.server.background.tasks import background_tasks, publish_member
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
@@ -265,6 +266,7 @@ class Server:
             rpcs=[
                 hash_rpc("HashKV", partial(self._ask_service, paths.HASH_KV)),
                 hash_rpc("CheckData", partial(check_data, self.node)),
+                peer_rpc("ReadRevision", lambda *_: read_revision(self.node)),
                 peer_rpc("TryTieBreaker", self._tie_breaker.try_record),
                 *(shared_rpc(path, self._ask_service) for path in self._shared_with_peers()),
             ],

@@ -6,6 +6,8 @@
                      ▼
              members that differ from the majority get the alarm.
 
+Before that, `revision_check.py` finds the members with another revision. They get the alarm without a hash.
+
 If the hashes differ, or a member's release lacks CheckData, the round is repeated with HashKV. That is slower, but has
 the same number in all releases, and also finds a member whose index does not match its values.
 
@@ -33,6 +35,7 @@ from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.quorum import has_quorum
 from raftkv.raft.types import Membership, NodeId
+from raftkv.server.background.revision_check import AskRevision, find_drifted
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.responses import header, submit_command
 from raftkv.state.auth import THE_NODE
@@ -61,7 +64,7 @@ class Hash:
 
 @dataclass(frozen=True, slots=True)
 class Damaged:
-    """A member's report that its stored data is damaged."""
+    """A member has reported that its stored data is damaged, or has a wrong revision."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,10 +142,11 @@ def _is_conclusive(findings: Mapping[NodeId, Finding]) -> bool:
 class CorruptionCheck:
     """Compares the members' data while this node is the leader. `interval_s` returns infinity for no comparison."""
 
-    def __init__(self, node: Node, *, interval_s: Callable[[], float], ask: Ask) -> None:
+    def __init__(self, node: Node, *, interval_s: Callable[[], float], ask: Ask, ask_revision: AskRevision) -> None:
         self._node = node
         self._interval_s = interval_s
         self._ask = ask
+        self._ask_revision = ask_revision
 
     async def run(self) -> None:
         """Compare the members' data regularly until the node stops."""
@@ -165,10 +169,11 @@ class CorruptionCheck:
             RequestError: the current revision is unknown, or the alarm cannot be raised.
         """
         alarms = await self._node.read(lambda machine: machine.records.alarms, timeout_s=CATCH_UP_S)
-        findings = await self._round("CheckData")
+        drifted = await find_drifted(self._node, self._ask_revision)
+        findings = await self._round("CheckData", drifted)
         if not _is_conclusive(findings):
             damaged = {member: one for member, one in findings.items() if isinstance(one, Damaged)}
-            findings = await self._round("HashKV") | damaged
+            findings = await self._round("HashKV", drifted) | damaged
         self._warn_of_left_out(findings)
         found = suspects(findings, self._node.raft.membership)
         for member in sorted(found):
@@ -181,15 +186,17 @@ class CorruptionCheck:
                 await self._change_alarm(alarm.member, rpc_pb2.AlarmRequest.DEACTIVATE)
         return found
 
-    async def _round(self, method: HashMethod) -> dict[NodeId, Finding]:
+    async def _round(self, method: HashMethod, drifted: set[NodeId]) -> dict[NodeId, Finding]:
         revision, compact_revision = await self._node.read(
             lambda machine: (machine.revision, machine.compact_revision), timeout_s=CATCH_UP_S
         )
         if revision <= compact_revision:
             revision = 0  # Releases before 0.5 reject the number of the compact revision, but accept 0.
-        members = [member.ID for member in self._node.members]
+        if self._node.raft.node_id in drifted:
+            revision = 0  # The others might never reach this node's revision.
+        members = [member.ID for member in self._node.members if member.ID not in drifted]
         answers = await asyncio.gather(*(self._find(member, revision, method) for member in members))
-        return dict(zip(members, answers, strict=True))
+        return dict(zip(members, answers, strict=True)) | dict.fromkeys(drifted, Damaged())
 
     def _warn_of_left_out(self, findings: Mapping[NodeId, Finding]) -> None:
         compared = _comparable(findings)

@@ -17,6 +17,7 @@ from raftkv.server.background.deleted_keys import keep_finding_deleted_keys
 from raftkv.server.background.only_voter import confirm_only_voter
 from raftkv.server.background.outvoted import leave_when_outvoted, withdraw_while_outvoted
 from raftkv.server.background.publish import publish, publish_peer_urls, with_current_host
+from raftkv.server.background.revision_check import revision_of
 from raftkv.server.background.settings import set_first
 from raftkv.server.background.start_cache import CacheKeeper
 from raftkv.server.background.tokens import tell_of_tokens
@@ -75,7 +76,12 @@ def background_tasks(parts: Parts, services: AllServices) -> Iterator[tuple[str,
     )
     yield "users", services.gate.keep_users_fresh()
     interval_s = partial(parts.profiles.agreed, lambda one: one.corrupt_check_s)
-    check = CorruptionCheck(node, interval_s=interval_s, ask=partial(_hash_of, parts, services))
+    check = CorruptionCheck(
+        node,
+        interval_s=interval_s,
+        ask=partial(_hash_of, parts, services),
+        ask_revision=partial(revision_of, node, parts.transport),
+    )
     yield "corruption", check.run()
     yield "withdrawal", withdraw_while_outvoted(node, lambda: machine.records.alarms, services.withhold_data)
     yield "compaction", keep_compacting(node, machine, parts.profiles, parts.growth)

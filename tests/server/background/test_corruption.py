@@ -11,10 +11,17 @@ from raftkv.errors import Code, DataLoss, Unavailable, request_error
 from raftkv.pb import rpc_pb2
 from raftkv.server.background.corruption import CorruptionCheck, Hash, binding, suspects
 from raftkv.server.background.outvoted import withdraw_while_outvoted
+from raftkv.server.background.revision_check import read_revision
 from raftkv.state.machine.alarms import Alarm
 from tests.node.support import STILL, cluster
 from tests.raft.cluster import voters
 from tests.support import eventually
+
+
+async def check(members, ask) -> set[int]:
+    return await CorruptionCheck(
+        members[1].node, interval_s=lambda: 0, ask=ask, ask_revision=lambda one: read_revision(members[one].node)
+    ).check()
 
 
 def test_spares_that_are_down_make_no_healthy_voter_a_suspect() -> None:
@@ -34,7 +41,7 @@ async def test_a_suspect_serves_again_when_a_quorum_confirms_its_data(tmp_path: 
             return rpc_pb2.HashKVResponse(header=header, hash=hashes[member])
 
         async def refusing() -> list[int]:
-            await CorruptionCheck(leader.node, interval_s=lambda: 0, ask=ask).check()
+            await check(members, ask)
             return [number for number, one in members.items() if binding(leader.machine.records.alarms, one.node)]
 
         assert await refusing() == [1, 2, 3]
@@ -68,7 +75,7 @@ async def test_a_comparison_uses_hash_kv_only_if_it_must(tmp_path: Path, quick, 
             header = rpc_pb2.ResponseHeader(member_id=member, cluster_id=node.cluster_id)
             return rpc_pb2.HashKVResponse(header=header, hash=answer)
 
-        assert await CorruptionCheck(node, interval_s=lambda: 0, ask=ask).check() == expected
+        assert await check(members, ask) == expected
         assert ("was not compared" in caplog.text) == isinstance(quick[2], Unavailable)
 
 

@@ -326,8 +326,8 @@ def test_defragmenting_frees_space_and_loses_no_data(nodes: dict[str, Api], clus
 # Automatic CORRUPT alarms
 
 
-def falsify_last_write(state: Path, key: bytes, value: bytes) -> None:
-    """Change the value of a node's last write so that its own checks cannot detect it."""
+def falsify_last_write(state: Path, key: bytes, value: bytes | None) -> None:
+    """Change the value of a node's last write, or undo it (None), so that its own checks cannot detect it."""
     store = Store(state, map_bytes=1 << 28)
     packed = store.latest(key)
     assert packed is not None
@@ -336,7 +336,8 @@ def falsify_last_write(state: Path, key: bytes, value: bytes) -> None:
     store.index_cursor.delete()
     store.delete_values([OBSOLETE.pack(packed, zlib.crc32(key + packed))])
     store.revision = main - 1
-    store.put(key, value, 0)
+    if value is not None:
+        store.put(key, value, 0)
     store.end_write()
     store.commit()
     store.close()
