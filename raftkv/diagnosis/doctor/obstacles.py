@@ -35,13 +35,16 @@ def obstacles(cluster: Cluster, losses: Iterable[Collection[NodeId]]) -> Obstacl
             links.update(pair for pair in now.broken_links if pair <= rest)
             if not connected.survives(lost):
                 unable |= rest & troubled
-    pairs = sorted(listed(cluster.names(pair)) for pair in links)
-    problems = [f"{pair} cannot reach each other" for pair in pairs]
-    steps = [f"repair the link between {pair}" for pair in pairs]
+    problems = sorted(f"{listed(cluster.names(pair))} cannot reach each other" for pair in links)
+    steps = link_repairs(cluster, links)
     if unable:
         problems += record_troubles(cluster, unable)
         steps.append(record_remedy(cluster))
     return Obstacles("; ".join(problems), ", then ".join(steps))
+
+
+def link_repairs(cluster: Cluster, links: Iterable[Collection[NodeId]]) -> list[str]:
+    return sorted(f"repair the link between {listed(cluster.names(pair))}" for pair in links)
 
 
 def obstacles_to_zones(cluster: Cluster) -> Obstacles:

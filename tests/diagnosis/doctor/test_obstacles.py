@@ -36,6 +36,14 @@ def test_a_broken_link_also_counts_without_zones():
     assert (finding.level, finding.mend) == (Level.CRITICAL, "repair the link between n2 and n3")
 
 
+def test_the_doctor_names_the_link_that_prevents_an_election():
+    reports = healthy()
+    without("n1", reports)
+    reports["n2"].leader = reports["n3"].leader = 0
+
+    assert found(cut(reports, "n2", "n3"))["quorum"].mend.startswith("first repair the link between n2 and n3")
+
+
 def test_a_link_that_no_loss_of_a_zone_needs_is_only_a_warning():
     cluster = cut(Zoned.of("a1 a2 b1 b2 c1", wanted=5).reports(), "a2", "b1")
 
