@@ -6,7 +6,7 @@ import asyncio
 import logging
 import secrets
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from raftkv.errors import ConfigError, DataLostError, FailedPrecondition, InvalidArgument, RequestError, Unavailable
@@ -152,9 +152,11 @@ class TieBreakerKeeper:
         record = None
         try:
             record = self._open(named)
-            async with asyncio.timeout(remaining_s(call, SET_S) * ANSWER_SHARE):
+            async with asyncio.timeout(remaining_s(call, SET_S) * ANSWER_SHARE) as limit:
                 await record.read()
-                await record.check_writable()
+            with suppress(TimeoutError):  # The probe must connect, too. A slow one is no reason to refuse the record.
+                async with asyncio.timeout_at(limit.when()):
+                    await record.check_writable()
         except (ConfigError, Unavailable, TimeoutError) as error:
             return peer_pb2.TieBreakerTrial(trouble=str(error) or "no answer in time")
         finally:

@@ -11,11 +11,11 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from raftkv.errors import ConfigError, Outcome, RequestError, Unavailable
-from raftkv.net.caller import REPEATABLE, Caller, Timeouts
+from raftkv.net.caller import Caller, Timeouts
 from raftkv.net.client_tls import ClientTls
 from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.key_ranges import prefix_end
-from raftkv.server.tie_breakers.record import Stored
+from raftkv.server.tie_breakers.record import PROBE, Stored
 from raftkv.system.watched_files import watched_contents
 
 ROUNDS_S: Final = (0.5, 2.0)
@@ -53,6 +53,7 @@ class EtcdKey:
         """
         self._key = key.encode()
         self._own_cluster_id = own_cluster_id
+        self._tls = tls
         self._login_file = login_file
         self._caller = Caller(endpoints, Timeouts(call_s=math.inf, dial_s=math.inf), tls=tls)  # ROUNDS_S apply instead.
 
@@ -62,13 +63,21 @@ class EtcdKey:
 
     def write(self, data: bytes, version: str | None) -> str | None:
         # A key that does not exist has mod revision 0.
-        compare = rpc_pb2.Compare(
-            key=self._key, target=rpc_pb2.Compare.MOD, result=rpc_pb2.Compare.EQUAL, mod_revision=int(version or 0)
-        )
-        put = rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=self._key, value=data))
-        request = rpc_pb2.TxnRequest(compare=[compare], success=[put])
-        answer = self._call(paths.TXN, request)
+        answer = self._call(paths.TXN, self._put_if(int(version or 0), data), may_repeat=False)
         return str(answer.header.revision) if answer.succeeded else None
+
+    def check_writable(self) -> None:
+        """Send a write whose condition is never true. etcd and raftkv check permissions and space before conditions."""
+        self._call(paths.TXN, self._put_if(-1, PROBE))
+
+    def twin(self) -> EtcdKey:
+        return EtcdKey(
+            self._caller.endpoints,
+            self._key.decode(),
+            own_cluster_id=self._own_cluster_id,
+            tls=self._tls,
+            login_file=self._login_file,
+        )
 
     def has_neighbour(self, prefix: str) -> bool:
         first = self._key[: self._key.rfind(b"/") + 1] + prefix.encode()
@@ -78,7 +87,14 @@ class EtcdKey:
     def close(self) -> None:
         self._caller.close()
 
-    def _call(self, path: str, request: Message) -> Any:
+    def _put_if(self, mod_revision: int, data: bytes) -> rpc_pb2.TxnRequest:
+        compare = rpc_pb2.Compare(
+            key=self._key, target=rpc_pb2.Compare.MOD, result=rpc_pb2.Compare.EQUAL, mod_revision=mod_revision
+        )
+        put = rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=self._key, value=data))
+        return rpc_pb2.TxnRequest(compare=[compare], success=[put])
+
+    def _call(self, path: str, request: Message, *, may_repeat: bool = True) -> Any:
         """Try the endpoints in turn, beginning with the last that answered. Stop if a write might have been applied.
 
         Every failure is `Unavailable`, with the reason of the last endpoint.
@@ -93,7 +109,7 @@ class EtcdKey:
                     self.close()
                     self._caller.order.put_last(endpoint)
                 last = Unavailable(f"{endpoint}: {error.message}", outcome=error.outcome)
-                if path not in REPEATABLE and error.outcome is Outcome.UNKNOWN:
+                if not may_repeat and error.outcome is Outcome.UNKNOWN:
                     break
             else:
                 if answer.header.cluster_id == self._own_cluster_id:

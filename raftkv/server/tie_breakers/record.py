@@ -63,6 +63,14 @@ class RecordStore(Protocol):
         """
         ...
 
+    def check_writable(self) -> None:
+        """Raise Unavailable if a write would fail. It neither changes nor creates the object."""
+        ...
+
+    def twin(self) -> RecordStore:
+        """Return a place for the same object, with a separate connection. The caller closes it."""
+        ...
+
     def has_neighbour(self, prefix: str) -> bool:
         """Return whether the name of any record here begins with `prefix`. Raises Unavailable if listing fails."""
         ...
@@ -82,17 +90,6 @@ class DoubtfulRecordStore(RecordStore, Protocol):
 
     def undo_creation(self) -> None:
         """Delete the object if this instance has created it. Raises Unavailable if it might still exist."""
-        ...
-
-
-@runtime_checkable
-class ProbedRecordStore(RecordStore, Protocol):
-    def check_writable(self) -> None:
-        """Raise Unavailable if a write would fail. It neither changes nor creates the object."""
-        ...
-
-    def twin(self) -> RecordStore:
-        """Return a place for the same object, with a separate connection. The caller closes it."""
         ...
 
 
@@ -136,7 +133,7 @@ class Record:
         self._known: tuple[TieBreakerRecord, str] | None = None
         """The last known content of the record and its version, so that a compare-and-swap needs only one request."""
         self._worker = _Worker(place)
-        self._prober = _Worker(place.twin()) if isinstance(place, ProbedRecordStore) else None
+        self._prober = _Worker(place.twin())
         """A probe can hang, and a refusal closes its connection. Neither may delay a takeover."""
 
     async def read(self) -> TieBreakerRecord:
@@ -146,8 +143,7 @@ class Record:
         return await self._worker.run(lambda: self._swap(expected, new))
 
     async def check_writable(self) -> None:
-        if self._prober is not None and isinstance(self._prober.place, ProbedRecordStore):
-            await self._prober.run(self._prober.place.check_writable)
+        await self._prober.run(self._prober.place.check_writable)
 
     async def create(self, first: TieBreakerRecord) -> None:
         await self._worker.run(lambda: self._create(first))
@@ -157,7 +153,7 @@ class Record:
         return await self._worker.run(lambda: self._place.has_neighbour(f"{self._ids['cluster']}-"))
 
     async def close(self) -> None:
-        await asyncio.gather(*(one.close() for one in (self._worker, self._prober) if one is not None))
+        await asyncio.gather(self._worker.close(), self._prober.close())
 
     def _read(self) -> TieBreakerRecord:
         self._known = None
