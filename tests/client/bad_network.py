@@ -22,6 +22,7 @@ class Network:
         new_connections: "served", "refused" (closed at once), "ignored" (no answer), or "greeted" (as by a proxy
             without a server).
         holds_responses: whether data from the servers waits in the relay.
+        is_cut: whether all data waits in the relay.
         accepted_at: when each connection began.
         ignored_count: number of ignored connections that are open now.
         byte_count: bytes in both directions.
@@ -32,7 +33,7 @@ class Network:
         self.round_trip_s, self.bytes_per_s, self.new_connections = 0.0, None, "served"
         self.accepted_at, self.ignored_count, self.byte_count = [], 0, 0
         self._links = {"up": asyncio.Lock(), "down": asyncio.Lock()}
-        self.holds_responses = False
+        self.holds_responses = self.is_cut = False
         self._tasks = []
 
     def break_connections(self):
@@ -74,7 +75,7 @@ class Network:
         async def deliver():
             while piece := await in_flight.get():
                 await asyncio.sleep(piece[0] - time.monotonic())
-                while direction == "down" and self.holds_responses:  # noqa: ASYNC110 - another thread sets it
+                while self.is_cut or (direction == "down" and self.holds_responses):  # noqa: ASYNC110 - another thread sets it
                     await asyncio.sleep(0.01)
                 if not writer.is_closing():
                     writer.write(piece[1])

@@ -64,7 +64,7 @@ class AsyncElection(AsyncQueueMember):
 
         Raises:
             DeadlineExceeded: this candidate was not elected in time, and has left the election.
-            LeaseLost: the lease was lost, so this candidate does not lead.
+            LeaseLost: the lease was revoked, so this candidate does not lead. A waiting candidate outlasts outages.
         """
         caller = this_task()
         if self.leads(caller):

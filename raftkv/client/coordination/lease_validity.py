@@ -102,9 +102,9 @@ class LeaseValidity:
         """
         return self._expires_at - self._clock()
 
-    def renew_in(self) -> float:
+    def renew_in(self, renewals_per_ttl: int = RENEWALS_PER_TTL) -> float:
         """Return the seconds until the next renewal is due, which is never after the end of the lease."""
-        due_at = self._sent_at + self.granted_ttl / RENEWALS_PER_TTL
+        due_at = self._sent_at + self.granted_ttl / renewals_per_ttl
         return max(0.0, min(due_at, self._expires_at) - self._clock())
 
     def renewed(self, ttl: int, *, sent_at: float) -> None:

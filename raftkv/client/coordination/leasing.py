@@ -18,7 +18,7 @@ from typing import Any, Final, Self, TypeVar
 
 from raftkv.client.cancelling import take_error
 from raftkv.client.coordination import lease_calls
-from raftkv.client.coordination.lease_validity import LeaseValidity, LossEvent, now
+from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL, LeaseValidity, LossEvent, now
 from raftkv.client.coordination.local_turn import LocalTurn
 from raftkv.client.coordination.loop_tasks import (
     ATTEMPT_MAX_S,
@@ -97,6 +97,7 @@ class AsyncLease:
         on_lost: Callable[[AsyncLease], object] | None = None,
         renew: bool = True,
         goes_with_client: bool = False,
+        renewals_per_ttl: int = RENEWALS_PER_TTL,
     ) -> None:
         """Args:
         home: object that sends the requests of the client.
@@ -106,6 +107,7 @@ class AsyncLease:
         renew: if False, the lease expires after its TTL.
         goes_with_client: if True, the lease is revoked when the client is closed. Locks and elections choose True for a
             lease that nothing else uses.
+        renewals_per_ttl: with more renewals, more of the TTL is left when an outage begins.
         """
         self._home = home
         self._goes_with_client = goes_with_client
@@ -115,6 +117,7 @@ class AsyncLease:
         self._is_to_be_revoked = False
         self._presumed_at: float | None = None
         self._renews = renew
+        self._renewals_per_ttl = renewals_per_ttl
         self._ttl = checked_ttl(ttl)
         self._timeout = timeout
         self._on_lost = with_reported_errors(on_lost)
@@ -252,6 +255,13 @@ class AsyncLease:
         with contextlib.suppress(Unavailable, DeadlineExceeded, Cancelled):
             await self.revoke(timeout=min(RELEASE_S, self._timeout))
 
+    async def revoke_after_outage(self) -> None:
+        """Revoke the lease, and wait for a server without a time limit."""
+        self.stop_renewing("it was revoked")
+        while True:
+            with contextlib.suppress(Unavailable, DeadlineExceeded):
+                return await self._send_revocation(LATE_S)
+
     def stop_renewing(self, why: str) -> None:
         """Stop the renewals of a lease before it is revoked. Call this method on the client's event loop."""
         self.validity.end(why, is_lost=False)
@@ -318,7 +328,8 @@ class AsyncLease:
             engine.spawn(self._revoke_quietly())
         elif not self.is_presumed:  # Most locks end before their first renewal, and need no task.
             engine.expect_renewals()
-            self._keeper = asyncio.get_running_loop().call_later(self.validity.renew_in(), self._begin_keeping, engine)
+            due_s = self.validity.renew_in(self._renewals_per_ttl)
+            self._keeper = asyncio.get_running_loop().call_later(due_s, self._begin_keeping, engine)
 
     def _begin_keeping(self, engine: Engine) -> None:
         if not engine.is_closed:
@@ -339,7 +350,7 @@ class AsyncLease:
         validity = self.validity
         try:
             while not validity.is_over:
-                await asyncio.sleep(validity.renew_in() if self._renews else validity.remaining())
+                await asyncio.sleep(validity.renew_in(self._renewals_per_ttl) if self._renews else validity.remaining())
                 if (user := self.only_user) is not None and user() is None:
                     self.let_expire()
                 if self._renews:
@@ -385,21 +396,26 @@ class AsyncLease:
         return ttl > 0
 
     async def _revoke(self, timeout: float) -> None:
-        """Revoke the lease. If no server answers, keep trying in the background until it has expired."""
+        """Revoke the lease. If no server answers, keep trying in the background for `_revocable_s`."""
         try:
-            left_s = await self.unanswered.settle(timeout)
-            await repeated(self._home, lambda: lease_calls.revoke(self.id), left_s)
-        except NotFound:
-            pass
+            await self._send_revocation(timeout)
         except (Unavailable, DeadlineExceeded):
             if self._revocable_s() > 0:
                 self._home.usable().spawn(self._revoke_quietly())
             else:
                 self._home.discard(self)
             raise
+
+    async def _send_revocation(self, timeout: float) -> None:
+        with contextlib.suppress(NotFound):
+            left_s = await self.unanswered.settle(timeout)
+            await repeated(self._home, lambda: lease_calls.revoke(self.id), left_s)
         self._home.discard(self)
 
     def _revocable_s(self) -> float:
+        if self._goes_with_client and not self.is_presumed:
+            # This never runs out. Leases do not age while the store is down, so the key would block its queue later.
+            return LATE_S
         return self.validity.expires_in() + (LATE_S if self.unanswered else 0)
 
     async def _revoke_quietly(self) -> None:

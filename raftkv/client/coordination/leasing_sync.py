@@ -12,7 +12,7 @@ from queue import Empty, SimpleQueue
 from types import TracebackType
 from typing import Any, Final, Self
 
-from raftkv.client.coordination.lease_validity import LossEvent
+from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL, LossEvent
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.limits import checked_patience, checked_timeout
 from raftkv.client.operation import SIGNALS_S
@@ -70,12 +70,19 @@ class Lease:
         on_lost: Callable[[Lease], object] | None = None,
         renew: bool = True,
         goes_with_client: bool = False,
+        renewals_per_ttl: int = RENEWALS_PER_TTL,
     ) -> None:
         """Arguments are those of `AsyncLease`."""
         told = in_a_thread(on_lost, self)
         self._runner = runner
         self._inner = AsyncLease(
-            runner, ttl, timeout=timeout, on_lost=told, renew=renew, goes_with_client=goes_with_client
+            runner,
+            ttl,
+            timeout=timeout,
+            on_lost=told,
+            renew=renew,
+            goes_with_client=goes_with_client,
+            renewals_per_ttl=renewals_per_ttl,
         )
         self.lost = LeaseLostEvent(lambda: self._inner.validity)
         self._timeout = timeout

@@ -278,7 +278,7 @@ class Lock(QueueMember[_ThreadsLock]):
                 also a TimeoutError.
             RequestError: the lock was not free in time, and the client could not delete the caller's key, which is
                 attached to a lease of the caller. It keeps trying in the background.
-            LeaseLost: the lease was lost, so the caller does not hold the lock.
+            LeaseLost: the lease was revoked, or the caller's own lease was lost. Otherwise, a waiter outlasts outages.
             RuntimeError: this thread or task holds the lock already.
         """
         return self._acquire(blocking, timeout, None)

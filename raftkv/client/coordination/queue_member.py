@@ -25,7 +25,7 @@ from raftkv.client.cancelling import take_error
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.leasing import RELEASE_S, AsyncLease, AsyncLost, with_reported_errors
 from raftkv.client.coordination.local_turn import Caller, LocalTurn, this_task
-from raftkv.client.coordination.loop_tasks import CLEANUP_S, Cleanup, EngineProvider, end_block, to_its_end
+from raftkv.client.coordination.loop_tasks import CLEANUP_S, Cleanup, EngineProvider, end_block, log, to_its_end
 from raftkv.client.coordination.ownership import Ownership
 from raftkv.client.limits import checked_timeout
 from raftkv.client.threads.check_monkeypatching import stays_here
@@ -272,7 +272,7 @@ class AsyncQueueMember:
                 number = await self._turn.take(caller, self._is_turn_over)
                 self._turn_number, self._is_ours = number, False
                 self._turn.member = weakref.ref(self)
-                is_ours = await self._come_first(value, is_patient=is_patient)
+                is_ours = await self._outlast_outages(value, is_patient=is_patient)
         except BaseException as error:
             if isinstance(error, TimeoutError) and limit.expired():
                 has_stood = self._place is not None
@@ -289,6 +289,24 @@ class AsyncQueueMember:
         if not is_ours:
             await self._vacate(RELEASE_S, patience_s=CLEANUP_S)
         return is_ours
+
+    async def _outlast_outages(self, value: bytes, *, is_patient: bool) -> bool:
+        """Like `_come_first`. A waiter whose own lease has run out has held nothing, so it enters the queue again."""
+        self._place = None
+        while True:
+            try:
+                return await self._come_first(value, is_patient=is_patient)
+            except (NotFound, Unavailable, DeadlineExceeded) as error:
+                lease = self._lease
+                is_waiter = is_patient and self._place is not None
+                was_revoked = isinstance(error, NotFound) and lease.is_granted and lease.validity.expires_in() > 0
+                if not is_waiter or was_revoked or self._lends is not None:
+                    raise
+                log.warning("%r waits for a server, and then enters the queue again: %s", self, error)
+            if lease.is_granted:
+                await lease.revoke_after_outage()
+            self._lease = self._make_lease()
+            self._entering = None
 
     async def _come_first(self, value: bytes, *, is_patient: bool) -> bool:
         """Wait for the first place. Unless `is_patient`, return False if another member has it."""

@@ -10,6 +10,7 @@ from types import TracebackType
 from typing import Any, Final, Generic, TypeVar
 
 from raftkv.client.coordination.leasing_sync import LeaseLostEvent
+from raftkv.client.coordination.ownership import Ownership
 from raftkv.client.coordination.queue_member import AsyncQueueMember, Block
 from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.threads.check_monkeypatching import stays_here
@@ -94,3 +95,9 @@ class QueueMember(Generic[Inner]):
 
     def __repr__(self) -> str:
         return repr(self._inner)
+
+
+def ownership_of(member: QueueMember[Any]) -> Ownership:
+    """Return the current or last ownership of a lock or election. It is no part of the public interface."""
+    inner: AsyncQueueMember = member._inner
+    return inner.hold
