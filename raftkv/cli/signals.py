@@ -67,16 +67,6 @@ def stopping_gracefully(stop: Callable[[], object]) -> Iterator[None]:
 
 
 @contextmanager
-def undisturbed() -> Iterator[set[int]]:
-    """Only collect the signals that would end this process, in the yielded set, while a child command runs. The child
-    still reacts to them: it does not inherit this handler. It does inherit the SIG_IGN of `nohup`, so that stays.
-    """
-    received: set[int] = set()
-    with handled_by(lambda number, _frame: received.add(number), ending_signals()):
-        yield received
-
-
-@contextmanager
 def handled_by(handler: Any, numbers: Sequence[int]) -> Iterator[None]:
     """Give signals a handler, and restore their earlier ones afterwards."""
     before = [signal.signal(number, handler) for number in numbers]

@@ -48,6 +48,11 @@ def shows_server(reason: str) -> bool:
     return any(words in reason for words in ("TLS", "certificate", HUNG_UP))
 
 
+def count_rejected_certificates(text: str) -> int:
+    """Return for how many endpoints an error text, with its `ADDRESS: REASON` parts, blames only a certificate."""
+    return text.count(f": {_WANTS_CERTIFICATE}") + text.count(": the server's certificate")
+
+
 def _alert(reason: str) -> str:
     """Explain a TLS alert, given by OpenSSL's name, such as `TLSV13_ALERT_CERTIFICATE_REQUIRED`."""
     name = reason.rpartition("ALERT_")[2]

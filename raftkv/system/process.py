@@ -7,6 +7,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
@@ -141,6 +142,22 @@ def family_of(pid: int) -> list[ProcessRef]:
     return [ProcessRef.of(member) for member in family]
 
 
+def families_of(heads: Iterable[ProcessRef]) -> list[ProcessRef]:
+    """Return those of the processes that are alive, and their descendants."""
+    found: dict[ProcessRef, None] = {}
+    for head in heads:
+        if head not in found and head.alive:
+            found |= dict.fromkeys(family_of(head.pid))
+    return list(found)
+
+
+def signal_all(processes: Iterable[ProcessRef], number: signal.Signals) -> None:
+    """Send a signal to those of the processes that this user may signal."""
+    for process in processes:
+        with suppress(PermissionError):  # `sudo` signals its own command.
+            process.send(number)
+
+
 def _parents() -> Iterator[tuple[int, int]]:
     """Yield the ID of each process, and that of its parent."""
     if not _PROC.joinpath("self").exists():
@@ -184,7 +201,7 @@ def _look(pid: int) -> tuple[ProcessState, str]:
         return _look_with_ps(pid)
     try:
         # Skip the name of the process in /proc/PID/stat, which is in parentheses and might itself contain parentheses.
-        fields = (_PROC / str(pid) / "stat").read_text().rpartition(")")[2].split()
+        fields = (_PROC / str(pid) / "stat").read_bytes().rpartition(b")")[2].decode().split()
     except OSError:
         return ProcessState.DEAD, ""
     state = _state(fields[0])

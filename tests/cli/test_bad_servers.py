@@ -7,8 +7,10 @@ from typing import Any
 
 import pytest
 
+from raftkv import connect
 from raftkv.cli.etcdctl import lease, member_replace
-from raftkv.cli.etcdctl.lock import CommandFailed, run_holding
+from raftkv.cli.etcdctl.holding import CommandFailed
+from raftkv.cli.etcdctl.lock import run_holding
 from raftkv.cli.exits import Failure
 from raftkv.errors import (
     LEARNER_NOT_READY,
@@ -20,6 +22,8 @@ from raftkv.errors import (
     Unavailable,
 )
 from raftkv.pb import rpc_pb2
+from raftkv.system.guard.wrapper import Guard
+from raftkv.testing import cluster
 
 NOBODY = Unavailable("cannot connect to 127.0.0.1:1: connection refused")
 TOO_LATE = DeadlineExceeded("context deadline exceeded")
@@ -76,26 +80,18 @@ def test_member_replace_prints_the_next_step_if_the_new_member_never_starts() ->
         member_replace.promote_when_ready(Scripted(FailedPrecondition("unwell")), 0xAB, 1000)  # type: ignore[arg-type]
 
 
-class Held:
-    """A lock that cannot be released."""
-
-    key = b"n/1"
-
-    class lost:  # noqa: N801 - as it is called
-        @staticmethod
-        def is_set() -> bool:
-            return False
-
-    def release(self) -> None:
+@pytest.mark.long
+def test_lock_returns_the_commands_exit_code_although_releasing_failed(capfd, monkeypatch):
+    def fail():
         raise TOO_LATE
 
+    with cluster(1) as one, connect(one.endpoints) as kv, kv.lock("n", ttl=60) as held:
+        monkeypatch.setattr(held, "release", fail)
+        with pytest.raises(CommandFailed, match="exit status 7") as failed, Guard(is_service=False) as guard:
+            run_holding(held, guard, ["sh", "-c", "exit 7"])
+        assert failed.value.exit_code == 7
+        assert capfd.readouterr().err == "the lock was not released: context deadline exceeded\n"
 
-@pytest.mark.long
-def test_lock_returns_the_commands_exit_code_although_releasing_failed(capfd: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(CommandFailed, match="exit status 7") as failed:
-        run_holding(Held(), 5, ["sh", "-c", "exit 7"])  # type: ignore[arg-type]
-    assert failed.value.exit_code == 7
-    assert capfd.readouterr().err == "the lock was not released: context deadline exceeded\n"
-
-    with pytest.raises(DeadlineExceeded):  # As etcdctl does, because the lock may be held for a while.
-        run_holding(Held(), 5, ["true"])  # type: ignore[arg-type]
+        # As etcdctl does, because the lock may be held for a while.
+        with pytest.raises(DeadlineExceeded), Guard(is_service=False) as guard:
+            run_holding(held, guard, ["true"])

@@ -6,16 +6,19 @@ import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+import click
+
 from raftkv.cli.answers import call
 from raftkv.cli.clients import client_of
+from raftkv.cli.etcdctl.holding import read_own_key
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command, takes
-from raftkv.cli.options import Settings, flag
+from raftkv.cli.options import Integer, Settings, flag
 from raftkv.cli.signals import DEFAULT_TTL_S, Interrupted, interruptible
 from raftkv.pb import paths
 
 if TYPE_CHECKING:
-    from raftkv.client import Election
+    from raftkv.client import Client, Election
 
 EXAMPLES = """
 raftkv elect primary 10.0.0.7:5432              wait to be elected, and lead until Ctrl-C
@@ -26,7 +29,13 @@ raftkv elect -l primary                         show the current leader and all 
 @command("elect", examples=EXAMPLES)
 @takes("NAME [PROPOSAL]", "elect takes one election name argument and an optional proposal argument")
 @flag("-l", "--listen", help="Show the leaders of the election without taking part in it.")
-def elect(settings: Settings, arguments: tuple[str, ...], listen: bool) -> None:
+@click.option(
+    "--ttl",
+    type=Integer(minimum=1),
+    default=str(DEFAULT_TTL_S),
+    help="Number of seconds after which the next candidate leads if the leader dies (TTL of its lease).",
+)
+def elect(settings: Settings, arguments: tuple[str, ...], listen: bool, ttl: int) -> None:
     """Take part in the election NAME with the value PROPOSAL, and lead until Ctrl-C once elected. With -l, show the
     proposals of the current leader and all later ones.
     """
@@ -39,13 +48,13 @@ def elect(settings: Settings, arguments: tuple[str, ...], listen: bool) -> None:
 
     show = printer(settings, "get")
     with client_of(settings) as client:
-        election = client.election(os.fsencode(arguments[0]), ttl=DEFAULT_TTL_S)
+        election = client.election(os.fsencode(arguments[0]), ttl=ttl)
         if listen:
             # Check that a server answers, because the wait for the first leader of the election has no time limit.
             call(settings, paths.RANGE, key=os.fsencode(arguments[0]) + b"/")
             _listen(settings, election, show)
         else:
-            _lead(settings, election, os.fsencode(arguments[1]), show)
+            _lead(client, election, ttl, os.fsencode(arguments[1]), show)
 
 
 def _listen(settings: Settings, election: Election, show: Callable[[Any], None]) -> None:
@@ -74,11 +83,11 @@ def _listen(settings: Settings, election: Election, show: Callable[[Any], None])
         return
 
 
-def _lead(settings: Settings, election: Election, proposal: bytes, show: Callable[[Any], None]) -> None:
+def _lead(client: Client, election: Election, ttl: int, proposal: bytes, show: Callable[[Any], None]) -> None:
     try:
         with interruptible():
             election.campaign(proposal)
-            show(call(settings, paths.RANGE, key=election.key))
+            show(read_own_key(client, election.key, ttl))
             election.lost.wait()
     except Interrupted:
         if not election.is_leader:

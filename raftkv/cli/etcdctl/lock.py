@@ -2,35 +2,21 @@
 
 from __future__ import annotations
 
-import math
 import os
 import shutil
-import signal
-import subprocess
-import sys
-import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
-from functools import partial
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import click
 
-from raftkv.cli import goformat
-from raftkv.cli.answers import call
 from raftkv.cli.clients import client_of
-from raftkv.cli.exits import Failure
+from raftkv.cli.etcdctl.holding import failure_of, read_own_key, run_command, say
+from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command, takes
-from raftkv.cli.options import Integer, Settings
-from raftkv.cli.signals import (
-    DEFAULT_TTL_S,
-    Interrupted,
-    interruptible,
-    undisturbed,
-)
+from raftkv.cli.options import Integer, Settings, flag
+from raftkv.cli.signals import DEFAULT_TTL_S, Interrupted, interruptible
 from raftkv.errors import RequestError
-from raftkv.pb import paths
-from raftkv.system.process import ProcessRef, family_of
+from raftkv.system.guard.wrapper import Guard
 
 if TYPE_CHECKING:
     from raftkv.client import Lock
@@ -39,27 +25,11 @@ EXAMPLES = """
 raftkv lock deploy                              hold the lock until Ctrl-C
 raftkv lock deploy make deploy                  hold the lock while `make deploy` runs; exit with its exit code
 raftkv lock deploy -- sh -c 'echo $ETCD_LOCK_KEY $ETCD_LOCK_REV'
+raftkv lock --service web -- gunicorn app:app   on every host: one runs the server, and the others are standbys
 """
-KILLED = 255
 KILL_AFTER_S = 10.0
 """Time between SIGTERM and SIGKILL for a command whose lock is lost."""
-POLL_INTERVAL_S = 0.05
-PASSED_ON = (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
-BYSTANDER_S = 0.5
-"""Time in which a signal that is meant for all processes has ended an idle one."""
 LOST = "the lock was lost while the command ran"
-
-
-class CommandFailed(Failure):
-    """The command that ran while the lock was held has failed with an exit code other than 0."""
-
-    def __init__(self, message: str, status: int) -> None:
-        super().__init__(message)
-        self._status = status
-
-    @property
-    def exit_code(self) -> int:  # type: ignore[override]  # As in Failure.
-        return self._status
 
 
 @command("lock", examples=EXAMPLES)
@@ -70,32 +40,47 @@ class CommandFailed(Failure):
     default="10",
     help="Number of seconds after which the lock is released if its holder dies (TTL of its lease).",
 )
-def lock(settings: Settings, arguments: tuple[str, ...], ttl: int) -> None:
+@flag("--service", help="Run one active instance of COMMAND among all hosts, and be a standby without the lock.")
+def lock(settings: Settings, arguments: tuple[str, ...], ttl: int, service: bool) -> None:
     """Acquire a distributed lock. Waiting clients get it in the order of their requests.
 
     The lock is held while COMMAND runs, or else until Ctrl-C. Write `--` before a COMMAND that has flags. Its
-    environment contains ETCD_LOCK_KEY and ETCD_LOCK_REV. The latter is a fencing token: it increases with every new
-    holder, so a system that COMMAND writes to can reject requests with an older one.
+    environment contains RAFTKV_FENCING_TOKEN, which increases with every new holder, so a system that COMMAND writes to
+    can reject requests with an older one. It also contains etcdctl's ETCD_LOCK_KEY and ETCD_LOCK_REV.
 
-    If the lock is lost, COMMAND and its child processes get SIGTERM, and SIGKILL ten seconds later. The exit code is
-    then 1. They also get any SIGTERM, SIGHUP or SIGQUIT, and keep the lock until they end.
+    If the lock is lost or this program dies, COMMAND and its child processes get SIGTERM, and SIGKILL ten seconds
+    later. The exit code is then 1. They also get any SIGTERM, SIGHUP or SIGQUIT, and keep the lock until they end. Only
+    COMMAND gets SIGUSR1 and SIGUSR2.
+
+    With --service, all processes of COMMAND end before the lock can expire: they get SIGTERM when a quarter of the TTL
+    is left, and SIGKILL just before its end. SIGTERM and SIGINT stop them. Only COMMAND gets the other signals.
     """
     from raftkv.cli.printers import printer
 
+    if service and len(arguments) == 1:
+        raise bad_arguments("--service needs a command: lock --service NAME -- COMMAND")
     if hint := _hint(settings.program, arguments):
         click.echo(f'note: this takes a lock named "{arguments[0]}"; {hint}', err=True)
     show = printer(settings, "get")
+    ttl = ttl if ttl > 0 else DEFAULT_TTL_S
     with client_of(settings) as client:
-        held = client.lock(os.fsencode(arguments[0]), ttl=ttl if ttl > 0 else DEFAULT_TTL_S)
+        if service:
+            from raftkv.cli.etcdctl.service import Service
+
+            Service(client, arguments[0], arguments[1:], ttl).run()
+            return
+        held = client.lock(os.fsencode(arguments[0]), ttl=ttl)
         try:
             with interruptible():
+                if len(arguments) > 1:
+                    with Guard(is_service=False) as guard:
+                        held.acquire()
+                        run_holding(held, guard, arguments[1:])
+                    return
                 held.acquire()
-                answer = call(settings, paths.RANGE, key=held.key)
+                answer = read_own_key(client, held.key, ttl)
                 if not answer.kvs:
                     raise Failure("lock lost on init")
-                if len(arguments) > 1:
-                    run_holding(held, answer.header.revision, arguments[1:])
-                    return
                 answer.kvs[0].ClearField("value")  # Scripts expect etcdctl's empty line, not the holder's signature.
                 show(answer)
                 held.lost.wait()
@@ -117,7 +102,7 @@ def _hint(program: str, arguments: Sequence[str]) -> str:
     return ""
 
 
-def run_holding(held: Lock, revision: int, command: Sequence[str]) -> None:
+def run_holding(held: Lock, guard: Guard, command: Sequence[str]) -> None:
     """Run a command while the lock is held, and release the lock afterwards.
 
     Raises:
@@ -126,97 +111,17 @@ def run_holding(held: Lock, revision: int, command: Sequence[str]) -> None:
         Failure: the command could not be started, or the lock was lost.
         RequestError: the command succeeded, but the lock could not be released.
     """
-    sys.stdout.flush()
-    with undisturbed() as signals, _bystander() as bystander:
-        variables = {b"ETCD_LOCK_KEY": held.key, b"ETCD_LOCK_REV": b"%d" % revision}
-        failed = _failure_of(command, variables, held, partial(_next_signal, signals, bystander))
-        if held.lost.is_set():
-            failed = Failure(LOST)
+    guard.wait_until_ready()
+    with guard.passing_signals():
+        ending = run_command(
+            guard, held, command, grace_s=KILL_AFTER_S, on_lost=lambda: say("the lock is lost, so the command is ended")
+        )
+        failed = Failure(LOST) if ending.is_lost or held.lost.is_set() else failure_of(command, ending)
         try:
             held.release()
         except RequestError as error:
             if failed is None:
                 raise
-            click.echo(f"the lock was not released: {error}", err=True)
+            say(f"the lock was not released: {error}")
     if failed is not None:
         raise failed
-
-
-@contextmanager
-def _bystander() -> Iterator[subprocess.Popen[bytes]]:
-    """Yield an idle child process. If a signal ends it, the signal was sent to the command, too."""
-    idle = [sys.executable, "-I", "-S", "-c", "import os; os.read(0, 1)"]
-    with subprocess.Popen(idle, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:  # noqa: S603 - constant
-        yield process
-
-
-def _next_signal(signals: set[int], bystander: subprocess.Popen[bytes]) -> signal.Signals | None:
-    """Remove one of `PASSED_ON` from `signals`, and return it if the command still has to get it.
-
-    systemd and `timeout` signal all processes themselves. A second signal would interrupt the command's cleanup.
-    """
-    number = next((one for one in PASSED_ON if one in signals), None)
-    if number is None:
-        return None
-    if bystander.returncode is None:
-        with suppress(subprocess.TimeoutExpired):
-            if -bystander.wait(BYSTANDER_S) in PASSED_ON:
-                signals.clear()  # systemd can send SIGHUP together with SIGTERM.
-                return None
-    signals.remove(number)
-    return number
-
-
-def _failure_of(
-    command: Sequence[str], variables: dict[bytes, bytes], held: Lock, next_signal: Callable[[], signal.Signals | None]
-) -> Failure | None:
-    try:
-        process = subprocess.Popen(  # noqa: S603 - asked for
-            list(command), env=dict(os.environb) | variables, stdin=subprocess.DEVNULL
-        )
-    except FileNotFoundError:
-        quoted = goformat.quote(os.fsencode(command[0])).decode()
-        return Failure(f"exec: {quoted}: executable file not found in $PATH")
-    except OSError as error:
-        return Failure(f"fork/exec {command[0]}: {(error.strerror or str(error)).lower()}")
-    status = _supervise(process, held, next_signal)
-    if status < 0:
-        return CommandFailed(f"signal: {(signal.strsignal(-status) or str(-status)).lower()}", KILLED)
-    return CommandFailed(f"exit status {status}", status) if status else None
-
-
-def _supervise(process: subprocess.Popen[bytes], held: Lock, next_signal: Callable[[], signal.Signals | None]) -> int:
-    """Wait until the command, and each of its processes that was told to end, has ended. Returns its status.
-
-    The command stays in this process group, so that Ctrl-C reaches it, and it can ask for passwords on the terminal.
-    """
-    ending = [ProcessRef.of(process.pid)]
-    kill_at: float | None = None
-    while process.poll() is None or any(one.alive for one in ending):
-        if kill_at is None and held.lost.is_set():
-            kill_at = time.monotonic() + KILL_AFTER_S
-            ending = _signal_families(ending, signal.SIGTERM)
-            with suppress(OSError):  # The network failure that cost the lock can also have ended an SSH session.
-                click.echo("the lock is lost, so the command is ended", err=True)
-        elif number := next_signal():
-            ending = _signal_families(ending, number)
-        if kill_at is not None and time.monotonic() >= kill_at:
-            kill_at = math.inf
-            ending = _signal_families(ending, signal.SIGKILL)
-        if process.returncode is not None:
-            time.sleep(POLL_INTERVAL_S)
-        with suppress(subprocess.TimeoutExpired):
-            process.wait(POLL_INTERVAL_S)
-    return process.returncode
-
-
-def _signal_families(heads: Sequence[ProcessRef], number: signal.Signals) -> list[ProcessRef]:
-    """Signal processes and their descendants, because a shell passes no signal on. Returns all of them."""
-    found: dict[ProcessRef, None] = {}
-    for head in heads:
-        if head not in found and head.alive:
-            found |= dict.fromkeys(family_of(head.pid))
-    for one in found:
-        with suppress(PermissionError):  # `sudo` signals its own command.
-            one.send(number)
-    return list(found)

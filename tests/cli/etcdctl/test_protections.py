@@ -9,18 +9,18 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from types import SimpleNamespace
 
 import pytest
 
+from raftkv import connect
 from raftkv.cli.etcdctl import lock
-from raftkv.cli.exits import Failure
+from raftkv.cli.etcdctl.holding import KILLED
 from raftkv.system.process import ProcessRef, family_of
 from raftkv.testing import cluster
 from tests.cli.conftest import Command
 from tests.server.process import servers_in
 from tests.state.auth.signing_in import Side
-from tests.support import PROGRAM_S, free_port
+from tests.support import PROGRAM_S, free_port, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -35,9 +35,11 @@ def endpoint() -> Iterator[str]:
 
 
 @contextmanager
-def holding(endpoint, name, *, on_hangup=signal.SIG_DFL) -> Iterator[tuple[subprocess.Popen[bytes], ProcessRef]]:
+def holding(
+    endpoint, name, *, ttl=60, on_hangup=signal.SIG_DFL
+) -> Iterator[tuple[subprocess.Popen[bytes], ProcessRef]]:
     """Yield `raftkv lock`, and the child of its command."""
-    command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "lock", "--ttl=60", name, "--"]
+    command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "lock", f"--ttl={ttl}", name, "--"]
     before = signal.signal(signal.SIGHUP, on_hangup)
     with subprocess.Popen([*command, "sh", "-c", WORKER], stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         signal.signal(signal.SIGHUP, before)
@@ -83,7 +85,7 @@ def test_sighup_leaves_no_command_running_without_its_lock(endpoint: str) -> Non
     with holding(endpoint, "hangup") as (process, child):
         process.send_signal(signal.SIGHUP)
 
-        assert (process.wait(PROGRAM_S), child.alive) == (lock.KILLED, False)
+        assert (process.wait(PROGRAM_S), child.alive) == (KILLED, False)
 
 
 def test_the_command_of_a_lock_ignores_sighup_under_nohup(endpoint: str) -> None:
@@ -106,15 +108,68 @@ def test_sigterm_for_all_processes_does_not_interrupt_the_cleanup_of_the_command
         assert (process.communicate(timeout=PROGRAM_S)[0], process.returncode) == (b"cleaning\nclean\n", 3)
 
 
-def test_a_command_that_ignores_the_loss_of_its_lock_is_killed(tmp_path, monkeypatch):
+def test_a_command_that_ignores_the_loss_of_its_lock_is_killed(endpoint, raftkv, tmp_path, monkeypatch):
     monkeypatch.setattr(lock, "KILL_AFTER_S", 0.1)
-    ready, done = tmp_path / "ready", tmp_path / "done"
-    held = SimpleNamespace(key=b"n/1", lost=SimpleNamespace(is_set=ready.exists), release=lambda: None)
+    lose = f"{sys.executable} -m raftkv --endpoints {endpoint} del $ETCD_LOCK_KEY"
+    script = f"trap '' TERM; {lose}; sleep 30; touch {tmp_path}/done"
 
-    with pytest.raises(Failure, match="the lock was lost"):
-        lock.run_holding(held, 5, ["sh", "-c", f"trap '' TERM; touch {ready}; sleep 30; touch {done}"])
+    ended = raftkv("--endpoints", endpoint, "lock", "stubborn", "--", "sh", "-c", script)
 
-    assert not done.exists()
+    assert b"the lock was lost" in ended.err
+    assert not (tmp_path / "done").exists()
+
+
+@pytest.mark.parametrize(("number", "ttl"), [(signal.SIGKILL, 600), (signal.SIGSTOP, 3)])
+def test_the_command_ends_when_its_wrapper_dies_or_hangs(endpoint, number, ttl):
+    with holding(endpoint, number.name, ttl=ttl) as (process, child):
+        process.send_signal(number)
+
+        wait_for(lambda: not child.alive, "the end of the command's child")
+
+
+def test_only_the_command_gets_sigusr1_and_sigusr2_and_it_may_clean_up_without_its_wrapper(endpoint):
+    traps = "trap 'echo one' USR1; trap 'echo two' USR2; trap 'sleep 1; echo clean; exit' TERM"
+    script = f"sleep 600 & {traps}; echo ready; while kill -0 $!; do sleep 0.05; done"
+    command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "lock", "usr", "--", "sh", "-c", script]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        lines = [process.stdout.readline()]
+        for number in (signal.SIGUSR1, signal.SIGUSR2, signal.SIGKILL):
+            process.send_signal(number)
+            lines.append(process.stdout.readline())
+
+    assert lines == [b"ready\n", b"one\n", b"two\n", b"clean\n"]
+
+
+def test_a_finished_script_keeps_its_daemon_and_had_the_process_group_of_its_wrapper(endpoint, raftkv, tmp_path):
+    raftkv("--endpoints", endpoint, "lock", "daemon", "--", "sh", "-c", f"sleep 60 & echo $! > {tmp_path}/pid")
+
+    daemon = ProcessRef.of(int((tmp_path / "pid").read_text()))
+    assert os.getpgid(daemon.pid) == os.getpgid(0)
+    assert daemon.send(signal.SIGKILL)
+
+
+def test_the_fencing_token_of_a_command_lies_between_those_of_its_neighbours_in_the_queue(endpoint):
+    command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "lock", "token", "printenv"]
+    with connect(endpoint) as kv, kv.lock("token") as first, kv.lease(60) as lease:
+        process = subprocess.Popen([*command, "RAFTKV_FENCING_TOKEN", "ETCD_LOCK_REV"], stdout=subprocess.PIPE)
+        wait_for(lambda: kv.count(prefix="token/") == 2, "the waiter")
+        kv.put(f"token/{lease.id:x}", "", lease=lease)
+
+        first.release()
+
+        token, revision = map(int, process.communicate(timeout=PROGRAM_S)[0].split())
+        with kv.lock("token", lease=lease) as last:
+            assert first.fencing_token < token < last.fencing_token < revision
+
+
+def test_elect_asks_for_the_given_ttl_and_prints_its_key_in_a_namespace(endpoint, raftkv):
+    command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "--namespace=shop/", "elect", "--ttl=37"]
+    with subprocess.Popen([*command, "ttl", "me"], stdout=subprocess.PIPE, text=True) as process:
+        lease = process.stdout.readline().strip().removeprefix("ttl/")
+        shown = raftkv("--endpoints", endpoint, "lease", "timetolive", lease)
+        process.terminate()
+
+    assert b"TTL(37s)" in shown.out
 
 
 def test_a_lock_whose_name_looks_like_a_subcommand_names_the_right_command(endpoint: str, raftkv: Command) -> None:

@@ -1,0 +1,91 @@
+"""The steps of `raftkv lock` and `raftkv elect` once they are the owner: reading their key, and running a command."""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftkv.cli import goformat
+from raftkv.cli.exits import Failure
+from raftkv.cli.signals import DEFAULT_TTL_S
+
+if TYPE_CHECKING:
+    from raftkv.client import Client, Lock
+    from raftkv.system.guard.wrapper import Ending, Guard
+
+KILLED = 255
+
+
+class CommandFailed(Failure):
+    """The command that ran while the lock was held has failed with an exit code other than 0."""
+
+    def __init__(self, message: str, status: int) -> None:
+        super().__init__(message)
+        self._status = status
+
+    @property
+    def exit_code(self) -> int:  # type: ignore[override]  # As in Failure.
+        return self._status
+
+
+def say(line: str) -> None:
+    """Write a line to stderr, if possible. The network failure that costs a lock can also end an SSH session."""
+    with suppress(OSError):
+        click.echo(line, err=True)
+
+
+def read_own_key(client: Client, key: bytes, ttl: int) -> Any:
+    """Return etcd's response to a get. A new connection would first try the member whose failure made us the owner."""
+    from raftkv.client.operation import Kind, Operation
+    from raftkv.client.threads.forwarding import finished
+    from raftkv.pb import paths, rpc_pb2
+
+    kind = Kind(name="range", path=paths.RANGE, parse=rpc_pb2.RangeResponse.FromString, reads=True)
+    get = Operation(kind, rpc_pb2.RangeRequest(key=key).SerializeToString(), lambda response: response)
+    return finished(client.sender.send(get, max(min(ttl, DEFAULT_TTL_S), client.sender.timeout)))
+
+
+def run_command(
+    guard: Guard,
+    held: Lock,
+    command: Sequence[str],
+    *,
+    notice_s: float = 0.0,
+    grace_s: float,
+    on_lost: Callable[[], object],
+) -> Ending:
+    """Run a command, which gets SIGTERM `notice_s` before the lock expires, and SIGKILL `grace_s` after that signal."""
+    from raftkv.client.coordination.queue_member_sync import ownership_of
+
+    hold = ownership_of(held)
+    environment = dict(os.environb) | {
+        b"RAFTKV_FENCING_TOKEN": b"%d" % held.fencing_token,
+        b"ETCD_LOCK_KEY": held.key,
+        b"ETCD_LOCK_REV": b"%d" % hold.place.seen_at,
+    }
+    sys.stdout.flush()
+    return guard.run(command, environment, left_s=lambda: hold.remaining() - notice_s, grace_s=grace_s, on_lost=on_lost)
+
+
+def failure_of(command: Sequence[str], ending: Ending) -> Failure | None:
+    """Return the error for the end of a command, in the words of etcdctl; None if it has succeeded."""
+    status = ending.status
+    if ending.errno:
+        return not_started(command[0], ending.errno)
+    if status < 0:
+        return CommandFailed(f"signal: {(signal.strsignal(-status) or str(-status)).lower()}", KILLED)
+    return CommandFailed(f"exit status {status}", status) if status else None
+
+
+def not_started(program: str, number: int) -> Failure:
+    """Return the error for a program that cannot be started, by its errno."""
+    if number == errno.ENOENT:
+        return Failure(f"exec: {goformat.quote(os.fsencode(program)).decode()}: executable file not found in $PATH")
+    return Failure(f"fork/exec {program}: {os.strerror(number).lower()}")

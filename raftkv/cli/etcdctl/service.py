@@ -1,0 +1,142 @@
+"""`raftkv lock --service`: runs one active instance of a program among all hosts.
+
+    waiting for the store ─► standby ─► active ─► the command has ended: exit
+              ▲                 │          │
+              └─────────────────┴── lost ◄─┘
+
+Each round has a lease of its own, which is revoked only after all processes of the command have ended.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import signal
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from raftkv.cli.etcdctl.holding import failure_of, not_started, run_command, say
+from raftkv.cli.signals import Interrupted, handled_by, interruptible
+from raftkv.client import Client, Lease, Lock
+from raftkv.client.coordination.lock_listing import read_lock
+from raftkv.client.scheduling.attempts import is_outage
+from raftkv.client.threads.forwarding import finished
+from raftkv.errors import NotFound, RequestError, SessionExpired
+from raftkv.net.connect_reason import count_rejected_certificates
+from raftkv.system.guard.channel import not_ignored
+from raftkv.system.guard.wrapper import Ending, Guard
+
+NOTICE_SHARE = 1 / 4
+"""The command gets SIGTERM when this share of the TTL is left."""
+KILL_MARGIN_S = 0.25
+"""It gets SIGKILL when this time is left, which covers the guard's polling and the work of the kernel."""
+RENEWALS_PER_TTL = 12
+"""With these, the command outlasts a silence of two thirds of the TTL in spite of the notice, like any other holder."""
+RETRY_S = 0.2
+
+
+class Service:
+    """One host's part in a service."""
+
+    def __init__(self, client: Client, name: str, command: Sequence[str], ttl: int) -> None:
+        self._client = client
+        self._name = name
+        self._command = command
+        self._ttl = ttl
+        self._state = ""
+        self._has_connected = False
+
+    def run(self) -> None:
+        """Return when the command has succeeded, or a signal has stopped the standby.
+
+        Raises:
+            Failure: the command has failed, or cannot be started.
+            RequestError: the store refuses this user.
+        """
+        program = self._command[0]
+        if shutil.which(program) is None:
+            raise not_started(program, errno.EACCES if os.sep in program and Path(program).exists() else errno.ENOENT)
+        harmless = [number for number in not_ignored() if number != signal.SIGQUIT]  # A standby has nothing to reload.
+        ending = None
+        with suppress(Interrupted), handled_by(lambda *_: None, harmless), interruptible():
+            while ending is None:
+                ending = self._round()
+        if ending is not None and (failed := failure_of(self._command, ending)):
+            raise failed
+
+    def _round(self) -> Ending | None:
+        """Wait for the lock, and run the command. Returns None if this process is to be a standby again."""
+        with Guard(is_service=True) as guard:
+            lease, held = self._acquire()
+            notice_s = lease.ttl * NOTICE_SHARE
+            guard.wait_until_ready()
+            with guard.passing_signals():
+                self._report("active", f" with fencing token {held.fencing_token}")
+                ending = run_command(
+                    guard,
+                    held,
+                    self._command,
+                    notice_s=notice_s,
+                    grace_s=max(notice_s - KILL_MARGIN_S, notice_s / 2),
+                    on_lost=lambda: self._report_loss(lease, held),
+                )
+                self._revoke(lease)
+            return None if ending.is_lost and not guard.is_stopping else ending
+
+    def _acquire(self) -> tuple[Lease, Lock]:
+        """Wait for the lock, through any outage."""
+        sender = self._client.sender
+        while True:
+            lease = None
+            try:
+                lease = Lease(
+                    sender.runner,
+                    self._ttl,
+                    timeout=sender.timeout,
+                    goes_with_client=True,
+                    renewals_per_ttl=RENEWALS_PER_TTL,
+                )
+                self._has_connected = True
+                held = self._client.lock(os.fsencode(self._name), lease=lease)
+                if not held.acquire(blocking=False):
+                    self._report("standby", f" behind {self._holder()}")
+                    held.acquire()
+                return lease, held
+            except RequestError as error:
+                if is_outage(error) and not self._has_wrong_certificates(error):
+                    self._report("waiting for the store", f": {error}")
+                elif not isinstance(error, NotFound | SessionExpired):
+                    raise
+            if lease is not None:
+                self._revoke(lease)
+            time.sleep(RETRY_S)
+
+    def _has_wrong_certificates(self, error: RequestError) -> bool:
+        """One member can have a wrong certificate. One that has worked before can be renewed while the standby waits."""
+        return not self._has_connected and 2 * count_rejected_certificates(error.message) > len(self._client.endpoints)
+
+    def _holder(self) -> str:
+        found = finished(read_lock(self._client.sender, os.fsencode(self._name), members_max=1))
+        if found is None:
+            return "a holder that has just left"
+        return found.holders[0].process or f"lease {found.holders[0].lease}"
+
+    def _revoke(self, lease: Lease) -> None:
+        """Free the lock. If no server answers, the client keeps trying in the background."""
+        try:
+            lease.revoke()
+        except RequestError as error:
+            self._report("waiting for the store", f": {error}")
+
+    def _report_loss(self, lease: Lease, held: Lock) -> None:
+        is_taken = held.lost.is_set() and lease.inner.validity.expires_in() > 0
+        why = "its key was deleted" if is_taken else "its lease was not renewed in time"
+        self._report("lost", f" the lock, so the command is ended: {why}")
+
+    def _report(self, state: str, detail: str) -> None:
+        if state != self._state:
+            self._state = state
+            say(f"{self._name}: {state}{detail}")

@@ -1,0 +1,11 @@
+"""Runs a command that must end when a lease does, even if the process that renews the lease dies or hangs.
+
+    wrapper (wrapper.py)  ── start, deadline, signal ──►  guard (program.py)  ──►  command  ──►  its workers
+      renews the lease    ◄── ready, started, lost, ended ──   has no threads and no network
+
+The wrapper moves the deadline with each renewal. The guard ends the command (command.py) at the deadline, or when the
+wrapper's end of their socket (channel.py) closes. If the guard dies or hangs, the wrapper kills the command. On Linux,
+both adopt orphans (orphans.py), so no process escapes by a new session, a double fork or the death of its parent.
+
+Not implemented: cgroups. If both are killed at once, the command only gets SIGTERM from the kernel.
+"""
