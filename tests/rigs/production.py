@@ -70,7 +70,7 @@ class Site:
     def create_certificates(self) -> None:
         directory = CertificateDirectory(self._certificates / "new")
         for name in self.cluster.names:
-            directory.add_member(name, [LOOPBACK])
+            directory.add_member(name, [LOOPBACK, f"{name}.test"])
         for user in USERS:
             directory.add_client(user)
         shutil.copytree(directory.path, self._certificates, dirs_exist_ok=True)

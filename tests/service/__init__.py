@@ -1,0 +1,1 @@
+"""One active instance of an unchanged program: `raftkv lock --service` under faults."""

@@ -1,0 +1,241 @@
+"""The promises of `raftkv lock --service` about processes, signals, exit codes and its log."""
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+
+import pytest
+
+import raftkv
+from raftkv.lab.cluster import LocalCluster
+from raftkv.system.process import ProcessRef, end_all, family_of, processes_with
+from raftkv.testing import cluster
+from tests.client.bad_network import network_to
+from tests.needs import missing, needs
+from tests.rigs.production import production
+from tests.service.hosts import service_hosts
+from tests.support import PROGRAM_S, free_port, memory_directory, wait_for
+
+pytestmark = pytest.mark.long
+
+SERVICE = [sys.executable, "-m", "raftkv", "lock", "--service"]
+SERVER = "echo $$; exec sleep 600"
+WITH_DAEMON = f"""(setsid sh -c 'trap "" TERM; {SERVER}' &); exec sleep 600"""
+"""Its worker has no parent, has a session of its own, and ignores SIGTERM."""
+
+
+@pytest.fixture(scope="module")
+def kv():
+    with cluster(1) as one, raftkv.connect(one.endpoints, timeout=PROGRAM_S) as client:
+        yield client
+
+
+@pytest.fixture
+def start(kv, tmp_path):
+    """Start a wrapper for the lock "web"."""
+    started = []
+    environment = os.environ | {"TEST": str(tmp_path), "RAFTKV_ENDPOINTS": kv.endpoints[0]}
+
+    def start(script, *flags, before=()):
+        command = [*before, *SERVICE, "--ttl=600", *flags, "web", "--", "sh", "-c"]
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
+        started.append(subprocess.Popen([*command, script], env=environment, **pipes))
+        return started[-1]
+
+    yield start
+    for process in started:
+        process.kill()
+    while found := processes_with("TEST", str(tmp_path)):
+        end_all(found, grace_s=0)
+    for process in started:
+        with process:
+            process.wait()
+    kv.delete(prefix="web/")
+
+
+def printed_process(wrapper):
+    return ProcessRef.of(int(wrapper.stdout.readline()))
+
+
+@pytest.mark.parametrize(
+    ("victim", "number"),
+    [("wrapper", "SIGKILL"), ("wrapper", "SIGSTOP"), ("guard", "SIGKILL"), ("command", "SIGKILL")],
+)
+def test_a_stubborn_daemon_has_ended_before_the_successor_begins(kv, start, victim, number):
+    wrapper = start(WITH_DAEMON, "--ttl=3")
+    daemon = printed_process(wrapper)
+    family = [one for one in family_of(wrapper.pid) if one != daemon]
+
+    family[["wrapper", "guard", "command"].index(victim)].send(signal.Signals[number])
+
+    with kv.lock("web", timeout=PROGRAM_S):
+        assert not daemon.alive
+
+
+def test_the_command_ends_if_wrapper_and_guard_are_killed_together(start):
+    wrapper = start(SERVER)
+    server = printed_process(wrapper)
+
+    for number in (signal.SIGSTOP, signal.SIGKILL):
+        for process in family_of(wrapper.pid)[:2]:
+            process.send(number)
+
+    wait_for(lambda: not server.alive, "the end of the command")
+
+
+@pytest.mark.parametrize("has_hanging_guard", [False, True])
+def test_after_a_lost_lock_the_wrapper_is_a_standby_again_and_logs_each_change(kv, start, has_hanging_guard):
+    with kv.lock("web"):
+        wrapper = start(SERVER, "--ttl=5")
+        assert wrapper.stderr.readline() == f"web: standby behind {socket.gethostname()}:{os.getpid()}\n"
+    first = printed_process(wrapper)
+    if has_hanging_guard:
+        family_of(wrapper.pid)[1].send(signal.SIGSTOP)
+
+    kv.delete(prefix="web/")
+
+    assert (printed_process(wrapper).alive, first.alive) == (True, False)
+    assert [wrapper.stderr.readline().split()[1] for _ in range(3)] == ["active", "lost", "active"]
+
+
+def test_a_cut_of_two_seconds_ends_nothing(kv, start):
+    with network_to(kv.endpoints) as network:
+        server = printed_process(start(SERVER, "--ttl=5", f"--endpoints={network.endpoints[0]}"))
+        time.sleep(1.5)  # With three renewals per TTL, this would be the worst moment.
+
+        network.is_cut = True
+        time.sleep(2)
+        network.is_cut = False
+
+        time.sleep(1)
+        assert server.alive
+
+
+@pytest.mark.parametrize("is_for_all", [False, True], ids=["wrapper", "all processes"])
+def test_a_slow_stop_behind_a_shell_keeps_the_lock_and_is_not_interrupted(kv, start, tmp_path, is_for_all):
+    slow = """trap "sleep 1.5 && touch $TEST/clean; exit" TERM; echo $$; while :; do sleep 0.05; done"""
+    wrapper = start(f"sh -c '{slow}'; true", "--ttl=5")
+    printed_process(wrapper)
+
+    for process in family_of(wrapper.pid)[: None if is_for_all else 1]:
+        process.send(signal.SIGTERM)
+
+    with kv.lock("web", timeout=PROGRAM_S):
+        assert (tmp_path / "clean").exists()
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+def test_a_stopped_service_frees_its_lock_and_has_the_exit_code_of_its_command(kv, start, number):
+    wrapper = start(f"trap 'exit 7' {number.value}; sh -c '{SERVER}' & wait")
+    worker = printed_process(wrapper)
+
+    wrapper.send_signal(number)
+
+    assert (wrapper.wait(PROGRAM_S), worker.alive, kv.count(prefix="web/")) == (7, False, 0)
+
+
+def test_a_standby_ignores_a_reload_and_leaves_the_queue_when_it_is_stopped(kv, start):
+    with kv.lock("web"):
+        wrapper = start(SERVER)
+        wait_for(lambda: kv.count(prefix="web/") == 2, "the standby")
+
+        for number in (signal.SIGHUP, signal.SIGUSR1, signal.SIGTERM):
+            wrapper.send_signal(number)
+
+        assert (wrapper.wait(PROGRAM_S), kv.count(prefix="web/")) == (0, 1)
+
+
+def test_the_wrapper_waits_for_an_unreachable_store_and_says_why(kv, start):
+    with network_to(kv.endpoints) as network:
+        network.new_connections = "refused"
+        wrapper = start("true", f"--endpoints={network.endpoints[0]}", "--command-timeout=1s")
+        line = wrapper.stderr.readline()
+
+        network.new_connections = "served"
+
+        assert wrapper.wait(PROGRAM_S) == 0
+    assert line.startswith("web: waiting for the store: ")
+    assert network.endpoints[0] in line
+
+
+@pytest.mark.parametrize(
+    ("command", "text"),
+    [(["no-such-program"], "not found"), ([__file__], "permission denied"), ([], "needs a command")],
+)
+def test_a_missing_program_is_an_error_before_any_wait(command, text):
+    line = [*SERVICE, f"--endpoints=127.0.0.1:{free_port()}", "web", *command]
+
+    ended = subprocess.run(line, capture_output=True, text=True, timeout=PROGRAM_S, check=False)
+
+    assert (ended.returncode > 0, text in ended.stderr) == (True, True), ended.stderr
+
+
+def test_wrong_credentials_are_errors(start):
+    with production(nodes=1) as site:
+        _, endpoints, ca, *own = site.etcdctl("shop")
+        wrappers = [
+            ("permission denied", start(SERVER, endpoints, ca, *own)),
+            ("authentication failed", start(SERVER, endpoints, ca, *own, "--user=shop:wrong")),
+            ("certificate", start(SERVER, endpoints, ca, "--command-timeout=1s")),
+            ("certificate", start(SERVER, endpoints, *own, "--command-timeout=1s")),
+        ]
+
+        for text, wrapper in wrappers:
+            assert text in wrapper.communicate(timeout=PROGRAM_S)[1]
+            assert wrapper.returncode == 1
+
+
+@needs("unshare")
+def test_the_first_process_of_a_container_reaps_orphans_and_stops_for_sigterm(kv, start):
+    if os.geteuid() != 0:
+        missing("a PID namespace needs root")
+    reaped = "orphan=$(sleep 0.1 & echo $!); while test -e /proc/$orphan; do sleep 0.05; done"
+    script = f"{reaped}; trap 'exit 7' TERM; sh -c '{SERVER}' & wait"
+    container = start(script, before=["unshare", "--pid", "--fork", "--mount-proc"])
+    container.stdout.readline()
+
+    family_of(container.pid)[1].send(signal.SIGTERM)
+
+    assert (container.wait(PROGRAM_S), kv.count(prefix="web/")) == (7, 0)
+
+
+@needs("etcd")
+def test_a_service_switches_over_on_etcd(start):
+    with LocalCluster.temporary(nodes=1, command=["etcd"], proxy=False) as etcd:
+        flag = f"--endpoints={etcd.endpoint(etcd.up())}"
+        active = start(SERVER, flag)
+        first = printed_process(active)
+        standby = start(SERVER, flag)
+        assert standby.stderr.readline().endswith(f":{active.pid}\n")
+
+        active.terminate()
+
+        assert (printed_process(standby).alive, first.alive) == (True, False)
+
+
+def test_sighup_reloads_gunicorn_without_dropping_a_request(kv):
+    def wrapper(endpoints):
+        return [*SERVICE, f"--endpoints={endpoints[0]}", "--ttl=60", "reload"]
+
+    with (
+        memory_directory("service") as directory,
+        service_hosts(directory, kv.endpoints, wrapper, {"a": 0}) as hosts,
+        socket.socket(socket.AF_UNIX) as connection,
+        connection.makefile("rb") as response,
+    ):
+        host = hosts.wait_for_work()
+        connection.connect(str(host.socket))
+        connection.sendall(b"POST / HTTP/1.0\r\nContent-Length: 4\r\n\r\n")
+        worker = ProcessRef.of(next(int(line) for line in response if line.strip().isdigit()))
+        before = set(host.processes())
+
+        host.wrapper.send_signal(signal.SIGHUP)
+
+        wait_for(lambda: len(set(host.processes()) - before) >= 2, "new workers")
+        connection.sendall(b"done")
+        assert response.read() == b"done"
+        wait_for(lambda: not worker.alive, "the end of the old worker")
+        assert host.wrapper.poll() is None
