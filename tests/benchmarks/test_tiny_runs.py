@@ -28,6 +28,7 @@ TINY = [
     "permissions --roles=2 --ranges=2 --callers=2 --seconds=1 --repeats=1",
     "ranges --keys=1000 --repeats=1",
     "replacement --rounds=2 --keys=100",
+    "service --fault=wrapper-killed --ttl=5 --repeats=1",
     f"soak --operation=put --trial=flood --callers=8 {PARTS['sustained'].quick}",
     "steps --scale=0.001",
     "throughput --callers=2 --seconds=1 --warm-up=0 --repeats=1",
