@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-from raftkv import DeadlineExceeded, NotFound
+from raftkv import DeadlineExceeded, LeaseLost, NotFound
 from raftkv.aio import AsyncClient
 from raftkv.client.coordination import lock_listing
-from tests.application.context import Context, Step
+from tests.application.context import Context, Step, together
 from tests.application.history import require
 
 FENCE_RULE = "fences only grow, and a stale holder's write fails"
@@ -73,7 +73,43 @@ def locks(run: Context, kv: AsyncClient) -> list[Step]:
                 await lock_listing.release(run.root.sender, name, found.holders[0])
 
     run.checks.append(lambda: _check_fences(run, "lock"))
-    return [take_turn, try_briefly, share, release_by_force]
+    steps = [take_turn, try_briefly, share, release_by_force]
+    return [*steps, _change_of_shift(run, kv)] if kv is run.clients[1] else steps
+
+
+def _change_of_shift(run: Context, kv: AsyncClient) -> Step:
+    async def free_all_slots() -> None:
+        """All holders of a semaphore leave in one revision, so as many waiters must enter."""
+        name, may_leave, holders = run.key(f"shifts/{run.unique()}"), asyncio.Event(), []
+
+        async def hold() -> None:
+            try:
+                with suppress(LeaseLost):
+                    async with kv.semaphore(name, SLOTS, ttl=run.setting.ttl_s) as slot:
+                        holders.append(slot.key)
+                        if len(holders) < 2 * SLOTS:
+                            await may_leave.wait()
+            finally:
+                may_leave.set()
+
+        async def depose() -> None:
+            while not may_leave.is_set():
+                await asyncio.sleep(0.5)
+                if len(holders) >= SLOTS:
+                    with run.tolerating_faults():
+                        await kv.txn().then(*map(kv.op.delete, holders[:SLOTS])).commit()
+                        return
+
+        await together([*(hold() for _ in range(2 * SLOTS)), depose()])
+
+    async def change_shifts() -> None:
+        """A failover or a move also wakes a forgotten waiter. So this client stays, and repeats after the repair."""
+        await run.pause(6.0)
+        await free_all_slots()
+        await run.is_over.wait()
+        await free_all_slots()
+
+    return change_shifts
 
 
 def elections(run: Context, kv: AsyncClient) -> list[Step]:

@@ -102,13 +102,28 @@ def transactions(run: Context, kv: AsyncClient) -> list[Step]:
     async def transfer() -> None:
         await kv.transact(move_one)
 
+    async def take_or_leave(attempt) -> None:
+        if await attempt.get(run.key("seat")):
+            attempt.delete(run.key("seat"))
+        else:
+            attempt.put(run.key("seat"), "taken")
+
+    async def contest() -> None:
+        """All clients at once change a key that comes and goes."""
+        await run.pause(6.0)
+        await together(client.transact(take_or_leave) for client in run.clients)
+
+    def check_seat() -> None:
+        for event in history.events(run.stored("seat")):
+            require(event.item.version <= 1, rule, "a taken seat is taken again", event)
+
     def check_sums() -> None:
         for event in history.events(accounts):
             items = history.range(accounts, event.item.mod_revision)
             require(sum(item.json() for item in items) == 0, rule, items)
 
-    run.checks.append(check_sums)
-    return [swap, transfer]
+    run.checks += [check_sums, check_seat]
+    return [swap, transfer, contest]
 
 
 def counters(run: Context, kv: AsyncClient) -> list[Step]:

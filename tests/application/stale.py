@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
-from contextlib import AsyncExitStack, suppress
+from collections.abc import AsyncIterator, Awaitable
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 
 from raftkv import KeyValue, LeaseLost, NotFound
-from raftkv.aio import AsyncClient
+from raftkv.aio import AsyncClient, AsyncElection
+from raftkv.client import calls
 from raftkv.client.coordination import lease_calls
 from raftkv.client.coordination.loop_tasks import repeated
+from raftkv.client.scheduling.job_store import JobStore
 from tests.application.context import PATIENCE_S, Context, Step, together
 from tests.application.history import require
 from tests.application.scheduling import WorkFailed
@@ -94,7 +96,26 @@ def workers(run: Context, kv: AsyncClient) -> list[Step]:
             _compare(before, after, taken)
             await together(job.done() for job in taken)
 
-    return [end_lost_jobs]
+    async def promote_late() -> None:
+        """A worker has read a delayed job. Its promotion arrives after another worker has begun or finished the job."""
+        await run.pause(8.0)
+        name = run.key(f"stale/{run.unique()}")
+        store = JobStore(name)
+        async with run.connect() as worker:
+            queue = worker.queue(name, ttl=run.setting.ttl_s)
+            await queue.put(run.unique(), delay=0.2)
+            stored = {item.key: item for item in await _keys(kv, name)}
+            ((due_ns, key),) = [store.parse_due(one) for one in stored if one.startswith(store.due)]
+            promotion = store.promote([(due_ns, key, stored[store.delayed + key])])
+            running = [await queue.get(timeout=timeout_s)]
+            if rng.random() < 0.5:
+                await running.pop().done()
+            before = await _keys(kv, name)
+            await kv.sender.send(calls.txn(promotion), None)
+            _compare(before, await _keys(kv, name), running)
+            await together(job.done() for job in running)
+
+    return [end_lost_jobs, promote_late] if kv is run.clients[0] else [end_lost_jobs]
 
 
 def _compare(before: list[KeyValue], after: list[KeyValue], successors: list) -> None:
@@ -106,6 +127,14 @@ def _compare(before: list[KeyValue], after: list[KeyValue], successors: list) ->
     require(after == before, RULE, set(before) - set(after))
 
 
+@asynccontextmanager
+async def _elected(election: AsyncElection, value: str) -> AsyncIterator[AsyncElection]:
+    """Unlike `leading`, this does not cancel its block when the leadership is lost."""
+    async with election:
+        await election.campaign(value)
+        yield election
+
+
 def holders(run: Context, kv: AsyncClient) -> list[Step]:
     rng, ttl = run.rng, run.setting.ttl_s
 
@@ -115,7 +144,7 @@ def holders(run: Context, kv: AsyncClient) -> list[Step]:
 
         def contend(client: AsyncClient):
             if kind == "election":
-                return client.leading(name, value=run.unique(), ttl=ttl)
+                return _elected(client.election(name, ttl=ttl), run.unique())
             return client.lock(name, ttl=ttl) if kind == "lock" else client.semaphore(name, 1, ttl=ttl)
 
         async with run.connect() as first, AsyncExitStack() as held:
