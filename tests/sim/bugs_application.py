@@ -10,15 +10,18 @@ from heapq import heappop
 from raftkv.client.coordination import lease_validity
 from raftkv.client.coordination.lease_validity import LeaseValidity
 from raftkv.client.scheduling.job_store import JobStore
+from raftkv.client.transacting import AttemptBase
 from raftkv.net.listeners.call_headers import CallHeaders
 from raftkv.pb import rpc_pb2
 from raftkv.pb.job_keys import JOBS
 from raftkv.pb.txns import Txn
 from raftkv.server import handover
+from raftkv.server.queues.queue_view import QueueView
 from raftkv.server.services.batches import StoreService
 from raftkv.state.auth import authorization
 from raftkv.state.auth.key_set import KeySet
 from raftkv.state.machine import application, compound, job_claims
+from raftkv.state.machine.sessions import Sessions
 from raftkv.state.mvcc import commands, reading, short_ranges
 from raftkv.state.mvcc.change_search import ChangeSearch
 from raftkv.state.mvcc.key_blocks import KeyBlocks
@@ -223,3 +226,42 @@ def progress_is_reported_while_a_watch_is_behind(plant: Planter) -> None:
 def a_renewal_counts_from_its_response(plant: Planter) -> None:
     renewed = LeaseValidity.renewed
     plant(LeaseValidity, "renewed", lambda self, ttl, **_: renewed(self, ttl, sent_at=lease_validity.now()))
+
+
+@bug(0, tier=7, seed=1)
+def transact_does_not_compare_a_missing_key(plant: Planter) -> None:
+    commit = AttemptBase.commit
+
+    def forgetful(attempt):
+        attempt._read = {key: item for key, item in attempt._read.items() if item}
+        return commit(attempt)
+
+    plant(AttemptBase, "commit", forgetful)
+
+
+@bug(0, tier=7, seed=1)
+def a_job_is_promoted_without_a_comparison(plant: Planter) -> None:
+    promote = JobStore.promote
+    plant(JobStore, "promote", lambda *arguments: rpc_pb2.TxnRequest(success=promote(*arguments).success))
+
+
+@bug(0, tier=7, seed=1)
+def a_session_is_saved_only_if_the_clock_has_moved(plant: Planter) -> None:
+    used = Sessions.used
+
+    def lazy(self, session_id, now_ms):
+        session = self.find(session_id)
+        return session if session and session.used_at_ms == now_ms else used(self, session_id, now_ms)
+
+    plant(Sessions, "used", lazy)
+
+
+@bug(0, tier=7, seed=6)
+def a_revision_wakes_only_one_new_owner(plant: Planter) -> None:
+    def wake_last(self) -> None:
+        changed, self._changed = self._changed, set()
+        for key in (*(key for _, key in self._order[self._slots - 1 : self._slots]), *sorted(changed)):
+            for waiter in self._waiting.get(key, ()):
+                self._check(key, waiter)
+
+    plant(QueueView, "_wake", wake_last)

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from tests.sim import (
     bugs_application,
+    bugs_client,
     bugs_elections,
     bugs_fitness,
     bugs_hiccups,
@@ -39,6 +40,7 @@ __all__ = [
     "BUGS",
     "KnownBug",
     "bugs_application",
+    "bugs_client",
     "bugs_elections",
     "bugs_fitness",
     "bugs_hiccups",

@@ -18,35 +18,12 @@ from unittest.mock import patch
 from raftkv.client.coordination import lease_validity, signatures
 from raftkv.client.pages import Pages
 from raftkv.client.scheduling import claims, job_store
+from raftkv.client.transport import near_search
 from raftkv.server.auth.authentication import Gate
 from raftkv.state.auth import passwords
-from tests.sim.tier_four.hardware import CLIENTS, ShapedSocket
-from tests.sim.tier_six.run import BackoffNetwork
+from tests.sim.tier_four.hardware import CLIENTS
 
 WITH_SETS_OF_OBJECTS = ("raftkv.client.", "raftkv.server.", "raftkv.node.requests.")
-
-
-class _NumberedSocket(ShapedSocket):
-    def __init__(self, network: NumberingNetwork, process: Any, protocol: Any, peer_host: str) -> None:
-        super().__init__(network, process, protocol, peer_host)
-        self._extra["peername"] = peer_host, next(network._numbers)
-        self._extra["sockname"] = process.host, 0  # Without it, a member hands no client over.
-
-    def _send(self, data: bytes | None) -> None:
-        network, (sender, receiver) = self._network, self._hosts
-        if receiver == CLIENTS:
-            self._arrives_at = max(self._arrives_at, network.world.now + int(network.response_delay_s * 1e6))
-        elif sender == CLIENTS:
-            self._arrives_at = max(self._arrives_at, int(network.requests_wait_until * 1e6))
-        super()._send(data)
-
-
-class NumberingNetwork(BackoffNetwork):
-    """Each connection has its own port, by which a member counts its streams. The clients' link can be slow."""
-
-    socket_type = _NumberedSocket
-    response_delay_s = 0.0
-    requests_wait_until = 0.0
 
 
 class _OrderedSet(set):
@@ -88,6 +65,7 @@ def faked_client(rng: random.Random, now: Callable[[], float]) -> Iterator[None]
             patch.object(lease_validity, "_CLOCK", None),
             patch.object(job_store, "_spacing_ns", itertools.count()),
             patch.object(passwords, "_COST", 2),
+            patch.dict(near_search._checked, clear=True),  # A failed run can leave connections there.
             patch.dict(Pages.__init__.__kwdefaults__, now=now),
             patch.dict(Gate.__init__.__kwdefaults__, clock=now),
         ):

@@ -6,7 +6,7 @@ import asyncio
 import random
 import zlib
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 
@@ -17,9 +17,12 @@ from tests.application.running import compact, draw_features, run_application
 from tests.rigs.production import PASSWORD, user_requests
 from tests.sim.checkers import Violation
 from tests.sim.scenario import Result
-from tests.sim.tier_four.hardware import CLIENTS
+from tests.sim.tier_four.hardware import CLIENTS, on_hardware
 from tests.sim.tier_seven.beliefs import checked_beliefs
-from tests.sim.tier_seven.fakes import NumberingNetwork, faked_client
+from tests.sim.tier_seven.fakes import faked_client
+from tests.sim.tier_seven.geography import ZonedNetwork
+from tests.sim.tier_seven.roaming import Roaming
+from tests.sim.tier_seven.session_checks import SessionChecks
 from tests.sim.tier_six import run as tier_six
 from tests.sim.tier_three.cluster import HEAL_S, POLL_INTERVAL_S, Layout
 from tests.sim.tier_three.host import Host
@@ -29,10 +32,14 @@ STOP_S = 10.0
 """Docker kills a container that needs longer to stop."""
 FAULT_S = 5.0
 """The longest fault. It outlasts the TTLs and timeouts of the application."""
+FAILOVER_S = 3.5
+"""For a client's pause between two steps, an election, and the failovers of its calls and of its watches."""
+REFUSAL_S = 4.0
+"""Further time at a member that is cut off from its peers. It answers, and refuses requests only after this time."""
 
 
 class Run(tier_six.Run):
-    network_type = NumberingNetwork
+    network_type = ZonedNetwork
     layouts = (*[Layout(3, 3)] * 6, Layout(2, 2, has_tie_breaker=True), Layout(5, 5))
 
     def run(self) -> Result:
@@ -44,7 +51,11 @@ class Run(tier_six.Run):
 
     @contextmanager
     def _faked(self) -> Iterator[None]:
-        with super()._faked(), faked_client(random.Random(f"client {self.seed}"), self._network.time):
+        with (
+            on_hardware(self._network, self._cluster.records, SessionChecks(self._cluster.checks.fail).looked_at),
+            faked_client(random.Random(f"client {self.seed}"), self._network.time),
+            ExitStack() as self._patches,
+        ):
             yield
 
     async def _script(self) -> None:
@@ -54,6 +65,7 @@ class Run(tier_six.Run):
         snapshot_count = rng.choice((20, 10_000))
         for host in self._cluster.hosts:
             host.config = replace(host.config, snapshot_count=snapshot_count, watch_progress_notify_interval_s=0.7)
+        self._say(self._network.place([host.address for host in self._cluster.hosts], self.seed))
         await self._start_with_default_timeouts()
         setting = Setting(
             seed=str(self.seed),
@@ -74,13 +86,47 @@ class Run(tier_six.Run):
                 for path, fields in user_requests():
                     await call(kv, path, **fields)
         operator = HostProcess(CLIENTS)  # It continues while the application is paused.
-        return await run_application(setting, lambda run: operator.run(self._network.create_task, self._disturb(run)))
+        spawn = partial(operator.run, self._network.create_task)
+        roaming = Roaming(self._cluster, setting)
+        roaming.observe(self._patches)
+        async with roaming.running():
+            application = await run_application(setting, lambda run: spawn(self._disturb(run)))
+            await roaming.come_to_rest()
+            await self._strike("lose_a_zone", partial(self._lose_a_zone, roaming))
+            await roaming.come_to_rest()
+            await roaming.stay_quiet()
+            await self._strike("refuse_clients", roaming.be_refused)
+        return application
+
+    async def _lose_a_zone(self, roaming: Roaming) -> None:
+        """The zone with the most connections fails until all clients are served elsewhere."""
+        network, zone = self._network, self._network.zones[roaming.busiest_member()]
+        hosts = [host for host in self._cluster.hosts if host.address in zone]
+        kinds = ["crashed", "without power", "hidden"]
+        if not self._cluster.layout.has_tie_breaker:  # Its record stays reachable, so the lost zone could continue.
+            kinds += ["dark", "dark", "cut off"]
+        kind = self._rng.choice(kinds)
+        self._say(f"{', '.join(zone)}: {kind}")
+        if kind in ("dark", "hidden"):
+            network.hidden.update(zone)
+        if kind in ("dark", "cut off"):
+            network.cut.update(zone)
+        if kind in ("crashed", "without power"):
+            for host in hosts:
+                host.crash(is_silent=kind == "without power")
+        await roaming.served_within(FAILOVER_S + REFUSAL_S if kind == "cut off" else FAILOVER_S)
+        self._say("THE ZONE RETURNS")
+        network.hidden.clear()
+        network.cut.clear()
+        for host in hosts:
+            host.start()
+        await self._wait_until_whole()
 
     async def _disturb(self, run: Context) -> None:
         cluster, rng = self._cluster, self._rng
         faults = [self.restart, self.restart, self.hiccup]
         if not run.setting.is_calm:
-            faults += [self.crash, self.crash, self.crash_all, self.link_gap]
+            faults += [self.crash, self.crash, self.crash_all, self.link_gap, self.dark_zone]
             faults += [self.pause_clients, self.lose_responses, self.congest]
         for fault in rng.choices(faults, k=3):
             await asyncio.sleep(rng.uniform(0.5, 2.5))
@@ -114,6 +160,13 @@ class Run(tier_six.Run):
 
     async def crash_all(self, _host: Host, for_s: float) -> None:
         await asyncio.gather(*(self.crash(host, self._rng.uniform(0, for_s)) for host in self._cluster.hosts))
+
+    async def dark_zone(self, host: Host, for_s: float) -> None:
+        """Drop all packets of a zone, also those of the clients."""
+        zone = self._network.zones[host.address]
+        self._network.hidden.update(zone)
+        await asyncio.gather(*(self.link_gap(one, for_s) for one in self._cluster.hosts if one.address in zone))
+        self._network.hidden.clear()
 
     async def pause_clients(self, _host: Host, for_s: float) -> None:
         self._process.is_paused = True
