@@ -162,7 +162,7 @@ def _named(cluster: Cluster, names: tuple[str, ...]) -> list[Member]:
 
 def _show_verdict(members: list[Member], verdict: StopVerdict, as_json: bool) -> int:
     """Print whether the members may be stopped, and return the exit code."""
-    from raftkv.diagnosis.why.explanation import listed
+    from raftkv.wording import listed
 
     names = [one.name for one in members]
     if as_json:

@@ -12,6 +12,7 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from raftkv import wording
 from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.summary import summary
 from raftkv.diagnosis.why import narration
@@ -101,7 +102,7 @@ class Screen:
         style = "bold green" if now["healthy"] else "bold yellow" if is_safe else "bold red"
         lead = f"{now['leader']} leads term {now['term']}"
         if now["leader_since"]:
-            lead += f", for {narration.duration(max(0.0, time.time() - now['leader_since']))}"
+            lead += f", for {wording.duration(max(0.0, time.time() - now['leader_since']))}"
         return Text.assemble((f"{spare} more may fail", style), f"   {lead}   revision {now['revision']:,}")
 
     def _members(self) -> Table:
@@ -161,10 +162,10 @@ class Screen:
     def _drill(self) -> Iterator[Text]:
         drill = self._now["drill"]
         while drill is not None:
-            age = narration.duration(max(0.0, time.time() - drill["at"]))
+            age = wording.duration(max(0.0, time.time() - drill["at"]))
             title = "last drill of zones " if drill["hits_zones"] else "last drill "
             verdict = ("passed", "green") if drill["passed"] else ("failed", "bold red")
-            outage = f"at most {narration.duration(drill['outage_ms'] / 1000)} without a write or a read"
+            outage = f"at most {wording.duration(drill['outage_ms'] / 1000)} without a write or a read"
             yield Text.assemble(title, verdict, f" {age} ago: {outage}")
             drill = drill["other"]
 

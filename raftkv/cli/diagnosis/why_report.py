@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from raftkv import wording
 from raftkv.cli.exits import unsupported_format
 from raftkv.cli.goformat import quote
 from raftkv.cli.printers.table import draw
@@ -98,7 +99,7 @@ def _simple(report: Report) -> Iterator[str]:
 
 def _preamble(report: Report) -> Iterator[str]:
     """Yield the first lines of the output, which name the flight records that were read, and what is missing in them."""
-    yield f"records of {narration.names(record.node for record in report.records)}"
+    yield f"records of {wording.names(record.node for record in report.records)}"
     for node, why in report.silent.items():
         yield click.style(f"no record of {node}: {why}", fg="yellow")
     for record in report.records:
@@ -114,7 +115,7 @@ def _preamble(report: Report) -> Iterator[str]:
     for node, ahead_s in report.timeline.ahead_s.items():
         which = "ahead of" if ahead_s > 0 else "behind"
         yield click.style(
-            f"clocks disagree: {node}'s is {narration.duration(abs(ahead_s))} {which} {report.timeline.reference}'s; "
+            f"clocks disagree: {node}'s is {wording.duration(abs(ahead_s))} {which} {report.timeline.reference}'s; "
             f"all times are on {report.timeline.reference}'s",
             fg="yellow",
         )
@@ -183,7 +184,7 @@ def _table(report: Report) -> Iterator[str]:
 
 def _row(failover: Failover) -> tuple[str, ...]:
     began = datetime.fromtimestamp(failover.began_at).astimezone().strftime("%Y-%m-%d ") + _time(failover.began_at)
-    outage = "" if failover.outage_s is None else narration.duration(failover.outage_s)
+    outage = "" if failover.outage_s is None else wording.duration(failover.outage_s)
     cause = failover.cause.value
     return (began, cause, failover.previous, failover.leader or "nobody", str(failover.term), outage)
 

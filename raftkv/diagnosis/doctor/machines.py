@@ -13,9 +13,9 @@ from raftkv.diagnosis.doctor.absence import replacement
 from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.finding import Finding, Level
 from raftkv.diagnosis.doctor.symptoms import CLOCKS_APART_S, clock_ahead_s, clock_error_s
-from raftkv.diagnosis.why.explanation import listed
 from raftkv.durations import BOUNDS_S
 from raftkv.pb.report_pb2 import NodeReport
+from raftkv.wording import listed
 
 SYNC_SLOW_S: Final = 0.1
 """A healthy disk under full load needs at most this time for a sync, and usually about 10 ms."""

@@ -12,9 +12,9 @@ from raftkv.diagnosis.doctor.capacity import MORE_MEMORY, memory_share
 from raftkv.diagnosis.doctor.cluster import OLDER, Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
 from raftkv.diagnosis.doctor.symptoms import crash_loop, lag_with_cause, slow_link
-from raftkv.diagnosis.why.explanation import listed
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import NodeId
+from raftkv.wording import listed
 
 ROUND_TRIPS_A_TIMEOUT: Final = 10
 """As in etcd, a fixed election timeout should last this many round trips, or a late packet can start an election."""

@@ -7,8 +7,8 @@ from typing import Final
 
 from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.finding import Finding
-from raftkv.diagnosis.why.explanation import listed
 from raftkv.raft.types import NodeId
+from raftkv.wording import listed
 
 SLOWED_SHARE_MIN: Final = 0.5
 """Share of the last few seconds in which writes must have waited. Short waits are normal under a high load."""

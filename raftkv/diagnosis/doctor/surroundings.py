@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.finding import Finding, Level
-from raftkv.diagnosis.why.explanation import listed
 from raftkv.pb import report_pb2
+from raftkv.wording import listed
 
 
 def findings(cluster: Cluster) -> Iterator[Finding]:

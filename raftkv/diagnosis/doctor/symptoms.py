@@ -8,8 +8,8 @@ from typing import Final
 
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.overload import slowing_members
-from raftkv.diagnosis.why.narration import duration
 from raftkv.raft.lag import LAG_MAX_S, Lag
+from raftkv.wording import duration
 
 CLOCKS_APART_S: Final = 1.0
 SLOW_LINK_S: Final = 0.25

@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.finding import Finding
-from raftkv.diagnosis.why.explanation import listed
 from raftkv.pb.report_pb2 import TieBreaker
 from raftkv.raft.tie_breaker import VOTERS_TIED
 from raftkv.raft.types import NodeId
+from raftkv.wording import listed
 
 SEALED_AFTER_S: Final = 60.0
 """Time by which a new leader must have written its term to the record. It usually needs milliseconds."""

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 
 from raftkv.diagnosis.why.timeline import Placed, Timeline
-from raftkv.wording import listed as listed
+from raftkv.wording import listed
 
 BEFORE_S = 60.0
 """Problems that were recorded more than this number of seconds before an outage do not count as its cause."""

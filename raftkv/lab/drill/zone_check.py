@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.quorum import may_stop
 from raftkv.diagnosis.doctor.spares import next_change
-from raftkv.diagnosis.why.explanation import listed
 from raftkv.lab.cluster.zone_layout import nodes_in
 from raftkv.lab.drill.options import DrillError
 from raftkv.pb.report_pb2 import NodeReport
 from raftkv.raft.quorum import majority
+from raftkv.wording import listed
 from raftkv.zones import canonical_zone
 
 SETTLED_S = 2.0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from raftkv import wording
 from raftkv.diagnosis.why import narration
 from raftkv.diagnosis.why.explanation import Cause, Failover
 from raftkv.diagnosis.why.incidents import absences, failovers
@@ -478,7 +479,7 @@ def test_repeated_events_are_counted() -> None:
     ],
 )
 def test_durations_are_printed_with_suitable_precision(seconds: float, text: str) -> None:
-    assert narration.duration(seconds) == text
+    assert wording.duration(seconds) == text
 
 
 def test_a_leader_that_was_replaced_for_its_link_did_not_step_down() -> None:
