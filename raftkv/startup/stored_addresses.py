@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Final
 
-from raftkv.net import lookup
 from raftkv.net.addresses import are_urls, host_of
+from raftkv.net.lookup import answers, look_ahead, recall
 from raftkv.startup.reachable import own_addresses
 from raftkv.storage.files import OS_FILES, read_file, replace_file
 
@@ -31,12 +31,12 @@ def recall_addresses(data_dir: Path) -> None:
     """Load the addresses of the last run, and begin to look up all their names at once."""
     try:
         stored = json.loads(read_file(OS_FILES, data_dir / FILE, bytes_max=BYTES_MAX))
-        answers = {host: list(map(_socket_address, found)) for host, found in stored["names"].items()}
+        names = {host: list(map(_socket_address, found)) for host, found in stored["names"].items()}
         has_moved = stored["own"] != own_addresses()[:1]
     except (OSError, ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return  # A missing or damaged file costs only the lookups.
-    lookup.recall(answers, has_moved=has_moved)
-    lookup.look_ahead(answers)
+    recall(names, has_moved=has_moved)
+    look_ahead(names)
 
 
 def _socket_address(text: str) -> tuple[int, Any]:
@@ -49,8 +49,8 @@ async def keep_addresses(data_dir: Path, urls: Callable[[], Iterable[str]]) -> N
     stored: dict[str, set[str]] = {}
     has_failed = False
     while True:
-        lookup.look_ahead(host_of(url) for url in urls() if are_urls([url]))
-        names = {host: [address[0] for _, address in found] for host, found in lookup.answers().items()}
+        look_ahead(host_of(url) for url in urls() if are_urls([url]))
+        names = {host: [address[0] for _, address in found] for host, found in answers().items()}
         current = {host: set(found) for host, found in names.items()}  # Name servers rotate the order.
         if current != stored:
             try:
