@@ -44,6 +44,8 @@ WAITING_FOR_TURNS: Final = 10
 """From this cluster version on, all members let clients wait for a lock with one call."""
 EXISTING_KEYS: Final = 11
 """From this cluster version on, only existing keys count as work, and a response that reaches one limit uses up both."""
+IDENTIFYING: Final = 11
+"""From this cluster version on, all members tell clients their cluster without a login."""
 CLUSTER_VERSION: Final = 11
 """The highest *cluster version* that this release supports.
 

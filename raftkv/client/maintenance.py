@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from os import PathLike
 from pathlib import Path
@@ -20,6 +20,7 @@ from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.interface import GrpcCall
 from raftkv.client.transport.outcomes import CallFailed, failure_of
+from raftkv.client.transport.own_cluster import HIDDEN, refusal_of
 from raftkv.client.transport.pool import cannot_connect
 from raftkv.durations import Duration
 from raftkv.errors import DeadlineExceeded, Outcome, RequestError, Unavailable
@@ -139,7 +140,7 @@ async def save_snapshot(access: Access, target: Target, timeout_s: float) -> int
         try:
             try:
                 async with asyncio.timeout(timeout_s):
-                    if not await connection.connect():
+                    if not await connection.connect() or await _is_foreign(connection, timeout_s):
                         refusals[address] = connection.refusal
                         continue
             except TimeoutError:
@@ -155,6 +156,18 @@ async def save_snapshot(access: Access, target: Target, timeout_s: float) -> int
         finally:
             await outwait(asyncio.ensure_future(connection.close()))
     raise Unavailable(cannot_connect(addresses, refusals), outcome=Outcome.NOT_APPLIED)
+
+
+async def _is_foreign(connection: Connection, timeout_s: float) -> bool:
+    """Return whether one of several endpoints leads to another cluster than the client's, and set the `refusal`."""
+    own = connection.access.cluster
+    if own.id and len(connection.access.endpoints) > 1:
+        with suppress(CallFailed):  # The request for the snapshot reports it.
+            cluster_id, _ = await connection.identify(timeout_s)
+            if cluster_id not in (0, HIDDEN, own.id):
+                connection.refusal = refusal_of(cluster_id, own.id)
+                return True
+    return False
 
 
 @asynccontextmanager

@@ -261,7 +261,7 @@ RPCS: Final[Mapping[str, _Rpc]] = {
 
 WITHOUT_KEYS: Final = frozenset(
     {
-        *(paths.AUTHENTICATE, paths.OPEN_SESSION, "/grpc.health.v1.Health/Check"),
+        *(paths.AUTHENTICATE, paths.OPEN_SESSION, paths.IDENTIFY, "/grpc.health.v1.Health/Check"),
         *(paths.LEASE_GRANT, paths.LEASE_REVOKE, paths.LEASE_KEEP_ALIVE, paths.LEASE_LEASES),
         *(paths.MEMBER_ADD, paths.MEMBER_REMOVE, paths.MEMBER_UPDATE, paths.MEMBER_LIST, paths.MEMBER_PROMOTE),
         *(paths.COMPACT, paths.ALARM, paths.STATUS, paths.DEFRAGMENT, paths.HASH_KV, paths.SNAPSHOT, paths.MOVE_LEADER),

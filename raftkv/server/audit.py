@@ -55,6 +55,7 @@ READS: Final = frozenset(
         paths.BATCHES,
         paths.WAIT_FOR_JOBS,
         paths.WAIT_FOR_TURN,
+        paths.IDENTIFY,
         paths.NODE_REPORT,
         paths.SETTINGS_GET,
         paths.FLIGHT_RECORD,

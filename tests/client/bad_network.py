@@ -37,8 +37,11 @@ class Network:
         self._tasks = []
 
     def break_connections(self):
-        for task in list(self._tasks):
+        """Returns the tasks of the connections, which end soon."""
+        tasks = list(self._tasks)
+        for task in tasks:
             task.get_loop().call_soon_threadsafe(task.cancel)
+        return tasks
 
     async def run(self, started):
         def accept(number):
@@ -82,6 +85,7 @@ class Network:
 
         with closing(writer):
             delivering = asyncio.create_task(deliver())
+            asyncio.current_task().add_done_callback(lambda _: delivering.cancel())
             with suppress(OSError):
                 while data := await reader.read(PIECE_BYTES):
                     if rate := self.bytes_per_s:

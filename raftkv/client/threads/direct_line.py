@@ -41,7 +41,7 @@ CALLS_AFTER_FAILURE: Final = 1000
 IDLE_S: Final = 5.0
 """After a longer pause, the connection is closed. It sends no pings, so a firewall might have dropped it."""
 OPEN_S: Final = 0.25
-"""Time limit for each step of opening: the lookup, the connection, the stream, and the session."""
+"""Time limit for each step of opening: the lookup, the connection, its check, the stream, and the session."""
 POLL_INTERVAL_S: Final = 2.0
 """Interval at which the event loop checks whether an open line is idle."""
 LATE_STEP_S: Final = 0.01
@@ -160,12 +160,21 @@ class DirectLine:
             self._beside = connection, connection.token
             self._channel = self._access.dial_blocking(connection.address, OPEN_S)
             _call_soon(connection, self._look, self._channel, connection)
+            self._require_own_cluster(metadata)
             self._stream = self._with_room().begin(paths.BATCHES, metadata=metadata)
             self._stream.read(time.monotonic() + OPEN_S)
         channel = self._with_room()
         if needs_session:
             opened = OPEN_SESSION.parse(channel.ask(OPEN_SESSION.path, b"", metadata=metadata, timeout_s=OPEN_S))
             self._session = Session(opened.session, opened.ttl_ms / 1000)
+
+    def _require_own_cluster(self, metadata: tuple[tuple[str, str], ...]) -> None:
+        """The engine's connection might be older than the present owner of its address."""
+        own = self._access.cluster
+        if own.id:
+            answer = self._with_room().ask(own.question.path, b"", metadata=metadata, timeout_s=OPEN_S)
+            if not own.matches(own.question.parse(answer).header.cluster_id):
+                raise NotConnected("it belongs to another cluster")
 
     def _with_room(self) -> Channel:
         if self._channel is None or not self._channel.is_open:

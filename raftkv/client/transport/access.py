@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from raftkv.client.transport.channel import Channel
 from raftkv.client.transport.interface import GrpcChannel
 from raftkv.client.transport.login import Login
 from raftkv.client.transport.namespaced_channel import NamespacedChannel
+from raftkv.client.transport.own_cluster import OwnCluster
 from raftkv.errors import ConfigError
 from raftkv.net.blocking_channel import Channel as BlockingChannel
 from raftkv.net.client_tls import ClientTls
@@ -34,6 +35,7 @@ class Access:
     channels: GrpcioChannels | None = None
     prefer_leader: bool = False
     namespace: Namespace | None = None
+    cluster: OwnCluster = field(default_factory=OwnCluster, compare=False, repr=False)
 
     @property
     def names(self) -> list[str]:

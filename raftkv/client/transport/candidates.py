@@ -33,13 +33,15 @@ def trying(pool: Pool, current: Connection) -> Iterator[list[Connection]]:
 
 
 async def status_of(connection: Connection, cluster_id: int) -> rpc_pb2.StatusResponse | None:
-    """Connect, and return the server's status if it is a member of this cluster, and has a leader."""
+    """Connect, and return the server's status if it is a member of this serving cluster, and has a leader."""
     with suppress(CallFailed, TimeoutError):
         async with asyncio.timeout(STEP_S):
             is_connected = await connection.connect()
         if is_connected:
             status: rpc_pb2.StatusResponse = await connection.call_unary(STATUS, b"", STEP_S)
-            if status.header.cluster_id == cluster_id and status.leader:
+            if status.header.cluster_id != cluster_id:
+                connection.access.cluster.note_neighbour(connection.address, status.header.cluster_id)
+            elif status.leader:
                 return status
     return None
 

@@ -12,22 +12,26 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
 from raftkv.client.limits import Limits
-from raftkv.client.operation import Kind, Operation
+from raftkv.client.operation import STATUS, Kind, Operation
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.batch_stream import Answer, BatchStream
 from raftkv.client.transport.interface import HEALTH_CHECK, GrpcCall, GrpcChannel
-from raftkv.client.transport.login import AUTHENTICATE, Login, is_over, needs_none
+from raftkv.client.transport.login import AUTHENTICATE, Login, is_about_login, is_over, needs_none
 from raftkv.client.transport.outcomes import CLOSED, CallFailed, failure_of, unreadable
+from raftkv.client.transport.own_cluster import HIDDEN, IDENTIFY
 from raftkv.client.transport.renewal_stream import RenewalStream, renew_through_proxy
 from raftkv.client.transport.silence import Silence
 from raftkv.errors import Code, Outcome
+from raftkv.net.endpoints import target_of
 from raftkv.net.grpc_status import CallEnded, End, NotConnected, is_renewal_cut_by_proxy
+from raftkv.net.lookup import was_recalled
 from raftkv.pb import paths, store_pb2
 
 _SHARED_BYTES_MAX: Final = 4 << 20
@@ -51,6 +55,7 @@ class Connection:
         refusal: why the attempt to connect failed; empty if unknown.
         rotation: see `Endpoint`.
         connect_s: how long it took to connect.
+        is_recalled: whether it was dialed with remembered addresses, which the name server has not confirmed.
         batches: whether the server supports batches; None: unknown.
         sessions: whether the server has sessions; None: unknown.
         cluster_version: as the last response to a batch has reported it; 0: unknown.
@@ -67,6 +72,7 @@ class Connection:
         self.loop = asyncio.get_running_loop()
         self.refusal = ""
         self.connect_s = 0.0
+        self.is_recalled = False
         self.rotation = 0
         self.batches: bool | None = None
         self.sessions: bool | None = None
@@ -77,6 +83,7 @@ class Connection:
         self.is_held = False
         self.retired = False
         self._is_closed = False
+        self._abandoning: asyncio.Future[Any] | None = None
         self.access = access
         self._channels: list[GrpcChannel] = []
         """All channels to the server. The connection counts as open as long as the first one is."""
@@ -152,6 +159,7 @@ class Connection:
             self.refusal = str(error)
             return False
         self.connect_s = time.monotonic() - began
+        self.is_recalled = self.access.channels is None and was_recalled(target_of(self.address).host, began)
         return True
 
     async def _dial(self) -> GrpcChannel:
@@ -173,6 +181,47 @@ class Connection:
                 self.refusal = failure.message
                 return False
         return True
+
+    async def identify(self, timeout: float) -> tuple[int, bool]:
+        """Return the ID of the server's cluster, 0 if it reports none, or `HIDDEN`; and whether it has a leader.
+
+        Raises:
+            CallFailed: the server does not answer.
+        """
+        try:
+            status = await self._status(timeout)
+        except CallFailed as failed:
+            if failed.failure.is_silence or failed.failure.is_transient:
+                raise
+            return HIDDEN if is_about_login(failed.failure.message) else 0, False
+        cluster_id = status.header.cluster_id
+        if self._login is not None and self._token_since and not self.access.cluster.matches(cluster_id):
+            self._forget_token(self._login)  # The other connections must not use the token of another cluster.
+        return cluster_id, bool(status.leader)
+
+    async def _status(self, timeout: float) -> Any:
+        if self.access.cluster.question is IDENTIFY:
+            try:
+                return await self._call(IDENTIFY, b"", timeout)
+            except CallFailed:
+                if IDENTIFY not in self._lacking:
+                    raise
+        return await self.call_unary(STATUS, b"", timeout)
+
+    def served_by(self, cluster_id: int) -> None:
+        """Record the cluster in the header of a response. It can differ from the client's if two first connections were
+        opened together, or if a proxy has changed its servers.
+        """
+        own = self.access.cluster
+        if cluster_id and not own.id:
+            own.adopt(cluster_id, self.access.endpoints)
+        elif not own.matches(cluster_id):
+            self.abandon()
+
+    def abandon(self) -> None:
+        """End the connection as if it had broken, because it leads to another cluster."""
+        if self._abandoning is None:
+            self._abandoning = asyncio.gather(*(channel.close() for channel in self._channels))
 
     def keep(self, *, is_kept: bool) -> None:
         """See `Channel.is_kept`."""
@@ -342,13 +391,27 @@ class Connection:
             if channel is None:
                 try:
                     async with asyncio.timeout(_CONNECT_S):
-                        channel = await self._dial()
+                        channel = await self._dial_own_cluster()
                 except (NotConnected, TimeoutError):
                     raise CallFailed(failure_of(_FULL)) from None
                 self._channels = [one for one in self._channels if not one.is_gone] + [channel]
                 if not channel.has_room:
                     raise CallFailed(failure_of(_FULL))
             return channel
+
+    async def _dial_own_cluster(self) -> GrpcChannel:
+        """Open a further channel, or raise NotConnected. The address might have got a new owner."""
+        channel, own = await self._dial(), self.access.cluster
+        try:
+            with suppress(CallEnded, DecodeError):  # The caller's own call reports these.
+                if own.id and channel.has_room:
+                    answer = await channel.ask(own.question.path, b"", _CONNECT_S, metadata=self.metadata())
+                    if not own.matches(own.question.parse(answer).header.cluster_id):
+                        raise NotConnected("it belongs to another cluster")
+        except BaseException:
+            await channel.close()
+            raise
+        return channel
 
     async def close(self) -> None:
         """Close the connection, and cancel its calls."""
@@ -358,3 +421,5 @@ class Connection:
         if self._renewals is not None:
             self._renewals.close()
         await asyncio.gather(*(channel.close() for channel in self._channels))
+        if self._abandoning is not None:
+            await self._abandoning

@@ -35,6 +35,7 @@ from raftkv.client.transport.near_search import NearSearch
 from raftkv.client.transport.operation_queue import NEVER, InFlightCall, OperationQueue
 from raftkv.client.transport.outcomes import CallFailed, Failure, failure_in_answer, is_unserved, too_late
 from raftkv.client.transport.overtaking import STORED_INSTEAD, fail_unless_answered, is_response_lost
+from raftkv.client.transport.own_cluster import IDENTIFY
 from raftkv.client.transport.pool import Pool, ask_one
 from raftkv.client.transport.rights import name_rights_of
 from raftkv.client.transport.session import Session
@@ -53,7 +54,7 @@ from raftkv.errors import (
     Unserved,
 )
 from raftkv.pb import store_pb2
-from raftkv.version import COMPOUND_COMMANDS
+from raftkv.version import COMPOUND_COMMANDS, IDENTIFYING
 
 T = TypeVar("T")
 
@@ -82,6 +83,7 @@ class Engine:
         self._is_line_busy = is_line_busy
         self._limits = limits
         self._loop = asyncio.get_running_loop()
+        self._cluster = access.cluster
         self._pool = Pool(access, limits)
         self._pool.on_change, self._pool.on_replaced = self._flush_soon, self._leave
         self._search = LeaderSearch(self._pool)
@@ -448,6 +450,8 @@ class Engine:
             elif call.batched:
                 self._batch_answered(call, answer)
             else:
+                if (header := getattr(answer, "header", None)) and header.cluster_id != self._cluster.id:
+                    call.connection.served_by(header.cluster_id)
                 call.operations[0].settle(answer)
                 self._succeeded()
         except Exception as bug:
@@ -499,6 +503,10 @@ class Engine:
     # Results and failures.
 
     def _batch_answered(self, call: InFlightCall, response: store_pb2.BatchResponse) -> None:
+        if response.header.cluster_id != self._cluster.id:
+            call.connection.served_by(response.header.cluster_id)
+        if response.cluster_version >= IDENTIFYING:
+            self._cluster.question = IDENTIFY
         if not call.connection.batches:
             self._has_had_batches = True
             if self._pool.has_leases:

@@ -13,7 +13,7 @@ from raftkv.pb import paths
 Metadata = Sequence[tuple[str, str]]
 
 HEALTH_CHECK: Final = "/grpc.health.v1.Health/Check"
-NO_SIGN_OF_LIFE: Final = frozenset({paths.LEASE_KEEP_ALIVE, HEALTH_CHECK})
+NO_SIGN_OF_LIFE: Final = frozenset({paths.LEASE_KEEP_ALIVE, paths.IDENTIFY, HEALTH_CHECK})
 """Responses to these RPCs do not end a silence, because a member whose disk hangs still sends them."""
 
 

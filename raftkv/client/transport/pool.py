@@ -8,6 +8,7 @@
 A doubt only starts attempts to connect, one for each endpoint. The next endpoint is tried when the previous one has
 refused, or has had its `_head_start`. The doubted address comes last, because a load balancer can lead it to
 another member. `silence.py` decides when to doubt, and `endpoint.py` paces the attempts and their dials.
+`cluster_check.py` refuses the servers of other clusters.
 
 After a GOAWAY, a connection is *draining*: it takes no new calls, but its open streams are used until another connection
 has answered.
@@ -28,6 +29,7 @@ from weakref import WeakSet
 from raftkv.client.limits import Limits
 from raftkv.client.operation import Operation, T
 from raftkv.client.transport.access import Access
+from raftkv.client.transport.cluster_check import ClusterCheck
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.endpoint import LIMIT_MAX_S, Endpoint
 from raftkv.client.transport.outcomes import CLOSED, CallFailed, too_late
@@ -93,6 +95,8 @@ class Pool:
         self._endpoints: dict[str, Endpoint] = (
             parent._endpoints if parent else {address: Endpoint(address, is_only=is_only) for address in self.addresses}
         )
+        self._children: WeakSet[Pool] = WeakSet()
+        self._check: ClusterCheck = parent._check if parent else ClusterCheck(access, self._in_use)
         self._next = 0
         self._attempts: dict[str, asyncio.Task[None]] = {}
         self._has_tried = False
@@ -114,7 +118,9 @@ class Pool:
 
     def another(self) -> Pool:
         """Return a pool for the same endpoints with its own connections."""
-        return Pool(self._access, self._limits, self)
+        child = Pool(self._access, self._limits, self)
+        self._children.add(child)
+        return child
 
     def usable(self) -> Connection | None:
         """Return the connection for new calls. After None, ask again at the next change."""
@@ -226,6 +232,11 @@ class Pool:
         while self._ending:  # A cancelled attempt adds its dials.
             await asyncio.gather(*self._ending, return_exceptions=True)
             self._ending = {task for task in self._ending if not task.done()}
+        if self._parent is None:
+            await self._check.close()
+
+    def _in_use(self) -> list[Connection]:
+        return [one for pool in (self, *self._children) for one in (pool.current, pool.draining) if one is not None]
 
     def _require_open(self) -> None:
         if self._is_closed:
@@ -324,7 +335,7 @@ class Pool:
     async def _answers(self, connection: Connection, timeout: float) -> bool:
         """Connect. A replacement must also answer a call, because a proxy accepts connections without a server."""
         is_replacement = self.current is not None or (self.draining is not None and self.draining.is_draining)
-        return await connection.connect() and (not is_replacement or await connection.probe(timeout))
+        return await connection.connect() and await self._check.admits(connection, timeout, must_answer=is_replacement)
 
     def _hang_up(self, dial: asyncio.Task[bool], dials: _Dials) -> None:
         connection = dials.pop(dial)

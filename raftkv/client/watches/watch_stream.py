@@ -205,6 +205,7 @@ class WatchStream:
             self._finish(End(Code.INTERNAL, f"the answer cannot be decoded: {error}"))
             return
         if response.created:
+            self.connection.served_by(response.header.cluster_id)
             self._created(response)
         elif response.watch_id == ALL_WATCHES:
             asked, self._asking = self._asking, set()

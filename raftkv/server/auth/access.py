@@ -103,6 +103,7 @@ _ROWS: Final[Mapping[str, Mapping[str, Access]]] = {
         "OpenSession": Access.SIGNED_IN,
         "WaitForJobs": _KEYS,
         "WaitForTurn": _KEYS,
+        "Identify": Access.ANYBODY,
     },
     "raftkv.flight.Flight": {"Record": Access.MONITOR},
     "raftkv.report.Report": {"Node": Access.MONITOR},

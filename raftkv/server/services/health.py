@@ -1,4 +1,4 @@
-"""gRPC's health checking service, which reports the state of `raftkv.node.health.serving`.
+"""gRPC's health checking service, which reports the state of `raftkv.node.health.serving`, and `Store.Identify`.
 
 Source: grpc's health-checking.md.
 """
@@ -11,11 +11,12 @@ from typing import Final
 
 from raftkv.errors import NotFound
 from raftkv.node import Node
-from raftkv.pb import health_pb2
+from raftkv.pb import health_pb2, paths, rpc_pb2
 from raftkv.pb.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from raftkv.pb.services import methods_of
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve, ServeMany
+from raftkv.server.calls.responses import header
 
 METHODS: Final = methods_of(health_pb2.DESCRIPTOR.services_by_name["Health"])
 CHECK_PATH: Final = "/grpc.health.v1.Health/Check"
@@ -31,11 +32,12 @@ class HealthService:
     """
 
     def __init__(self, node: Node, *, look_s: float) -> None:
+        self._node = node
         self._serving = node.serving
         self._look_s = look_s
 
     def methods(self) -> dict[str, Serve]:
-        return {CHECK_PATH: self.check}
+        return {CHECK_PATH: self.check, paths.IDENTIFY: self.identify}
 
     def many(self) -> dict[str, ServeMany]:
         return {WATCH_PATH: self.watch}
@@ -44,6 +46,9 @@ class HealthService:
         if request.service:
             raise NotFound(UNKNOWN_SERVICE)
         return HealthCheckResponse(status=self._status())
+
+    async def identify(self, _request: rpc_pb2.StatusRequest, _context: Context) -> rpc_pb2.StatusResponse:
+        return rpc_pb2.StatusResponse(header=header(self._node, 0), leader=self._node.raft.leader)
 
     async def watch(self, request: HealthCheckRequest, _context: Context) -> AsyncGenerator[HealthCheckResponse, None]:
         """Yield the current health status, and then every change of it."""

@@ -1,0 +1,72 @@
+"""What a client knows about the identity of its cluster. `cluster_check.py` has the rules."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable
+from typing import Final
+
+from raftkv.client.operation import STATUS, Kind
+from raftkv.pb import paths
+
+log = logging.getLogger("raftkv.client")
+
+IDENTIFY: Final = Kind(name="identify", path=paths.IDENTIFY, parse=STATUS.parse, reads=True, otherwise=STATUS)
+HIDDEN: Final = -1
+"""Stands for the cluster of a server that shows its ID only after a login, and rejects that of the client."""
+ENDPOINTS_MAX: Final = 1000
+
+_last_ids: dict[str, int] = {}
+"""The cluster that a client of this process last used, by endpoint. It is cleared when it has `ENDPOINTS_MAX`."""
+
+
+class OwnCluster:
+    """The cluster that has answered a client first, or the one that has replaced it. This outlasts forks.
+
+    Attributes:
+        id: 0 before the first response, and if the servers report none.
+        question: the call that asks a server for its cluster. Unlike `STATUS`, `IDENTIFY` waits for no login or disk.
+        is_hidden: whether the only servers that answer are `HIDDEN`. They are used, so that callers see their errors.
+        neighbours: the IDs of other clusters that have answered while this one had a leader.
+    """
+
+    def __init__(self) -> None:
+        self.id = 0
+        self.question = STATUS
+        self.is_hidden = False
+        self.neighbours: set[int] = set()
+        self._reported: dict[str, int] = {}
+
+    def matches(self, cluster_id: int) -> bool:
+        return self.is_hidden if cluster_id == HIDDEN else cluster_id in (0, self.id)
+
+    def adopt(self, cluster_id: int, endpoints: Iterable[str]) -> None:
+        self.is_hidden = cluster_id == HIDDEN
+        if self.is_hidden:
+            return
+        if self.id:
+            log.warning(
+                "cluster %x does not answer; continuing with cluster %x, as after a restore", self.id, cluster_id
+            )
+        self.id = cluster_id
+        if len(_last_ids) >= ENDPOINTS_MAX:
+            _last_ids.clear()
+        _last_ids.update(dict.fromkeys(endpoints, cluster_id))
+
+    def note_neighbour(self, address: str, cluster_id: int) -> None:
+        """Record that an endpoint has led to another cluster while this one had a leader, and warn once."""
+        if cluster_id != HIDDEN:
+            self.neighbours.add(cluster_id)
+        if self._reported.get(address) != cluster_id:
+            self._reported[address] = cluster_id
+            log.warning("%s is not used: %s", address, refusal_of(cluster_id, self.id))
+
+
+def last_id_at(endpoint: str) -> int:
+    return _last_ids.get(endpoint, 0)
+
+
+def refusal_of(cluster_id: int, own_id: int) -> str:
+    if cluster_id == HIDDEN:
+        return "it rejects the login, and might belong to another cluster"
+    return f"it belongs to another cluster ({cluster_id:x} instead of {own_id:x})"
