@@ -21,6 +21,8 @@ from raftkv.state.mvcc.validate import FROM_KEY
 SLICE_KEYS: Final = 1000
 FEW_KEYS: Final = 32
 """Fewer deleted keys are not worth a sparse range, and fewer existing ones are not worth leaving out of one."""
+DELETED_FACTOR: Final = 5
+"""A small slice grows by this factor after one without an existing key, which shortens the first scan."""
 
 _pack_revision = REVISION.pack
 _unpack_version = VERSION.unpack
@@ -86,7 +88,7 @@ def select_slices(
     *,
     with_deleted: bool = False,
 ) -> Iterator[Slice]:
-    """Yield the keys of a range at a revision, in slices of at most `slice_keys`, between which the store may change.
+    """Yield the keys of a range at a revision, in slices of about `slice_keys`, between which the store may change.
     `looked` is called with each slice, so that the caller can limit the work.
     """
     if not range_end:
@@ -99,6 +101,7 @@ def select_slices(
         return
     end = None if range_end == FROM_KEY else range_end
     start: bytes | None = key
+    keys = slice_keys
     while start is not None:
         if with_deleted:
             store.begin()
@@ -107,7 +110,8 @@ def select_slices(
             names, versions, count, start = walk(store, start, end, slice_keys, LONG_KEY_COST if looked is None else 1)
             piece = _visible(store, names, versions, revision, count)
         else:
-            piece, start = select_slice(store, start, end, revision, slice_keys)
+            piece, start = select_slice(store, start, end, revision, keys)
+            keys = slice_keys if piece.keys or slice_keys >= SLICE_KEYS else DELETED_FACTOR * slice_keys
         if looked is not None:
             looked(piece)
         yield piece
