@@ -117,6 +117,7 @@ _ROWS: Final[Mapping[str, Mapping[str, Access]]] = {
         "ChangeMembers": _MEMBERS,
         "HashKV": _MEMBERS,
         "CheckData": _MEMBERS,
+        "ReadRevision": _MEMBERS,
         "TryTieBreaker": _MEMBERS,
     },
     "grpc.health.v1.Health": {"Check": Access.ANYBODY, "List": Access.ANYBODY, "Watch": Access.ANYBODY},
