@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+import sys
 from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any, Final
@@ -72,6 +73,20 @@ async def first_to_accept(addresses: Addresses, *, small_packets: bool = False) 
                 attempt.cancel()
             elif not attempt.cancelled() and attempt.exception() is None and attempt.result() is not winner:
                 attempt.result().close()
+
+
+async def hand_to_loop(connection: socket.socket, protocol: asyncio.Protocol, **security: Any) -> None:
+    """Like `loop.create_connection` with a socket.
+
+    If the first write fails, uvloop 0.23 closes the descriptor, but leaves its number in the socket object. Its
+    finalizer would then close whichever file or connection has got that number.
+    """
+    loop = asyncio.get_running_loop()
+    try:
+        await loop.create_connection(lambda: protocol, sock=connection, **security)
+    finally:
+        if isinstance(loop, getattr(sys.modules.get("uvloop"), "Loop", ())):
+            connection.detach()
 
 
 async def _connect(family: int, address: Any, small_packets: bool) -> socket.socket:

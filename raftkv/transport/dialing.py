@@ -12,7 +12,7 @@ from typing import Any, Final, cast
 
 from raftkv.net.addresses import address_of, is_tls
 from raftkv.net.connect_reason import reason_of
-from raftkv.net.connecting import NEXT_ADDRESS_S, first_to_accept, is_remote_address, resolved
+from raftkv.net.connecting import NEXT_ADDRESS_S, first_to_accept, hand_to_loop, is_remote_address, resolved
 from raftkv.net.grpc_status import request_headers, timeout_header
 from raftkv.net.http2 import Connection, Http2Error, Limits
 from raftkv.net.lookup import SILENT_S, is_ip_address
@@ -89,7 +89,7 @@ async def _connect(
     async with _step("no connection", wait_s + (len(addresses) - 1) * NEXT_ADDRESS_S):
         connected = await first_to_accept(addresses, small_packets=small_packets)
     async with _step("no TLS handshake", wait_s):
-        await loop.create_connection(lambda: dialed, sock=connected, **security)
+        await hand_to_loop(connected, dialed, **security)
 
 
 @asynccontextmanager

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import select
 import socket
+import ssl
+import struct
 import threading
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -15,7 +18,7 @@ import uvloop
 
 from raftkv.net import lookup
 from raftkv.net.blocking_channel import Channel
-from raftkv.net.connecting import first_to_accept, resolved
+from raftkv.net.connecting import first_to_accept, hand_to_loop, resolved
 from raftkv.net.grpc_status import NotConnected
 from raftkv.net.lookup import addresses_of, name_of
 from raftkv.transport import dialing, peer_stream
@@ -134,3 +137,18 @@ async def test_a_member_says_that_the_name_server_is_too_slow(
 def test_a_command_says_that_the_name_server_is_too_slow() -> None:
     with pytest.raises(NotConnected, match="from the name server"):
         Channel("store:2379", None, timeout_s=0.01)
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_a_connection_that_is_reset_before_its_first_write_cannot_be_closed_twice(run):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        connection = socket.create_connection(listener.getsockname())
+        with listener.accept()[0] as accepted:
+            accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    select.select([connection], [], [], WAIT_S)
+
+    with pytest.raises(ConnectionError):
+        run(hand_to_loop(connection, asyncio.Protocol(), ssl=context, server_hostname="reset.test"))
+
+    assert connection.fileno() == -1

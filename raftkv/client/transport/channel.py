@@ -17,7 +17,7 @@ from raftkv.client.transport.interface import NO_SIGN_OF_LIFE
 from raftkv.errors import Code, RequestError
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.connect_reason import HUNG_UP, reason_of
-from raftkv.net.connecting import first_to_accept, is_remote_address, resolved
+from raftkv.net.connecting import first_to_accept, hand_to_loop, is_remote_address, resolved
 from raftkv.net.endpoints import target_of
 from raftkv.net.grpc_messages import Messages, framed
 from raftkv.net.grpc_status import (
@@ -225,7 +225,7 @@ class Channel(asyncio.Protocol):
                 found = await resolved(target.host, target.port)
                 first = rotation % len(found)
                 connected = await first_to_accept(found[first:] + found[:first], small_packets=rotation > 0)
-                await loop.create_connection(lambda: channel, sock=connected, **security)
+                await hand_to_loop(connected, channel, **security)
             await channel._greeted
         except (OSError, ValueError, NotConnected) as error:
             await _let_close()
