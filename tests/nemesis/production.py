@@ -75,7 +75,7 @@ def play(site: Site, seed: str, actions: Sequence[str], features: Sequence[str])
                 await MAINTENANCE[action](site, run)
             else:
                 await asyncio.to_thread(_strike, nemesis, action)
-            _check_members(nemesis)
+            check_members(nemesis)
 
     setting = Setting(
         seed=seed,
@@ -93,11 +93,11 @@ def play(site: Site, seed: str, actions: Sequence[str], features: Sequence[str])
 def _strike(nemesis: Nemesis, fault: str) -> None:
     nemesis.do(fault)
     time.sleep(nemesis.rng.uniform(0.2, FAULT_S))
-    _check_members(nemesis)
+    check_members(nemesis)
     nemesis.repair()
 
 
-def _check_members(nemesis: Nemesis) -> None:
+def check_members(nemesis: Nemesis) -> None:
     cluster, crashed = nemesis.cluster, nemesis.crashed()
     require(not crashed, "no member ends by itself", *(cluster.log_tail(name) for name in crashed))
     for name in cluster.names:
@@ -116,22 +116,31 @@ def _passes(site: Site, seed: str, number: int) -> bool:
     try:
         run = play(site, name, actions, features)
     except Exception:
-        say(f"  FAILED: {traceback.format_exc()}")
-        site.cluster.down(keep_data=True)
-        kept = shutil.copytree(site.cluster.directory, HOME / f"failed-production-{name}", dirs_exist_ok=True)
-        say(f"  kept in {kept}\n  replay: python -m tests.nemesis.production --seed {seed} --first {number} --rounds 1")
+        report_failure(site, "production", seed, number)
         return False
     revisions = run.history.revision - run.history.first
     say(f"  good: {revisions} revisions, {len(run.checks)} checks, {time.monotonic() - began:.0f} s")
     return True
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.nemesis.production", description=__doc__)
+def report_failure(site: Site, program: str, seed: str, number: int) -> None:
+    """Print the current exception, stop the members, and keep their files."""
+    say(f"  FAILED: {traceback.format_exc()}")
+    site.cluster.down(keep_data=True)
+    kept = shutil.copytree(site.cluster.directory, HOME / f"failed-{program}-{seed}-{number}", dirs_exist_ok=True)
+    say(f"  kept in {kept}\n  replay: python -m tests.nemesis.{program} --seed {seed} --first {number} --rounds 1")
+
+
+def parse_rounds(program: str, description: str | None) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog=f"python -m tests.nemesis.{program}", description=description)
     parser.add_argument("--rounds", type=int, default=10, help="it stops at the first that fails")
     parser.add_argument("--seed", default="1", help="of the actions and features")
     parser.add_argument("--first", type=int, default=1, help="number of the first round")
-    options = parser.parse_args()
+    return parser.parse_args()
+
+
+def main() -> int:
+    options = parse_rounds("production", __doc__)
     logging.getLogger("raftkv").setLevel(logging.CRITICAL)  # The client logs each planned failure of a job.
     HOME.mkdir(parents=True, exist_ok=True)
     end = options.first + options.rounds

@@ -67,10 +67,10 @@ class Site:
         with ThreadPoolExecutor(_WRITERS) as pool:
             list(pool.map(write, range(_WRITERS)))
 
-    def create_certificates(self) -> None:
+    def create_certificates(self, hosts: Sequence[str] = ()) -> None:
         directory = CertificateDirectory(self._certificates / "new")
         for name in self.cluster.names:
-            directory.add_member(name, [LOOPBACK, f"{name}.test"])
+            directory.add_member(name, [*hosts, LOOPBACK, f"{name}.test"])
         for user in USERS:
             directory.add_client(user)
         shutil.copytree(directory.path, self._certificates, dirs_exist_ok=True)
@@ -125,6 +125,7 @@ def production(
     proxy: bool = False,
     nodes: int = 3,
     zones: Sequence[str] = (),
+    hosts: Sequence[str] = (),
 ) -> Iterator[Site]:
     """Run the installation until the block ends.
 
@@ -135,10 +136,11 @@ def production(
         parent: the directory for the data, by default that for temporary files.
         proxy: whether the links between the members can be cut.
         nodes, zones: as for `LocalCluster.create`.
+        hosts: further names in the members' certificates.
     """
     with LocalCluster.temporary(nodes=nodes, zones=zones, proxy=proxy, tls=True, flags=flags, parent=parent) as cluster:
         site = Site(cluster)
-        site.create_certificates()
+        site.create_certificates(hosts)
         wrapper = [sys.executable, "-IS", str(_NODE), str(cluster.directory / "certificates")]
         for name in cluster.names:
             cluster.use_command(name, [*wrapper, "env", *_shipped_settings(command), *command])
