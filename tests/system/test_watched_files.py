@@ -78,3 +78,20 @@ def test_a_deleted_file_is_an_error_but_an_unreachable_file_server_is_not(path, 
     assert files.error is None
     assert files.refresh() == "old"
     assert isinstance(files.error, FileNotFoundError)
+
+
+def test_a_hanging_directory_delays_only_the_first_caller_and_takes_few_threads(path, monkeypatch):
+    files, stat, calls, is_back = WatchedFiles([path], path.read_text), Path.stat, [], threading.Event()
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            Path, "stat", lambda self, **options: calls.append(self) or (is_back.wait(30) and stat(self, **options))
+        )
+        assert files.refresh() == "old"
+        wait_for(lambda: files.silent_s > watched_files.ANSWER_S)
+        would_wait = [files.check(lambda: None) for _ in range(1000)]
+        is_back.set()
+    path.write_text("newer")
+
+    assert not any(would_wait)
+    assert len(calls) < 10
+    wait_for(lambda: files.refresh() == "newer")

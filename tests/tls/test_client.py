@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import os
+import pickle
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -127,3 +128,10 @@ def test_clients_share_a_context_only_if_all_their_settings_are_equal(site):
     assert ClientTls(**site.credentials | {"ca_cert": site.stranger_ca}).context() is not context
     assert ClientTls(ca_cert=site.ca).context() is not context
     assert ClientTls().context() is not ClientTls().context()
+
+
+def test_tls_settings_can_be_pickled_for_another_process(site: Site) -> None:
+    tls = pickle.loads(pickle.dumps(ClientTls(**site.credentials)))
+
+    with raftkv.Client([site.secure], timeout=20, tls=tls) as kv:
+        assert kv.count() >= 0
