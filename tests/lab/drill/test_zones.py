@@ -177,5 +177,5 @@ def test_a_site_is_not_hit_if_the_tie_breaker_fails_during_the_warm_up(begin, ma
 
     (sites.directory / "tie-breaker").rename(sites.directory / "burnt")
 
-    assert "n2 cannot use the tie-breaker record" in wait_for_line(process, "was not injected")
+    assert "n2 cannot read the tie-breaker record" in wait_for_line(process, "was not injected")
     assert (process.wait(WAIT_S), starts(sites)) == (1, [1, 1])
