@@ -28,6 +28,8 @@ HANDSHAKE_S: Final = 10.0
 """Time limit of a TLS handshake, in seconds, so that clients that send nothing cannot accumulate."""
 ACCEPTS_PER_TURN: Final = 16
 """With fewer, a busy member would hardly accept any client. Other connections wait in the kernel's queue."""
+REFRESHING_MAX: Final = 4 * ACCEPTS_PER_TURN
+"""Connections that may wait for the check of the certificate files. The pacer does not see them yet."""
 NO_FILES_PAUSE_S: Final = 1.0
 """Pause after an error of `accept`, such as too many open files, in seconds."""
 
@@ -54,6 +56,7 @@ class TlsServer:
         self._log_once = LogOnce()
         self._pacer = Pacer()
         self._handshakes: set[asyncio.Task[None]] = set()
+        self._refreshing_count = 0
         self._accepting = asyncio.create_task(self._accept())
         self._accepting.add_done_callback(_raise_error)
 
@@ -82,7 +85,17 @@ class TlsServer:
             except OSError as error:
                 self._log_once(log, "cannot accept a connection", str(error))
                 await asyncio.sleep(NO_FILES_PAUSE_S)
+            if self._refreshing_count >= REFRESHING_MAX:
+                await self._refresh()
             await self._pacer.wait()
+
+    async def _refresh(self) -> None:
+        if isinstance(self._context, ChangingContext):
+            self._refreshing_count += 1
+            try:
+                await self._context.refresh()
+            finally:
+                self._refreshing_count -= 1
 
     def _begin(self, connection: socket.socket, address: tuple[str, int]) -> None:
         connection.setblocking(False)
@@ -95,12 +108,11 @@ class TlsServer:
         failures.set(found)
         with suppress(OSError):  # Unix sockets do not have the option TCP_NODELAY.
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if isinstance(self._context, ChangingContext):
-            try:
-                await self._context.refresh()
-            except asyncio.CancelledError:
-                connection.close()
-                raise
+        try:
+            await self._refresh()
+        except asyncio.CancelledError:
+            connection.close()
+            raise
         try:
             await shake_hands(connection, self._context, self._make_protocol, self._pacer, timeout_s=HANDSHAKE_S)
         except OSError as error:

@@ -6,13 +6,15 @@ import asyncio
 import logging
 import socket
 import ssl
+from contextlib import ExitStack
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
 
 from raftkv.net.certificates import make_self_signed
-from raftkv.net.listeners.tls_server import TlsServer
+from raftkv.net.listeners.handshakes import ChangingContext
+from raftkv.net.listeners.tls_server import REFRESHING_MAX, TlsServer
 from tests.support import eventually
 
 HELLO = b"GET / HTTP/1.1\r\n\r\n"
@@ -65,3 +67,24 @@ async def test_a_closed_tls_server_accepts_no_connection(
 
     with pytest.raises(ConnectionRefusedError):
         await asyncio.open_connection(*address)
+
+
+async def test_connections_stay_in_the_kernels_queue_while_many_wait_for_the_certificate_files():
+    waiting = []
+
+    def refresh():
+        waiting.append(asyncio.get_running_loop().create_future())
+        return waiting[-1]
+
+    with ExitStack() as stack:
+        bound = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        server = TlsServer(bound, ChangingContext(ssl.PROTOCOL_TLS_SERVER, None, refresh), asyncio.Protocol, "client")
+        for _ in range(2 * REFRESHING_MAX):
+            stack.enter_context(socket.create_connection(bound.getsockname()))
+        await eventually(lambda: len(waiting) >= REFRESHING_MAX)
+        for _ in range(100):
+            await asyncio.sleep(0)
+        server.close()
+        await server.end_handshakes(0)
+
+    assert len(waiting) < 2 * REFRESHING_MAX
