@@ -64,7 +64,7 @@ def test_a_directly_taken_lock_is_lost_when_its_key_is_deleted(kv: raftkv.Client
 def test_a_directly_taken_lock_is_renewed(kv: raftkv.Client, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     is_renewed = threading.Event()
     validity = "raftkv.client.coordination.lease_validity"
-    monkeypatch.setattr(f"{validity}.RENEWALS_PER_TTL", 6000)
+    monkeypatch.setattr(f"{validity}.LeaseValidity.renew_in", lambda *_: 0.1)
     monkeypatch.setattr(f"{validity}.LeaseValidity.renewed", lambda *_, **__: is_renewed.set())
 
     with kv.lock(name, ttl=600):

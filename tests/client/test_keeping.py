@@ -149,7 +149,7 @@ async def test_a_client_tries_the_other_addresses_of_a_name_if_the_first_one_han
 
 @pytest.mark.long
 async def test_a_renewal_counts_although_its_response_arrives_after_the_next_attempt_has_begun(node, monkeypatch):
-    monkeypatch.setattr("raftkv.client.coordination.lease_validity.RENEWALS_PER_TTL", 6000)
+    monkeypatch.setattr("raftkv.client.coordination.lease_validity.LeaseValidity.renew_in", lambda *_: 0.1)
     monkeypatch.setattr("raftkv.client.coordination.leasing.attempt_s", lambda _: 0.1)
     with network_to([node]) as network:
         async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S) as kv, kv.lease(600) as lease:
