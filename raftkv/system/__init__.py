@@ -1,6 +1,7 @@
 """Access to the operating system. These modules do not depend on Raft or on keys, so all other packages may use them.
 
     process.py        starts, watches and ends processes
+    guard/            ends a command with its lease, even if its wrapper dies
     logs.py           reads their log files
     daemon_call.py    calls a function that might hang, on a thread that does not keep the process alive
     shield.py         waits for work that outlasts a cancellation
