@@ -9,7 +9,7 @@ import pytest
 
 import raftkv
 from raftkv.lab.cluster import LocalCluster
-from raftkv.version import WAITING_FOR_TURNS
+from raftkv.version import CLUSTER_VERSION
 from tests.client.promises.rounds import watch_count
 from tests.client.test_lease import is_renewed
 from tests.failover.conftest import Start
@@ -108,7 +108,7 @@ def test_a_lease_is_renewed_at_another_node_while_the_leader_is_paused(start_clu
 def test_a_waiter_keeps_its_place_if_the_member_at_which_it_waits_fails(start_cluster, fault):
     cluster = start_cluster()
     endpoints = list(cluster.endpoints.values())
-    wait_for_cluster_version(endpoints, WAITING_FOR_TURNS)
+    wait_for_cluster_version(endpoints, CLUSTER_VERSION)
     with ThreadPoolExecutor() as threads, raftkv.connect(endpoints, timeout=WAIT_S) as kv, kv.lease(600) as lease:
         holder, lock = f"held/{lease.id:x}", kv.lock("held", ttl=600)
         kv.put(holder, "", lease=lease)
