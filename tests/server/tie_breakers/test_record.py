@@ -168,6 +168,9 @@ async def test_a_place_that_hangs_does_not_block_the_event_loop_or_the_end() -> 
         def has_neighbour(self, prefix: str) -> bool:
             return False
 
+        def twin(self):
+            return self
+
         def close(self) -> None:
             """Nothing is open."""
 
