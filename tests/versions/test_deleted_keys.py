@@ -21,13 +21,14 @@ from tests.versions.test_backup import Backup, data_of
 pytestmark = [pytest.mark.long, since("b317cf6")]
 
 
-def use_prefix(kv, is_over):
+def use_prefix(kv, is_over, pause_s):
+    """Under the old rules, each write scans all deleted keys. The pauses leave CPU time for the restarts."""
     for number in count():
         key = f"old/{number * 7:06}"
         kv.txn().then(kv.op.put(key, ""), kv.op.range(prefix="old/", limit=10)).commit()
         if number % 3 == 2:
             assert kv.delete(prefix="old/").deleted == 3
-        if is_over.wait(0.1):
+        if is_over.wait(pause_s):
             return
 
 
@@ -41,7 +42,7 @@ def test_an_upgrade_while_a_used_prefix_is_read_and_deleted_gives_members_and_ba
         for start in range(0, deleted, 100):
             kv.put_many({f"old/{number:06}": "" for number in range(start, start + 100)})
         backup.wait_until_stored(kv.delete(prefix="old/").revision)
-        load = pool.submit(use_prefix, kv, is_over)
+        load = pool.submit(use_prefix, kv, is_over, 0.1 + deleted / 100_000)
         try:
             restart_with(cluster, today, *cluster.names)
             wait_for_cluster_version(cluster.endpoints.values(), today.cluster_version)
