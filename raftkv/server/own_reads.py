@@ -55,9 +55,9 @@ class _UncountedReading(RangeReading):
         with _uncounted(machine):
             super().__init__(machine, Txn(request) if isinstance(request, TxnRequest) else request, THE_NODE)
 
-    def read_on(self, _machine: StateMachine) -> None:
-        with _uncounted(_machine):
-            super().read_on(_machine)
+    def read_on(self, machine: StateMachine) -> None:
+        with _uncounted(machine):
+            super().read_on(machine)
 
 
 @contextmanager

@@ -15,7 +15,7 @@ from raftkv.node import Node
 from raftkv.pb import rpc_pb2
 from raftkv.pb.fast_parse import begins_with_header
 from raftkv.pb.txns import Txn
-from raftkv.server.calls.long_reads import Slot
+from raftkv.server.calls.long_reads import PAGE_BYTES, Slot
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX
@@ -58,6 +58,8 @@ class RangeReading:
         self.revision = machine.revision
         """The store's revision when reading began, which the header of the response contains."""
         self._room = room
+        self._is_first_scan = False
+        """Whether the last step has found deleted keys that all other reads will skip."""
         self._parts: list[bytes] = []
         self._rest: Iterator[bytes] | None = None
         if room is not None and room.is_spent:
@@ -115,8 +117,10 @@ class RangeReading:
             Unavailable, DeadlineExceeded: the node stopped, or the timeout has passed.
         """
         try:
-            await slot.acquire()
             while self.is_long:
+                # Reads share a first scan, and all end soon after it. Waiting for a turn would only get them refused.
+                if not self._is_first_scan or self.size >= PAGE_BYTES:
+                    await slot.acquire()
                 await node.read_local(self.read_on, timeout_s=slot.left_s, weight=READ_WEIGHT)
         finally:
             self.close(node)
@@ -131,8 +135,13 @@ class RangeReading:
         if self._rest is not None:
             node.run(lambda _: self._close())
 
-    def read_on(self, _machine: StateMachine) -> None:
+    def read_on(self, machine: StateMachine) -> None:
         """Read the next part of the range on the state machine's thread."""
+        scanned_before = machine.operation_counts.first_scanned
+        self._read_step()
+        self._is_first_scan = machine.operation_counts.first_scanned > scanned_before
+
+    def _read_step(self) -> None:
         size = 0
         end = monotonic() + STEP_S
         for _ in range(SLICES_AT_ONCE):

@@ -188,6 +188,7 @@ def _note_deleted(store: Store, start: bytes, end: bytes | None, entries: Entrie
         reached = next_start or end or (names[-1] + b"\0" if names else start)
         if start < reached:
             store.sparse_ranges.add(start, reached, existing, deleted, tombstones, store.revision)
+            store.operation_counts.first_scanned += len(deleted)
     return entries if _has_later(tombstones, revision) else (existing, current, count, next_start)
 
 

@@ -194,7 +194,9 @@ async def test_a_malformed_batch_counts_as_a_failed_call():
 async def test_a_batch_does_not_pause_after_a_large_page(monkeypatch):
     monkeypatch.setattr(long_reads, "asyncio", SimpleNamespace(**vars(asyncio) | {"sleep": pytest.fail}))
     page = rpc_pb2.RangeResponse(kvs=[{"value": bytes(PAGE_BYTES)}]).SerializeToString()
-    machine = SimpleNamespace(revision=1, range_slices=lambda *_: iter([page]))
+    machine = SimpleNamespace(
+        revision=1, operation_counts=SimpleNamespace(first_scanned=0), range_slices=lambda *_: iter([page])
+    )
     store = Store()
     store.node.proposals_pending = 1
     store.node.read = lambda job, **_: asyncio.sleep(0, job(machine))
