@@ -32,8 +32,8 @@ STOP_S = 10.0
 """Docker kills a container that needs longer to stop."""
 FAULT_S = 5.0
 """The longest fault. It outlasts the TTLs and timeouts of the application."""
-FAILOVER_S = 3.5
-"""For a client's pause between two steps, an election, and the failovers of its calls and of its watches."""
+FAILOVER_S = 4.5
+"""A watch can need 2.5 s to leave a silent member. Head starts, the client's pause and its next step come on top."""
 REFUSAL_S = 4.0
 """Further time at a member that is cut off from its peers. It answers, and refuses requests only after this time."""
 
