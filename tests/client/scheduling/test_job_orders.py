@@ -14,7 +14,7 @@ from raftkv.client.transport.engine import Engine
 from raftkv.client.transport.outcomes import CallFailed, Failure
 from raftkv.errors import Code
 from raftkv.pb import store_pb2
-from raftkv.version import JOB_CLAIMS
+from raftkv.version import CLUSTER_VERSION
 from tests.client.scheduling import job_faults
 from tests.support import WAIT_S, eventually, wait_for
 from tests.versions.clusters import wait_for_cluster_version
@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.long, pytest.mark.usefixtures("patient_leaving")]
 def queue(node, is_in_namespace, monkeypatch):
     """Twenty jobs. Workers claim one in advance, however slow or fast the host is."""
     if not is_in_namespace:  # That node has the version already, and would ask for a login.
-        wait_for_cluster_version([node], JOB_CLAIMS)
+        wait_for_cluster_version([node], CLUSTER_VERSION)
     for name, value in {"AHEAD_S": WAIT_S, "HOLD_S": WAIT_S, "AHEAD_WORK_S": 1e-12}.items():
         monkeypatch.setattr(f"raftkv.client.scheduling.worker.{name}", value)
     monkeypatch.setattr("raftkv.client.scheduling.held_jobs.CLEANUP_S", WAIT_S)
