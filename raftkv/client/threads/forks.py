@@ -10,11 +10,9 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-from raftkv.net.lookup import lookup_threads
+from raftkv.net.lookup import SILENT_S, lookup_threads
 
 GONE_S: Final = 2.0
-LOOKUP_S: Final = 0.5
-"""An older lookup that sleeps is waiting for a name server. The resolver holds no lock during that wait."""
 UWSGI_ADVICE: Final = "in uWSGI's master process can make its workers hang; start uWSGI with --lazy-apps"
 
 
@@ -60,11 +58,14 @@ def wait_until_gone(thread: threading.Thread) -> None:
 
 
 def _await_lookups() -> list[threading.Thread]:
-    """Wait for the threads that might hold a lock of the resolver, and return them."""
+    """Wait for the threads that might hold a lock of the resolver, and return them.
+
+    A lookup that still sleeps after `SILENT_S` is waiting for a name server, and holds no lock meanwhile.
+    """
     lookups = lookup_threads()
     end = time.monotonic() + GONE_S
     for thread, began in lookups.items():
-        thread.join(began + LOOKUP_S - time.monotonic())
+        thread.join(began + SILENT_S - time.monotonic())
         while _is_working(thread) and time.monotonic() < end:
             time.sleep(0.001)
     return list(lookups)
