@@ -16,8 +16,10 @@ import pytest
 
 import raftkv
 from raftkv import Outcome
+from raftkv.version import CLUSTER_VERSION
 from tests.client.fakes import GRPC_OPTIONS, FakeStore
 from tests.support import MAY_FORK, WAIT_S, eventually, wait_for
+from tests.versions.clusters import wait_for_cluster_version
 
 NewStore = Callable[..., Awaitable[FakeStore]]
 
@@ -42,16 +44,19 @@ def channel(node: str) -> Iterator[grpc.Channel]:
 
 
 @pytest.mark.long
-def test_an_interceptor_sees_every_call(channel: grpc.Channel) -> None:
+def test_an_interceptor_sees_every_call(node: str, channel: grpc.Channel) -> None:
+    wait_for_cluster_version([node], CLUSTER_VERSION)
     recorder = Recorder()
 
-    with raftkv.connect(channels=grpc.intercept_channel(channel, recorder)) as kv, kv.watch("grpcio/seen") as events:
-        revision = kv.put("grpcio/seen", "1").revision
-        assert events.next(timeout=WAIT_S).revision == revision
+    with raftkv.connect(channels=grpc.intercept_channel(channel, recorder)) as kv:
+        kv.get("grpcio/seen")  # The connection for watches is then a later one, whose cluster is checked.
+        with kv.watch("grpcio/seen") as events:
+            revision = kv.put("grpcio/seen", "1").revision
+            assert events.next(timeout=WAIT_S).revision == revision
         assert kv.status("channel 1").revision >= revision
         assert kv.snapshot(io.BytesIO()) > 0
 
-    assert recorder.methods == {"Check", "OpenSession", "Batches", "Watch", "Status", "Snapshot"}
+    assert recorder.methods == {"Check", "Identify", "OpenSession", "Batches", "Watch", "Status", "Snapshot"}
 
 
 async def test_the_metadata_of_an_asyncio_interceptor_reaches_the_server(new_store: NewStore) -> None:
