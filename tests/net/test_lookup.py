@@ -146,10 +146,10 @@ RESOLVING = {
 ALLOWED = {
     "net/lookup.py": ["getaddrinfo"],
     # These get IP addresses or sockets.
-    "net/connecting.py": ["sock_connect"],
+    "net/connecting.py": ["create_connection", "sock_connect"],
     "net/listeners/listener.py": ["create_server"],
-    "client/transport/channel.py": ["create_connection"] * 2,
-    "transport/dialing.py": ["create_connection"] * 2,
+    "client/transport/channel.py": ["create_connection"],
+    "transport/dialing.py": ["create_connection"],
     "transport/failure_detection.py": ["open_connection"] * 2,
     "startup/reachable.py": ["connect"],
     "startup/free_ports.py": ["bind"],
