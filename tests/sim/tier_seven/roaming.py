@@ -70,7 +70,7 @@ class Roaming:
         finally:
             for task in tasks:
                 task.cancel()
-        await asyncio.wait(tasks)
+            await asyncio.wait(tasks)
         await self._wait_for_each(lambda one: not one.connected, 1.0, "a closed client has no connection")
 
     async def _work(self, roamer: Roamer) -> None:
