@@ -89,6 +89,7 @@ class Run(tier_six.Run):
         spawn = partial(operator.run, self._network.create_task)
         roaming = Roaming(self._cluster, setting)
         roaming.observe(self._patches)
+        self._patches.callback(self._end_clients, [self._process, operator, *roaming.roamers])
         async with roaming.running():
             application = await run_application(setting, lambda run: spawn(self._disturb(run)))
             await roaming.come_to_rest()
@@ -97,6 +98,16 @@ class Run(tier_six.Run):
             await roaming.stay_quiet()
             await self._strike("refuse_clients", roaming.be_refused)
         return application
+
+    def _end_clients(self, processes: list[HostProcess]) -> None:
+        """A failed run leaves their tasks unfinished, and the cleanup of these needs a running loop."""
+        former = asyncio._get_running_loop()
+        asyncio._set_running_loop(self._network)
+        try:
+            for process in processes:
+                self._network.kill(process)
+        finally:
+            asyncio._set_running_loop(former)
 
     async def _lose_a_zone(self, roaming: Roaming) -> None:
         """The zone with the most connections fails until all clients are served elsewhere."""
