@@ -35,7 +35,7 @@ def raise_alarms(server: Etcd, *alarms: tuple[int, rpc_pb2.AlarmType]) -> None:
             call(rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.ACTIVATE, memberID=member, alarm=kind), timeout=10)
 
 
-def test_alarm_and_defrag_print_the_same_as_with_etcdctl(etcd: Etcd, raftkv: Command) -> None:
+def test_alarm_and_defrag_print_the_same_as_with_etcdctl(quiet_etcd: Etcd, raftkv: Command) -> None:
     script = (
         ["alarm", "list"],
         ["alarm", "list", "-w", "json"],
@@ -54,8 +54,8 @@ def test_alarm_and_defrag_print_the_same_as_with_etcdctl(etcd: Etcd, raftkv: Com
     )
     outcomes = []
     for call in (etcdctl, raftkv):
-        raise_alarms(etcd, (5, rpc_pb2.NOSPACE))  # etcd lists several alarms in any order.
-        outcomes.append([call("--endpoints", etcd.endpoint, *words) for words in script])
+        raise_alarms(quiet_etcd, (5, rpc_pb2.NOSPACE))  # etcd lists several alarms in any order.
+        outcomes.append([call("--endpoints", quiet_etcd.endpoint, *words) for words in script])
     for words, theirs, ours in zip(script, *outcomes, strict=True):
         out = re.sub(rb"\. took .*", b"", ours.out)  # Later versions than this etcdctl also print how long it took.
         assert (ours.code, out, ours.err) == (theirs.code, theirs.out, theirs.err), words
