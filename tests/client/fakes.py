@@ -376,7 +376,7 @@ class FakeQueue:
             case _:
                 return operation.convert(self._range(rpc_pb2.RangeRequest.FromString(operation.request)))
 
-    def expect_renewals(self):
+    def expect_renewals(self, lease):
         """There is no connection to prepare."""
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from raftkv import Limits
+from raftkv.client.coordination.lease_validity import LeaseValidity, now
 from raftkv.client.transport import pool as pool_module
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.channel import Channel
@@ -137,10 +138,13 @@ def test_each_silent_endpoint_delays_the_next_dial_and_a_refusal_does_not(monkey
     assert [round((at - times[0]) / pool_module.STAGGER_S) for at in times] == staggers
 
 
-@pytest.mark.parametrize("has_leases", [True, False])
-async def test_watches_connect_after_the_calls_only_if_those_renew_leases(store, has_leases):
+@pytest.mark.parametrize(("count", "revoked", "has_leases"), [(0, 0, False), (1, 0, True), (2, 1, True), (2, 2, False)])
+async def test_watches_connect_after_the_calls_only_if_those_renew_leases(store, count, revoked, has_leases):
     calls = Pool(Access((store.address,)), Limits(connect_timeout_s=WAIT_S, stall_s=WAIT_S))
-    calls.has_leases = has_leases
+    leases = [LeaseValidity(number, 600, sent_at=now()) for number in range(count)]
+    calls.leases.update(leases)
+    for lease in leases[:revoked]:
+        lease.end("it was revoked", is_lost=False)
     watches = calls.another()
     for pool in (calls, watches):
         await pool.connection()
@@ -168,7 +172,8 @@ async def test_watches_follow_the_leases_to_an_endpoint_that_returns_while_anoth
     monkeypatch.setattr(Connection, "is_ready", True)
     monkeypatch.setattr("raftkv.client.transport.endpoint.REDIAL_SEVERAL_S", 2 * WAIT_S)
     calls = Pool(Access((silent, returning)), Limits(connect_timeout_s=2 * WAIT_S))
-    calls.has_leases = True
+    lease = LeaseValidity(1, 600, sent_at=now())
+    calls.leases.add(lease)
     watches = calls.another()
 
     await asyncio.wait_for(watches.connection(), WAIT_S)

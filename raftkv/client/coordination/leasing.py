@@ -327,7 +327,7 @@ class AsyncLease:
         if self._is_to_be_revoked:
             engine.spawn(self._revoke_quietly())
         elif not self.is_presumed:  # Most locks end before their first renewal, and need no task.
-            engine.expect_renewals()
+            engine.expect_renewals(self.validity)
             due_s = self.validity.renew_in(self._renewals_per_ttl)
             self._keeper = asyncio.get_running_loop().call_later(due_s, self._begin_keeping, engine)
 
@@ -392,7 +392,7 @@ class AsyncLease:
             return True
         if ttl > 0:
             validity.renewed(ttl, sent_at=sent_at)
-            engine.expect_renewals()  # The connection or the login might be a new one.
+            engine.expect_renewals(validity)  # The connection or the login might be a new one.
         return ttl > 0
 
     async def _revoke(self, timeout: float) -> None:

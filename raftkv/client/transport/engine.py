@@ -36,7 +36,7 @@ from raftkv.client.transport.operation_queue import NEVER, InFlightCall, Operati
 from raftkv.client.transport.outcomes import CallFailed, Failure, failure_in_answer, is_unserved, too_late
 from raftkv.client.transport.overtaking import STORED_INSTEAD, fail_unless_answered, is_response_lost
 from raftkv.client.transport.own_cluster import IDENTIFY
-from raftkv.client.transport.pool import Pool, ask_one
+from raftkv.client.transport.pool import Expiring, Pool, ask_one
 from raftkv.client.transport.rights import name_rights_of
 from raftkv.client.transport.session import Session
 from raftkv.client.transport.silence import RECHECK_S
@@ -244,9 +244,12 @@ class Engine:
         """See `Pool.connect_to_first`."""
         await self._pool.connect_to_first()
 
-    def expect_renewals(self) -> None:
-        """Prepare to renew leases while a member hands its clients over; see `renewal_stream.py`."""
-        self._pool.has_leases = True
+    def expect_renewals(self, lease: Expiring) -> None:
+        """Prepare to renew a lease while a member hands its clients over; see `renewal_stream.py`."""
+        self._pool.leases.add(lease)
+        self._open_renewals()
+
+    def _open_renewals(self) -> None:
         current = self._pool.current
         # An open stream would delay a stop of etcd by seconds, and can occupy a thread of grpcio.
         if current is not None and self._has_had_batches and current.access.channels is None:
@@ -375,7 +378,7 @@ class Engine:
             if self._pool.current is current:
                 self._pool.move_to(better, is_leader=is_leader)
                 if self._pool.has_leases:
-                    self.expect_renewals()
+                    self._open_renewals()
         finally:
             current.is_held = False
             self._moving = None
@@ -510,7 +513,7 @@ class Engine:
         if not call.connection.batches:
             self._has_had_batches = True
             if self._pool.has_leases:
-                self.expect_renewals()
+                self._open_renewals()
         call.connection.batches, call.connection.cluster_version = True, response.cluster_version
         operations, answers = call.operations, response.answers
         if len(answers) != len(operations):

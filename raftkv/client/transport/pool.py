@@ -23,7 +23,7 @@ import os
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
-from typing import Any, Final
+from typing import Any, Final, Protocol
 from weakref import WeakSet
 
 from raftkv.client.limits import Limits
@@ -64,6 +64,13 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_searching.clear)
 
 
+class Expiring(Protocol):
+    """The validity of a lease."""
+
+    @property
+    def is_over(self) -> bool: ...
+
+
 class Pool:
     """The connections of a client for one purpose.
 
@@ -73,7 +80,7 @@ class Pool:
         current: the connection in use; None before the first one, and after it has broken.
         draining: the previous connection while there is no current one, if it had open streams when it was left.
         is_reachable: whether there is a connection, or no attempt has failed since the last one.
-        has_leases: whether the connection renews leases. If it is broken, the pools from `another` wait for a new one.
+        leases: the leases that the connection has renewed. Some might have ended.
         on_change: called when `usable` might have another result.
         on_replaced: called with a doubted connection when another one has answered, and with whether it was silent.
     """
@@ -84,7 +91,7 @@ class Pool:
         self.current: Connection | None = None
         self.draining: Connection | None = None
         self.is_reachable = False
-        self.has_leases = False
+        self.leases: WeakSet[Expiring] = WeakSet()
         self.silence = Silence(limits.stall_s, len(self.addresses))
         self.on_change: Callable[[], None] = lambda: None
         self.on_replaced: Callable[[Connection, bool], None] = lambda *_: None
@@ -116,6 +123,11 @@ class Pool:
         """The reason why there is no connection, if known."""
         return cannot_connect(self.addresses, {address: one.refusal for address, one in self._endpoints.items()})
 
+    @property
+    def has_leases(self) -> bool:
+        """Whether a lease needs the connection. If that is broken, the pools from `another` wait for a new one."""
+        return not all(lease.is_over for lease in self.leases)
+
     def another(self) -> Pool:
         """Return a pool for the same endpoints with its own connections."""
         child = Pool(self._access, self._limits, self)
@@ -135,7 +147,7 @@ class Pool:
     async def connection(self) -> Connection:
         """Wait for the connection for new calls. Raises CallFailed if the pool is closed."""
         parent = self._parent
-        if parent is not None and parent.has_leases and not (self._is_connected or parent._is_connected):
+        if parent is not None and not (self._is_connected or parent._is_connected) and parent.has_leases:
             # Watches notice a broken connection first, but only a late renewal loses anything.
             self._next = self.addresses.index((await parent.connection()).address)
         while (connection := self.usable()) is None:
