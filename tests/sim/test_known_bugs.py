@@ -14,7 +14,6 @@ SEEDS_OF_RARE_MAX = 800
 
 @pytest.mark.rotated
 @pytest.mark.parametrize("known", BUGS, ids=lambda known: f"{known.number}-{known.name}")
-@pytest.mark.filterwarnings("ignore:unclosed <raftkv async client:ResourceWarning")  # A failed run kills its clients.
 def test_the_simulator_catches_a_planted_bug(known: KnownBug) -> None:
     assert hunt(known, seeds_max=SEEDS_OF_RARE_MAX if known.is_rare else SEEDS_MAX) is not None
 

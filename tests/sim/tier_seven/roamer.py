@@ -57,7 +57,7 @@ class Roamer(HostProcess):
         endpoints = [f"{member}:2379" for member in self.members]
         options = self._setting.credentials("shop") | {"prefer_leader": self.role != PINNED, "timeout": 15.0}
         async with raftkv.aio.connect(endpoints, **options) as self._kv:
-            while not asyncio.current_task().cancelling():  # A tolerated error can replace the cancellation.
+            while True:
                 with self._tolerating_faults():
                     await (self._watch() if self.role == WATCHER else self._call())
                 await asyncio.sleep(PAUSE_S)

@@ -52,7 +52,7 @@ class Roaming:
         self._distances_s = cluster.network.distances_s
         self._fail = cluster.checks.fail
         rng = random.Random(f"roaming {setting.seed}")
-        self.roamers = [Roamer(role, self._draw_order(rng), setting) for role in ROLES]
+        self._roamers = [Roamer(role, self._draw_order(rng), setting) for role in ROLES]
 
     def _draw_order(self, rng: random.Random) -> list[str]:
         members = rng.sample(list(self._distances_s), len(self._distances_s))
@@ -61,10 +61,10 @@ class Roaming:
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """Start the clients on a healthy cluster."""
-        tasks = [one.run(self._network.create_task, self._work(one)) for one in self.roamers]
+        tasks = [one.run(self._network.create_task, self._work(one)) for one in self._roamers]
         try:
             await self.served_within(REST_S, START_RULE)
-            for one in self.roamers:
+            for one in self._roamers:
                 require({member for _, member in one.dials} == {one.members[0]}, START_RULE, one, one.dials)
             yield
         finally:
@@ -78,7 +78,7 @@ class Roaming:
             await roamer.work()
 
     def busiest_member(self) -> str:
-        connected = [member for one in self.roamers for member in one.connected]
+        connected = [member for one in self._roamers for member in one.connected]
         return max(connected, key=connected.count)
 
     async def served_within(self, limit_s: float, rule: str = FAILOVER_RULE) -> None:
@@ -89,13 +89,13 @@ class Roaming:
         """Wait until each client is near by, and has closed its other connections. No call may fail from then on."""
         await self.served_within(REST_S, REST_RULE)
         await self._wait_for_each(self._is_at_rest, 2 * REST_S if self._network.has_proxy else REST_S, REST_RULE)
-        for one in self.roamers:
+        for one in self._roamers:
             one.may_fail = False
 
     async def stay_quiet(self) -> None:
-        before = [(one.failovers, len(one.dials), one.connected) for one in self.roamers]
+        before = [(one.failovers, len(one.dials), one.connected) for one in self._roamers]
         await asyncio.sleep(QUIET_S)
-        for one, (failovers, dial_count, connected) in zip(self.roamers, before, strict=True):
+        for one, (failovers, dial_count, connected) in zip(self._roamers, before, strict=True):
             require(one.failovers == failovers, REST_RULE, one, f"has given up {connected}")
             is_near = all(self._distances_s[member] < FAR_S for member in connected)
             count_max = 0 if one.role == PINNED or (one.role == READER and is_near) else QUIET_DIALS_MAX
@@ -105,7 +105,7 @@ class Roaming:
     async def be_refused(self) -> None:
         """Break all connections, and refuse new ones for a moment, as a proxy does that restarts."""
         self._network.refuses_clients = True
-        for connection in [connection for one in self.roamers for connection in one.sockets]:
+        for connection in [connection for one in self._roamers for connection in one.sockets]:
             connection.close()
         await asyncio.sleep(REFUSED_S)
         self._network.refuses_clients = False
@@ -121,7 +121,7 @@ class Roaming:
 
     async def _wait_for_each(self, holds: Callable[[Roamer], bool], limit_s: float, rule: str) -> None:
         end = self._network.time() + limit_s
-        while waiting := [one for one in self.roamers if not holds(one)]:
+        while waiting := [one for one in self._roamers if not holds(one)]:
             require(self._network.time() < end, rule, f"not within {limit_s} s", *waiting, self._distances_s)
             await asyncio.sleep(POLL_INTERVAL_S)
 

@@ -36,6 +36,8 @@ FAILOVER_S = 4.5
 """A watch can need 2.5 s to leave a silent member. Head starts, the client's pause and its next step come on top."""
 REFUSAL_S = 4.0
 """Further time at a member that is cut off from its peers. It answers, and refuses requests only after this time."""
+CLOSE_S = 300
+"""Several nested blocks can each wait for a timeout of 15 s."""
 
 
 class Run(tier_six.Run):
@@ -89,7 +91,6 @@ class Run(tier_six.Run):
         spawn = partial(operator.run, self._network.create_task)
         roaming = Roaming(self._cluster, setting)
         roaming.observe(self._patches)
-        self._patches.callback(self._end_clients, [self._process, operator, *roaming.roamers])
         async with roaming.running():
             application = await run_application(setting, lambda run: spawn(self._disturb(run)))
             await roaming.come_to_rest()
@@ -99,15 +100,11 @@ class Run(tier_six.Run):
             await self._strike("refuse_clients", roaming.be_refused)
         return application
 
-    def _end_clients(self, processes: list[HostProcess]) -> None:
-        """A failed run leaves their tasks unfinished, and the cleanup of these needs a running loop."""
-        former = asyncio._get_running_loop()
-        asyncio._set_running_loop(self._network)
-        try:
-            for process in processes:
-                self._network.kill(process)
-        finally:
-            asyncio._set_running_loop(former)
+    def _end(self, *tasks: asyncio.Task[None]) -> None:
+        """Also wait for the clients of a failed run. Their cleanup ends only by timeouts, because the nodes are gone."""
+        super()._end(*tasks)
+        self._world.run_until(self._world.now + CLOSE_S * 1_000_000, lambda: all(task.done() for task in tasks))
+        assert all(task.done() for task in tasks), f"a cancelled client still runs after {CLOSE_S} s"
 
     async def _lose_a_zone(self, roaming: Roaming) -> None:
         """The zone with the most connections fails until all clients are served elsewhere."""
