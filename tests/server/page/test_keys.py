@@ -12,6 +12,7 @@ from tests.support import WAIT_S
 pytestmark = [pytest.mark.long, needs("chromium", "chromedriver")]
 TAB, ENTER, ESCAPE = "\ue004", "\ue007", "\ue00c"
 ASKS_BEFORE_LEAVING = "return !dispatchEvent(new Event('beforeunload', {cancelable: true}))"
+IS_VALUE_IN_VIEW = "return document.querySelector('#key .value').getBoundingClientRect().bottom <= innerHeight + 1"
 
 
 @pytest.fixture(scope="module")
@@ -151,14 +152,28 @@ def test_on_a_phone_an_opened_key_is_in_view_and_one_tab_from_edit(kv, browser, 
     browser.click("#keys li button", "000")
 
     browser.see("#key .value", "value")
-    is_in_view = "return document.querySelector('#key .value').getBoundingClientRect().bottom <= innerHeight + 1"
-    browser.wait(lambda: browser.run(is_in_view), "the value on the screen")
+    browser.wait(lambda: browser.run(IS_VALUE_IN_VIEW), "the value on the screen")
     browser.type(ESCAPE + TAB + ENTER)
     browser.see("#key", "(?s)many/001.*value")
     browser.type(f"{TAB}{ENTER}s{TAB}{ENTER}")
 
     browser.see("#key [role=status]", "Saved")
     assert kv.get("many/001").text == "values"
+
+
+def test_an_opened_key_stays_in_view_if_a_finding_appears_above_it_at_that_moment(kv, browser, visit):
+    kv.put_many({f"many/{number:03}": "value" for number in range(100)})
+    browser.resize(390, 600)
+    visit("folder=many/")
+    browser.see("#contact", "served by")
+    browser.run("""
+        const grow = () => document.querySelector("#members").style.paddingTop = "300px";
+        addEventListener("click", () => addEventListener("scroll", grow, { once: true }))""")
+    browser.click("#keys li button", "000")
+
+    browser.see("#key .value", "value")
+    browser.wait(lambda: browser.run("return document.querySelector('#members').style.paddingTop"), "a longer page")
+    browser.wait(lambda: browser.run(IS_VALUE_IN_VIEW), "the value on the screen")
 
 
 def test_line_ends_and_joiners_are_text_unless_they_could_mislead(kv, browser, visit):

@@ -19,7 +19,7 @@ export function chooseQueue(queue, afterChange) {
   panel.querySelector("ul").replaceChildren();
   tell("");
   panel.focus({ preventScroll: true });
-  showFailed().then(() => panel.scrollIntoView({ block: "nearest" }), (error) => tell(error.message, "bad"));
+  showFailed().then(() => panel.scrollIntoView({ block: "nearest", behavior: "instant" }), (error) => tell(error.message, "bad"));
 }
 
 function tell(text, level = "") {

@@ -99,7 +99,8 @@ async function open(takesFocus = true, message = null) {
   article.replaceChildren(title(key));
   if (takesFocus) article.focus({ preventScroll: true });
   await read(state);
-  if (state === shown && document.activeElement === article) article.scrollIntoView({ block: "nearest" });
+  // A smooth scroll would end too early if the page grows above the key meanwhile, as it does with a new finding.
+  if (state === shown && document.activeElement === article) article.scrollIntoView({ block: "nearest", behavior: "instant" });
 }
 
 /** Read the versions, and draw them. An older version stays chosen. */
