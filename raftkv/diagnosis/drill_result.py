@@ -33,7 +33,7 @@ class DrillResult:
         outage_s: longest time in seconds during which no write or no read succeeded.
         summary: the result in one sentence.
         picture: data for a chart of the drill's last round, in the fields `bins` and `marks`.
-        failed_zones: zones that have failed, and have not passed since.
+        failures: a summary for each fault and zone that has failed, and has not passed since.
         other: the last result of the other kind.
     """
 
@@ -43,12 +43,8 @@ class DrillResult:
     outage_s: float = 0.0
     summary: str = ""
     picture: Mapping[str, Any] = field(default_factory=dict)
-    failed_zones: tuple[str, ...] = ()
+    failures: tuple[str, ...] = ()
     other: DrillResult | None = None
-
-    @property
-    def fault(self) -> str:
-        return fault_and_zone(self.summary)[0]
 
     @property
     def hits_zones(self) -> bool:
@@ -93,10 +89,10 @@ def _parse_one(found: object) -> DrillResult | None:
         summary=printable(summary[:SUMMARY_MAX]) if isinstance(summary, str) else "",
         picture=picture if isinstance(picture, dict) else {},
     )
-    zones = found.get("failed_zones")
-    if not isinstance(zones, list):  # 0.10 stores none.
-        zones = [] if result.passed else [fault_and_zone(result.summary)[1]]
-    return replace(result, failed_zones=tuple(zone for zone in zones if zone and isinstance(zone, str)))
+    failures = found.get("failures")
+    if not isinstance(failures, list):  # 0.10 stores none.
+        failures = [] if result.passed else [result.summary]
+    return replace(result, failures=tuple(one for one in failures if one and isinstance(one, str)))
 
 
 def printable(text: str) -> str:

@@ -5,9 +5,11 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Sequence
 from dataclasses import replace
+from itertools import product
 
 from raftkv.aio import AsyncClient
-from raftkv.diagnosis.drill_result import KEY, DrillResult, parse_result
+from raftkv.diagnosis.drill_result import KEY, DrillResult, fault_and_zone, parse_result
+from raftkv.lab.drill.options import FAULTS
 from raftkv.lab.drill.report import figures_in_words
 from raftkv.lab.drill.verdict import INTERRUPTED, Round, is_passed
 
@@ -26,29 +28,32 @@ async def keep_result(client: AsyncClient, rounds: Sequence[Round], planned: int
 def updated(
     stored: DrillResult | None, rounds: Sequence[Round], planned: int, zones: Collection[str], *, now: float
 ) -> DrillResult:
-    """Replace the stored result of this drill's kind. A zone stays failed until it passes, or no longer exists."""
+    """Replace the stored result of this drill's kind. A failure stays until its fault passes in the same zone."""
     new = _result_of(rounds, planned, now)
     if stored is None:
         return new
     same, other = stored.of_kind(hits_zones=new.hits_zones), stored.of_kind(hits_zones=not new.hits_zones)
+    repeatable = set(product(FAULTS, ("", *zones)))
     if same is not None:
-        new = _with_earlier_failures(new, same, untested=set(zones) - {one.zone for one in rounds})
+        untested = repeatable - {(one.fault, one.zone) for one in rounds}
+        new = _with_earlier_failures(new, same, _failures_among(same, untested))
     if not new.passed:
         new = replace(new, passed_at=max(one.passed_at for one in (same, other) if one is not None))
-    if other is None or (other.failed_zones and set(zones).isdisjoint(other.failed_zones)):
+    if other is None or (other.failures and not _failures_among(other, repeatable)):
         return new
     return replace(other, other=new) if new.passed and not other.passed else replace(new, other=other)
 
 
-def _with_earlier_failures(new: DrillResult, earlier: DrillResult, *, untested: set[str]) -> DrillResult:
-    failed = sorted(untested.intersection(earlier.failed_zones))
-    if not failed:
+def _failures_among(result: DrillResult, faults_and_zones: Collection[tuple[str, str]]) -> tuple[str, ...]:
+    return tuple(one for one in result.failures if fault_and_zone(one) in faults_and_zones)
+
+
+def _with_earlier_failures(new: DrillResult, earlier: DrillResult, failures: tuple[str, ...]) -> DrillResult:
+    if not failures:
         return new
     if not new.passed:
-        return replace(new, failed_zones=(*new.failed_zones, *failed))
-    title = Round(fault=earlier.fault, number=1, zone=failed[0]).title
-    summary = f"{title}, in an earlier drill; this zone was not drilled again"
-    return replace(earlier, at=new.at, failed_zones=tuple(failed), summary=summary)
+        return replace(new, failures=(*new.failures, *failures))
+    return replace(earlier, at=new.at, failures=failures, summary=f"{failures[0]} (in an earlier drill)")
 
 
 def _result_of(rounds: Sequence[Round], planned: int, now: float) -> DrillResult:
@@ -59,12 +64,12 @@ def _result_of(rounds: Sequence[Round], planned: int, now: float) -> DrillResult
         passed=passed,
         passed_at=now if passed else 0.0,
         outage_s=max(map(_outage_s, rounds)),
-        summary=_in_words(worst)[:SUMMARY_CHARACTERS_MAX],
+        summary=_in_words(worst),
         picture={
             "bins": [[one.at_s, one.reads, one.writes] for one in worst.bins],
             "marks": [[round(mark.at_s, 3), mark.text[:80]] for mark in worst.marks],
         },
-        failed_zones=tuple(sorted({one.zone for one in rounds if one.zone and one.problems})),
+        failures=tuple({one.title: _in_words(one) for one in rounds if one.problems}.values()),
     )
 
 
@@ -73,5 +78,5 @@ def _outage_s(found: Round) -> float:
 
 
 def _in_words(found: Round) -> str:
-    what = figures_in_words(found)
-    return f"{found.title}, {found.did or 'no fault was injected'}: {'; '.join(found.problems) or what}"
+    what = "; ".join(found.problems) or figures_in_words(found)
+    return f"{found.title}, {found.did or 'no fault was injected'}: {what}"[:SUMMARY_CHARACTERS_MAX]

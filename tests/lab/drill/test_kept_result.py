@@ -14,12 +14,12 @@ from tests.lab.drill.rounds import good_round
 LEADER = ""
 
 
-def passes(*zones):
-    return [good_round(zone=zone) for zone in zones]
+def passes(*zones, fault="hang"):
+    return [good_round(zone=zone, fault=fault) for zone in zones]
 
 
-def fails(*zones):
-    return [good_round(zone=zone, fault="hang", problems=["too slow"]) for zone in zones]
+def fails(*zones, fault="hang"):
+    return [good_round(zone=zone, fault=fault, problems=["too slow"]) for zone in zones]
 
 
 def after(*drills, stored=None, zones="abc"):
@@ -37,6 +37,15 @@ def test_a_failed_drill_keeps_its_alert_until_the_same_target_passes(failing, pa
     assert kept.at > kept.passed_at == 10
     assert kept.of_kind(hits_zones=bool(passing)).at == 12  # A schedule does not repeat at once.
     assert after(passes(failing), stored=kept).passed
+
+
+@pytest.mark.parametrize(("zone", "scheduled"), [(LEADER, "transfer"), ("a", "partition")])
+def test_a_failed_crash_keeps_its_alert_and_its_cause_while_another_fault_passes(zone, scheduled):
+    kept = after(fails(zone, fault="crash"), passes(zone, fault=scheduled), passes(zone, fault=scheduled))
+
+    assert not kept.passed
+    assert kept.summary.endswith("killed n1: too slow (in an earlier drill)")
+    assert after(passes(zone, fault="crash"), stored=kept).passed
 
 
 def test_each_of_two_failed_zones_must_pass_again():
