@@ -51,6 +51,9 @@ NAMES_MAX: Final = 1000
 _POLL_S: Final = 0.002
 _IP_ADDRESS: Final = re.compile(r"[0-9]+(\.[0-9]+){3}|.*:.*")
 _NO_SUCH_NAME: Final = {socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)}
+_CLASS_IN: Final = 1
+_TYPE_A: Final = 1
+_TRY_AGAIN: Final = 2
 
 
 class Name:
@@ -116,7 +119,8 @@ class Name:
             found = addresses_of(self.host, 0)
         except OSError as error:
             self._has_failed = True
-            if isinstance(error, socket.gaierror) and error.errno in _NO_SUCH_NAME:
+            is_not_found = isinstance(error, socket.gaierror) and error.errno in _NO_SUCH_NAME
+            if self.answer and is_not_found and _is_deleted(self.host):
                 self.answer = []
             raise
         finally:
@@ -126,6 +130,26 @@ class Name:
         self._has_failed = False
         self.answer = found
         return found
+
+
+def _is_deleted(host: str) -> bool:
+    """Return whether a name server confirms that a name does not exist.
+
+    glibc reports only the result of the last source in nsswitch.conf. With `files dns myhostname`, as on Red Hat's
+    systems, a failure of the name servers therefore looks like a deleted name.
+    """
+    import ctypes  # Slow to import, and rarely needed.
+
+    try:
+        resolver = ctypes.CDLL("libresolv.so.2")
+    except OSError:  # Other C libraries have no such sources.
+        return True
+    search = resolver["res_search" if hasattr(resolver, "res_search") else "__res_search"]  # Before glibc 2.34.
+    h_errno = resolver["__h_errno_location"]
+    h_errno.restype = ctypes.POINTER(ctypes.c_int)
+    response = ctypes.create_string_buffer(512)
+    size = search(host.encode("idna"), _CLASS_IN, _TYPE_A, response, len(response))
+    return bool(size < 0 and h_errno().contents.value != _TRY_AGAIN)
 
 
 _names: dict[str, Name] = {}

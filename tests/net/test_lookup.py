@@ -65,6 +65,21 @@ def test_a_new_address_and_a_deleted_name_replace_the_last_answer(resolver):
     assert is_unknown("a.test")
 
 
+@with_resolver(sources="files dns files")
+def test_a_source_after_dns_does_not_make_a_failure_look_like_a_deleted_name(resolver):
+    """Red Hat's systems have `myhostname` there."""
+    resolver.records["a.test"] = "127.0.0.2"
+    address("a.test")
+
+    for mode in ("servfail", "refused"):
+        resolver.set(mode)
+        wait_for(lambda: name_of("a.test").look_up().exception())
+        assert (address("a.test"), remembered_names()) == (("127.0.0.2", 7), ["a.test"]), mode
+
+    resolver.set("nxdomain")
+    wait_for(lambda: is_unknown("a.test"))
+
+
 @with_resolver(options=ENDLESS)
 def test_a_client_under_uvloop_fails_over_to_a_moved_host_without_name_servers(resolver, tmp_path):
     from raftkv.client.transport import pool

@@ -44,14 +44,16 @@ class Resolver:
             server.set(mode, *names, delay_s=delay_s)
 
 
-def use_name_servers(addresses: Sequence[str], *, options: str = "", search: str = ".") -> None:
+def use_name_servers(
+    addresses: Sequence[str], *, options: str = "", search: str = ".", sources: str = "files dns"
+) -> None:
     """Give this thread, and all that it starts from now on, these name servers. There is no way back."""
     if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWNS):  # `os.unshare` needs Python 3.12.
         raise OSError(ctypes.get_errno(), "cannot create a mount namespace")
     subprocess.run(["mount", "--make-rprivate", "/"], check=True)
     files = {
         "resolv.conf": [*(f"nameserver {one}" for one in addresses), f"search {search}", f"options {options}"],
-        "nsswitch.conf": ["hosts: files dns"],
+        "nsswitch.conf": [f"hosts: {sources}"],
         "hosts": [f"127.0.0.1 localhost {socket.gethostname()}"],
     }
     with tempfile.TemporaryDirectory() as directory:
@@ -66,12 +68,12 @@ def use_name_servers(addresses: Sequence[str], *, options: str = "", search: str
 
 
 @contextmanager
-def own_resolver(*, options: str = "", search: str = ".") -> Iterator[Resolver]:
+def own_resolver(**settings: str) -> Iterator[Resolver]:
     """Run two name servers on loopback, and `use_name_servers`. A program calls this once, before it starts threads."""
     records: dict[str, str] = {}
     # The port is fixed, so each process has its own addresses. A process ID has at most 22 bits.
     addresses = [socket.inet_ntoa((127 << 24 | number << 22 | os.getpid()).to_bytes(4)) for number in (1, 2)]
-    use_name_servers(addresses, options=options, search=search)
+    use_name_servers(addresses, **settings)
     with ExitStack() as stack:
         yield Resolver([stack.enter_context(NameServer(one, records)) for one in addresses], records)
 
