@@ -16,6 +16,7 @@ Source: RFC 8767 (serving stale data).
 
 from __future__ import annotations
 
+import errno
 import math
 import os
 import re
@@ -94,7 +95,11 @@ class Name:
         if call is None or (call.future.done() and self._valid_until <= time.monotonic()):
             self.asked_at = time.monotonic()
             call = DaemonCall(self._ask, name="raftkv-lookup")
-            call.start()
+            try:
+                call.start()
+            except RuntimeError as error:  # A limit on processes allows no further thread at present.
+                self._has_failed = True
+                call.future.set_exception(OSError(errno.EAGAIN, str(error)))
             self.call = call
         return call.future
 

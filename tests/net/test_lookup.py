@@ -143,6 +143,21 @@ def test_s3_is_reached_on_a_new_connection_without_name_servers(resolver):
         assert client.call("get_object", Bucket="bucket", Key="key").status == 501, mode
 
 
+def test_a_lookup_without_a_thread_counts_as_failed(monkeypatch):
+    def refuse(_):
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(lookup, "_names", {})
+    lookup.recall({"known.test": [(socket.AF_INET, ("127.0.0.2", 0))]}, has_moved=False)
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+
+    look_ahead(["known.test", "new.test"])
+
+    assert (address("known.test"), remembered_names()) == (("127.0.0.2", 7), ["known.test"])
+    with pytest.raises(OSError, match="can't start new thread"):
+        address("new.test")
+
+
 def test_the_number_of_remembered_names_is_limited(monkeypatch):
     monkeypatch.setattr(lookup, "_names", {})
     found = [(socket.AF_INET, ("127.0.0.1", 0))]
