@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from raftkv.net.addresses import are_urls, host_of
 from raftkv.net.lookup import answers, look_ahead, recall
-from raftkv.startup.reachable import own_addresses
+from raftkv.startup.reachable import is_this_host, own_addresses
 from raftkv.storage.files import OS_FILES, read_file, replace_file
 
 log = logging.getLogger("raftkv.server")
@@ -32,11 +32,16 @@ def recall_addresses(data_dir: Path) -> None:
     try:
         stored = json.loads(read_file(OS_FILES, data_dir / FILE, bytes_max=BYTES_MAX))
         names = {host: list(map(_socket_address, found)) for host, found in stored["names"].items()}
-        has_moved = stored["own"] != own_addresses()[:1]
+        has_moved = stored["own"] != _place(stored["names"])
     except (OSError, ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return  # A missing or damaged file costs only the lookups.
     recall(names, has_moved=has_moved)
     look_ahead(names)
+
+
+def _place(names: dict[str, list[str]]) -> list[str]:
+    """Return the addresses that change if this host moves. The cluster might use a network without the default route."""
+    return own_addresses()[:1] + sorted(filter(is_this_host, set().union(*names.values())))
 
 
 def _socket_address(text: str) -> tuple[int, Any]:
@@ -64,5 +69,5 @@ async def keep_addresses(data_dir: Path, urls: Callable[[], Iterable[str]]) -> N
 
 
 def _store(data_dir: Path, names: dict[str, list[str]]) -> None:
-    text = json.dumps({"own": own_addresses()[:1], "names": names})
+    text = json.dumps({"own": _place(names), "names": names})
     replace_file(OS_FILES, data_dir, f"{FILE}.tmp", FILE, text.encode())

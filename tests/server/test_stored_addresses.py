@@ -2,12 +2,14 @@
 
 import asyncio
 import json
+from unittest.mock import patch
 
 import pytest
 
 import raftkv
 from raftkv.config import ServerConfig
 from raftkv.net import lookup
+from raftkv.startup import stored_addresses
 from raftkv.startup.own_address import listened_urls
 from raftkv.startup.reachable import own_addresses
 from raftkv.startup.stored_addresses import FILE, recall_addresses
@@ -67,6 +69,23 @@ def test_a_moved_host_waits_for_a_slow_name_server(resolver, tmp_path):
     recall_addresses(tmp_path)
 
     assert lookup.addresses_at_start("a.test", 1)[0][1] == ("127.0.0.3", 1)
+
+
+@with_resolver()
+def test_a_host_has_moved_if_only_the_address_of_its_name_has_changed(resolver, tmp_path):
+    """The host has a second network for its cluster."""
+    resolver.records["a.test"] = "192.0.2.77"
+    lookup.known_addresses("a.test", 1)
+    with patch.object(stored_addresses, "is_this_host", lambda _: True), asyncio.Runner() as runner:
+        runner.get_loop().create_task(stored_addresses.keep_addresses(tmp_path, list))
+        runner.run(asyncio.to_thread(wait_for, lambda: stored_names(tmp_path)))
+    resolver.records["a.test"] = "127.0.0.3"
+    resolver.set("healthy", delay_s=1.5 * lookup.SILENT_S)
+
+    with patch.object(lookup, "_names", {}):
+        recall_addresses(tmp_path)
+
+        assert lookup.addresses_at_start("a.test", 1)[0][1] == ("127.0.0.3", 1)
 
 
 @with_resolver()
