@@ -14,8 +14,9 @@ import os
 import random
 import socket
 import ssl
+import weakref
 from collections.abc import Callable, Iterator
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -25,6 +26,7 @@ from urllib.parse import urlsplit
 from botocore import exceptions
 from botocore.config import Config
 from botocore.handlers import add_expect_header
+from botocore.httpsession import get_cert_path
 from botocore.loaders import Loader, create_loader
 from botocore.session import Session
 from urllib3.util import connection
@@ -32,6 +34,7 @@ from urllib3.util import connection
 from raftkv.errors import ConfigError, Outcome, Unavailable
 from raftkv.net.connect_reason import reason_of
 from raftkv.net.lookup import known_addresses, look_ahead
+from raftkv.net.pem import as_file
 from raftkv.system.watched_files import watched_contents
 
 logging.getLogger("botocore").setLevel(logging.WARNING)  # Its debug lines contain session tokens and keys of roles.
@@ -112,7 +115,7 @@ class S3Client:
     """A client for one thread at a time. By default, it never repeats a request that might have been executed.
 
     botocore reads the AWS files only once, but temporary keys in them are replaced regularly. The client therefore
-    starts anew whenever these files change.
+    starts anew whenever these files or the trusted CAs change.
 
     Args:
         before_put: called when a PUT is signed, directly before it is sent.
@@ -127,6 +130,8 @@ class S3Client:
         self._before_put = before_put
         self._client: Any = None
         self._files: dict[str, bytes | None] = {}
+        self._ca_file = ""
+        self._cas: bytes | None = None
         self._is_sent = False
         self.expects_server = False
 
@@ -175,16 +180,27 @@ class S3Client:
             self._client.close()
 
     def _current(self) -> Any:
-        if self._client is None or any(_content(path) != known for path, known in self._files.items()):
+        if self._client is None or self._have_files_changed():
             self.close()
             self._client = None
             session = Session()
             paths = map(session.get_config_variable, ("config_file", "credentials_file"))
             self._files = {path: _content(path) for path in paths}
-            self._client = _client_of(session, self._limits)
+            self._ca_file = session.get_config_variable("ca_bundle") or _system_cas()
+            self._cas = _certificates_in(self._ca_file)
+            with ExitStack() as copy:
+                # botocore reads the file for each connection, and the original might hang by then.
+                can_copy = hasattr(os, "memfd_create")
+                ca_file = copy.enter_context(as_file(self._cas)) if self._cas and can_copy else self._ca_file
+                self._client = _client_of(session, self._limits, ca_file)
+                weakref.finalize(self._client, copy.pop_all().close)
             self._client.meta.events.register("before-send.s3", self._on_send)
             self._client.meta.events.register_first("needs-retry.s3", self._on_attempt)
         return self._client
+
+    def _have_files_changed(self) -> bool:
+        has_new_cas = _certificates_in(self._ca_file) not in (None, self._cas)
+        return has_new_cas or any(_content(path) != known for path, known in self._files.items())
 
     def _on_send(self, request: Any, **_: object) -> None:
         self._is_sent = True
@@ -223,7 +239,7 @@ def _is_refusal(error: Exception | None) -> bool:
     return isinstance(error, exceptions.EndpointConnectionError | exceptions.ProxyConnectionError)
 
 
-def _client_of(session: Session, limits: Limits) -> Any:
+def _client_of(session: Session, limits: Limits, ca_file: str) -> Any:
     session.register_component("data_loader", _loader())
     # botocore ignores AWS_REGION, which the AWS command line prefers.
     region = os.environ.get("AWS_REGION") or session.get_config_variable("region") or DEFAULT_REGION
@@ -242,7 +258,7 @@ def _client_of(session: Session, limits: Limits) -> Any:
     # Even with one attempt, botocore follows a redirect to the bucket's region. That is safe, because the redirected
     # request was not executed.
     once = Config(retries={"mode": "standard", "total_max_attempts": 1})
-    client = session.create_client("s3", config=once, verify=session.get_config_variable("ca_bundle") or _system_cas())
+    client = session.create_client("s3", config=once, verify=ca_file)
     client.meta.events.unregister("before-call.s3", add_expect_header)  # It would cost a write a second round trip.
     client.meta.events.register("before-call.s3.HeadBucket", _refuse_to_look_for_region)
     return client
@@ -254,11 +270,11 @@ def _loader() -> Loader:
     return create_loader()
 
 
-def _system_cas() -> str | bool:
-    """Return the file with the CAs that this host trusts; True, which selects botocore's own list, if there is none."""
+def _system_cas() -> str:
+    """Return the file with the CAs that this host trusts, or else botocore's own list."""
     paths = ssl.get_default_verify_paths()
     files = (paths.cafile, paths.capath and f"{paths.capath}/ca-certificates.crt")
-    return next((file for file in files if file and os.path.isfile(file)), True)
+    return next((file for file in files if file and os.path.isfile(file)), "") or str(get_cert_path(True))
 
 
 def _refuse_to_look_for_region(**_: object) -> None:
@@ -272,6 +288,12 @@ def _content(path: str) -> bytes | None:
     file = Path(os.path.expanduser(os.path.expandvars(path)))
     content = watched_contents(file).value[file]
     return content if isinstance(content, bytes) else None  # botocore also treats an unreadable file as missing.
+
+
+def _certificates_in(path: str) -> bytes | None:
+    """Return None if the file is missing or empty, as in the middle of a renewal."""
+    content = _content(path)
+    return content if content and b"CERTIFICATE-----" in content else None
 
 
 def _read(body: Any, bytes_max: int) -> bytes:

@@ -8,6 +8,7 @@ import ssl
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 from pathlib import Path
@@ -20,7 +21,10 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from raftkv.errors import Outcome, Unavailable
 from raftkv.server.tie_breakers.s3 import S3Object
+from tests.certificate_files import Authority
+from tests.hanging import hanging
 from tests.server.tie_breakers.s3_server import FakeS3, Reply, configure_aws, fake_s3
+from tests.support import wait_for
 
 ROLE = {"AccessKeyId": "role-key", "SecretAccessKey": "role-secret", "Expiration": "2999-01-01T00:00:00Z"}
 ASSUMING = "[default]\nrole_arn = arn:aws:iam::123456789012:role/tie\nsource_profile = base\n"
@@ -232,6 +236,40 @@ def test_a_private_ca_is_accepted(private_ca: str, monkeypatch: pytest.MonkeyPat
     monkeypatch.setenv(variable, private_ca)
 
     read()
+
+
+@pytest.mark.long
+@pytest.mark.skipif(sys.platform != "linux", reason="the copy of the CAs needs memfd_create")
+def test_a_new_connection_needs_neither_the_aws_files_nor_the_file_of_the_cas(private_ca: str, tmp_path: Path) -> None:
+    (tmp_path / "config").write_text(f"[default]\nca_bundle = {private_ca}\n")
+    (tmp_path / "credentials").touch()
+    place = S3Object("bucket", "tie")
+    place.read()
+
+    with hanging(tmp_path / "config", tmp_path / "credentials", private_ca):
+        place.close()
+        assert place.read() is None
+    Path(private_ca).write_text("")
+    place.close()
+    assert place.read() is None
+
+
+@pytest.mark.long
+def test_new_cas_are_used_without_a_restart(private_ca: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    bundle = Authority(tmp_path / "other").file
+    monkeypatch.setenv("AWS_CA_BUNDLE", str(bundle))
+    place = S3Object("bucket", "tie")
+    with pytest.raises(Unavailable, match="not trusted"):
+        place.read()
+
+    Path(private_ca).replace(bundle)
+
+    def is_trusted() -> bool:
+        with suppress(Unavailable):
+            return place.read() is None
+        return False
+
+    wait_for(is_trusted)
 
 
 @pytest.mark.long

@@ -11,10 +11,12 @@ from raftkv.errors import ConfigError, Unavailable
 from raftkv.node.tie_breaker import TieBreakerRecord
 from raftkv.pb.services import methods
 from raftkv.server.tie_breakers import Credentials, Record, open_record
+from raftkv.server.tie_breakers.etcd import read_login
 from tests.certificate_files import Authority
+from tests.hanging import hanging
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import Servers
-from tests.support import WAIT_S
+from tests.support import WAIT_S, wait_for
 
 RECORD = TieBreakerRecord(3, frozenset({1}))
 
@@ -65,6 +67,18 @@ async def test_a_record_in_a_cluster_with_users_needs_a_login(
     record = opened(f"http://{node.endpoint}", login=login)
     await record.create(RECORD)
     assert await record.read() == RECORD
+
+
+def test_a_hanging_login_file_keeps_its_last_login(tmp_path: Path) -> None:
+    login = tmp_path / "login"
+    login.write_text("root:old\n")
+    read_login(login)
+
+    with hanging(login):
+        assert read_login(login) == ("root", "old")
+
+    login.write_text("root:new\n")
+    wait_for(lambda: read_login(login) == ("root", "new"))
 
 
 def test_a_login_file_without_a_password_is_refused(tmp_path: Path) -> None:
