@@ -71,6 +71,20 @@ def test_drain_raises_the_first_exception_and_leaves_the_other_jobs_waiting(kv, 
     assert [(job.attempts, "a wrong job" in job.error) for job in queue.jobs("delayed")] == [(1, True)]
 
 
+def test_without_pauses_the_next_drain_retries_a_failed_job(kv, name):
+    def fail_once(job):
+        assert job.attempt > 1, "the first attempt"
+
+    queue = kv.queue(name, pauses=0)
+    job_id = queue.put("")
+
+    with pytest.raises(AssertionError, match="the first attempt"):
+        queue.drain(fail_once)
+
+    assert queue.drain(fail_once) == 1
+    assert queue.find(job_id) is None
+
+
 @pytest.mark.parametrize("put_back", [lambda job: job.postpone(0), lambda job: job.fail(pause=0)])
 def test_drain_runs_a_job_that_keeps_returning_only_once(kv, name, put_back):
     queue = kv.queue(name)
