@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import product
@@ -29,6 +29,7 @@ from raftkv.lab.drill.target import (
     common_hash,
     reported_state,
     require_healthy,
+    require_may_stop,
     require_state,
     wait_until_healthy,
     wait_until_redundant,
@@ -36,7 +37,7 @@ from raftkv.lab.drill.target import (
 from raftkv.lab.drill.uninterrupted import finish, in_thread
 from raftkv.lab.drill.verdict import INTERRUPTED, Mark, Round, hashes_in_words, judge
 from raftkv.lab.drill.writer import Writer, background_load
-from raftkv.lab.drill.zone_check import Obstacle, members_in, obstacle_to, outdated_evidence, zone_warnings
+from raftkv.lab.drill.zone_check import CATCH_UP_S, Obstacle, members_in, obstacle_to, outdated_evidence, zone_warnings
 from raftkv.lab.errors import LabError
 from raftkv.lab.linearizability import CheckLimits, check
 from raftkv.raft.tie_breaker import VOTERS_TIED
@@ -62,6 +63,7 @@ CLEAN_TIMEOUT_S = 20.0
 EMPTY_SWEEPS = 3
 SWEEP_PAUSE_S = 0.2
 NOT_INJECTED = "the fault could stop the cluster, and was not injected"
+NEED_NO_SUCCESSOR = frozenset({"transfer", "restart-all"})
 
 
 class Observer(Protocol):
@@ -106,10 +108,11 @@ class Drill:
         """
         await in_thread(self._require_faults)
         self._observer.phase("checking the cluster")
-        await in_thread(require_healthy, self._target)
+        leader = await in_thread(require_healthy, self._target)
         if self._options.zones:
             self._all_zones = (await self._until_safe(self._options.zones)).zones
         elif cluster := await in_thread(reported_state, self._target):
+            await in_thread(self._require_successor, leader, self._options.faults)
             self._all_zones = cluster.zones
             self.warnings = zone_warnings(cluster)
         async with client_of(self._endpoints, self._target.tls) as client:
@@ -126,6 +129,11 @@ class Drill:
         found = [f"{fault}: {why}" for fault, why in obstacles.items() if why is not None]
         if found:
             raise DrillError(f"cannot inject this fault: {'; '.join(found)}")
+
+    def _require_successor(self, leader: str, faults: Iterable[str]) -> None:
+        """Wait until the others could continue without the leader, if one of these faults needs that."""
+        if not NEED_NO_SUCCESSOR.issuperset(faults):
+            require_may_stop(self._target, leader, deadline_s=CATCH_UP_S)
 
     async def _until_safe(self, zones: Sequence[str]) -> Cluster:
         """Wait until each of these zones may fail, and return the cluster's state."""
@@ -283,6 +291,7 @@ class Drill:
         """Return a function that injects the fault. Leadership and votes might have moved during the warm-up."""
         found.leader_before = await in_thread(require_healthy, self._target, HEALTHY_DEADLINE_S)
         if not found.zone:
+            await in_thread(self._require_successor, found.leader_before, [found.fault])
             self._say(found, f"breaking {found.leader_before}")
             return partial(self._breaker.make, found.fault, found.leader_before, found.number)
         cluster = await self._until_confirmed(found.zone)

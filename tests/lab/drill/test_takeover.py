@@ -1,18 +1,21 @@
 """A round passes only if the others served during the fault."""
 
 import asyncio
+from contextlib import ExitStack
 from types import SimpleNamespace
 
 import pytest
 
+from raftkv.diagnosis.doctor.absence import broken_links
 from raftkv.lab.drill.demo import Reviver
 from raftkv.lab.drill.faults import RemoteBreaker
-from raftkv.lab.drill.options import Options
+from raftkv.lab.drill.options import DrillError, Options
 from raftkv.lab.drill.run import Drill
 from raftkv.lab.drill.takeover import FaultTimes, has_taken_over
-from raftkv.lab.drill.target import discover
+from raftkv.lab.drill.target import discover, require_state, wait_until_healthy
 from tests.lab.drill.rounds import TARGET
 from tests.lab.drill.test_drill import Bystander
+from tests.support import WAIT_S, wait_for
 
 
 def writes(times, takes_s=0.005):
@@ -53,3 +56,20 @@ def test_a_round_fails_if_writes_return_only_with_the_broken_members(cluster, fa
         asyncio.run(drill.run())
 
     assert drill.rounds[0].problems[0].startswith("the others did not take over")
+
+
+@pytest.mark.long
+def test_the_leader_is_not_hit_while_the_others_cannot_reach_each_other(cluster, monkeypatch):
+    monkeypatch.setattr("raftkv.lab.drill.run.CATCH_UP_S", 0)
+    target = discover(list(cluster.endpoints.values()))
+    one, other = sorted(set(cluster.names) - {wait_until_healthy(target, deadline_s=WAIT_S)})
+    drill = Drill(Options(faults=("hang",)), target, RemoteBreaker(target), Bystander())
+
+    with ExitStack() as stack:
+        stack.callback(cluster.heal)
+        cluster.cut_one_way([one], [other])
+        wait_for(lambda: broken_links(require_state(target)), "a broken link")
+        with pytest.raises(DrillError, match=f"{one} and {other} cannot reach each other"):
+            asyncio.run(drill.run())
+
+    assert not drill.rounds
