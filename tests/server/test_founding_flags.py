@@ -53,3 +53,4 @@ def test_the_note_about_flags_keeps_a_cluster_healthy():
 
     assert [one.check for one in findings] == ["flags"]
     assert is_healthy(findings)
+    assert "RAFTKV_USER" in findings[0].mend  # Without a login, --join would prevent the automatic copy.
