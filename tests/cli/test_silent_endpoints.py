@@ -72,6 +72,32 @@ def test_a_command_dials_a_silent_endpoint_once(raftkv, node, command):
     assert (done.code, len(dials)) == (0, 1), done.err
 
 
+def test_the_login_and_the_discovery_of_a_drill_dial_a_failing_endpoint_once(raftkv, node):
+    with serving(refusing(grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader")) as failing:
+        done = raftkv("--endpoints", f"{failing.endpoint},{node}", "--user", "root:secret", "drill")
+
+    assert b"this cluster has 1 voting node" in done.err
+    assert failing.calls == [paths.AUTHENTICATE]
+
+
+def test_backup_forget_reaches_the_members_after_a_silent_one(raftkv, node):
+    with connection(node) as caller:
+        caller.call(paths.BACKUP_REPORT, archive="s3://old", stored_at=7)
+
+    with balancer(SILENT) as (silent, _):
+        done = raftkv("--endpoints", f"{silent},{node}", "backup", "forget", "s3://old")
+
+    assert (done.code, done.out) == (0, b"members that have forgotten s3://old: 1\n")
+    assert f"{silent} does not answer".encode() in done.err
+
+
+def test_backup_forget_fails_if_no_member_answers(raftkv, dead_endpoint):
+    done = raftkv("--endpoints", dead_endpoint, "--dial-timeout", "0.2s", "backup", "forget", "s3://old")
+
+    assert done.code != 0
+    assert b"cannot connect" in done.err
+
+
 def test_callers_of_one_command_stay_with_an_endpoint_until_it_fails():
     stopping = refusing(grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader", "not-applied")
     with serving(stopping) as first, serving(fine) as second:

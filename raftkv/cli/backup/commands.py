@@ -14,12 +14,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from raftkv.cli.answers import call_each
 from raftkv.cli.backup.common import confirm, key_file_option, steps_shown, work_dir_option
 from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import AlreadyReported, Failure, bad_arguments
 from raftkv.cli.lazy import Lazy, LazyGroup, takes
 from raftkv.cli.options import Duration, Settings, flag, wants_json
 from raftkv.cli.units import parse_size
+from raftkv.errors import DeadlineExceeded, RequestError, Unavailable
 from raftkv.system.allocator import reuse_large_blocks
 
 if TYPE_CHECKING:
@@ -250,18 +252,19 @@ def forget(settings: Settings, arguments: tuple[str, ...]) -> None:
     Members report a backup that has stopped until it runs again, or until this command. Give it the endpoints of all.
     """
     from raftkv.backup.places import place_at
-    from raftkv.backup.source import ask
     from raftkv.pb import paths
-    from raftkv.pb.backup_pb2 import Status
 
-    request = Status(archive=str(place_at(arguments[0])), is_forgotten=True)
-    with caller_of(settings) as caller:
-        known = [
-            ask(caller, at, paths.BACKUP_REPORT, request, caller.timeouts.call_s).was_known for at in caller.endpoints
-        ]
+    archive = str(place_at(arguments[0]))
+    answers = call_each(settings, settings.endpoints, paths.BACKUP_REPORT, archive=archive, is_forgotten=True)
+    known = [answer.was_known for answer in answers if not isinstance(answer, RequestError)]
+    for endpoint, answer in zip(settings.endpoints, answers, strict=True):
+        if known and isinstance(answer, Unavailable | DeadlineExceeded):
+            click.echo(f"warning: {endpoint} does not answer; repeat the command when it is back", err=True)
+        elif isinstance(answer, RequestError):
+            raise answer
     if not any(known):
-        raise Failure(f"no member knows {request.archive}; allowed: an archive that raftkv doctor names")
-    click.echo(f"members that have forgotten {request.archive}: {sum(known)}")
+        raise Failure(f"no member knows {archive}; allowed: an archive that raftkv doctor names")
+    click.echo(f"members that have forgotten {archive}: {sum(known)}")
 
 
 @backup.subcommand(

@@ -176,12 +176,14 @@ def drill(
     faults = _requested(faults, hits_zones=hits_zones, is_scheduled=every is not None)
     settings = settings_of(ctx)
     as_json |= settings.write_out == "json"
-    cluster = _local_cluster(ctx, directory)
-    sign_in = _sign_in(ctx, cluster)
+    cluster = _local_cluster(settings, directory)
+    sign_in = _sign_in(settings, cluster)
 
     def once() -> int:
         with sign_in():
-            target, breaker = _target(ctx, cluster, max_outage)  # The members might have changed since the last drill.
+            target, breaker = _target(
+                settings, cluster, max_outage
+            )  # The members might have changed since the last drill.
             hit = _zones(target, zones, each_zone=each_zone)
             options = Options(
                 faults=_chosen(faults, target, hit, breaker),
@@ -195,30 +197,29 @@ def drill(
 
     if every is not None:
         with sign_in():
-            target, _ = _target(ctx, cluster, max_outage)
+            target, _ = _target(settings, cluster, max_outage)
             _zones(target, zones, each_zone=each_zone)  # Refuse an unknown zone now, and not when a drill is due.
         keep_drilling(target, once, sign_in, every_s=every, window=window, hits_zones=hits_zones)
     if status := once():
         ctx.exit(status)
 
 
-def _sign_in(ctx: click.Context, cluster: LocalCluster | None) -> SignIn:
+def _sign_in(settings: Settings, cluster: LocalCluster | None) -> SignIn:
     """Return a function that logs in as the user given by --user. Each drill logs in again, because a login can expire
     between two drills.
     """
     from raftkv.cli.clients import addresses_of, login_of_settings, tls_of_settings
     from raftkv.lab.cluster.access import signed_in
 
-    settings = settings_of(ctx)
     login = login_of_settings(settings)
     if cluster is not None:
         endpoints, tls = list(cluster.endpoints.values()), cluster.tls
     else:
         endpoints, tls = list(addresses_of(settings)), tls_of_settings(settings)
-    return lambda: signed_in(endpoints, tls, login)
+    return lambda: signed_in(endpoints, tls, login, settings.order)
 
 
-def _local_cluster(ctx: click.Context, directory: Path | None) -> LocalCluster | None:
+def _local_cluster(settings: Settings, directory: Path | None) -> LocalCluster | None:
     """Return the local cluster in `directory`. Without a directory, return the default local cluster if it exists and
     --endpoints does not name another cluster.
     """
@@ -230,21 +231,19 @@ def _local_cluster(ctx: click.Context, directory: Path | None) -> LocalCluster |
     if not state.exists(DEFAULT_LOCAL):
         return None
     cluster = LocalCluster.load(DEFAULT_LOCAL)
-    settings = settings_of(ctx)
     is_default = settings.endpoints == Settings().endpoints
     return cluster if is_default or set(addresses_of(settings)) <= set(cluster.endpoints.values()) else None
 
 
-def _target(ctx: click.Context, cluster: LocalCluster | None, max_outage_s: float) -> tuple[Target, Breaker]:
+def _target(settings: Settings, cluster: LocalCluster | None, max_outage_s: float) -> tuple[Target, Breaker]:
     from raftkv.cli.clients import addresses_of, tls_of_settings
     from raftkv.lab.drill.faults import LocalBreaker, RemoteBreaker
     from raftkv.lab.drill.target import discover
 
     if cluster is not None:
-        target = discover(list(cluster.endpoints.values()), cluster.tls)
+        target = discover(list(cluster.endpoints.values()), cluster.tls, settings.order)
         return target, LocalBreaker(cluster, target)
-    settings = settings_of(ctx)
-    target = discover(addresses_of(settings), tls_of_settings(settings))
+    target = discover(addresses_of(settings), tls_of_settings(settings), settings.order)
     return target, RemoteBreaker(target, max_outage_s=max_outage_s)
 
 

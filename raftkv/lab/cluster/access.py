@@ -24,7 +24,7 @@ from raftkv.lab.errors import LabError
 from raftkv.net.blocking_channel import NO_ANSWER
 from raftkv.net.caller import Caller, Timeouts, ask_all
 from raftkv.net.client_tls import ClientTls
-from raftkv.net.endpoints import hosts_of, parse_endpoints
+from raftkv.net.endpoints import EndpointOrder, hosts_of, parse_endpoints
 from raftkv.net.lookup import await_answers
 
 VALID_FOR = timedelta(days=365)
@@ -80,14 +80,18 @@ _login: ContextVar[Login | None] = ContextVar("login", default=None)
 
 
 @contextmanager
-def signed_in(endpoints: Iterable[str], tls: ClientTls | None, login: Login | None) -> Iterator[None]:
+def signed_in(
+    endpoints: Iterable[str], tls: ClientTls | None, login: Login | None, order: EndpointOrder | None = None
+) -> Iterator[None]:
     """Send all requests within this context as the given user, or without a login if ``login`` is None.
+
+    An ``order`` shares the endpoints that have failed with the other steps of a command.
 
     Raises:
         LabError: no endpoint accepts the login.
     """
     if login is not None:
-        login.token = _token(list(endpoints), tls, login)
+        login.token = _token(list(endpoints), tls, login, order or EndpointOrder())
     before = _login.set(login)
     try:
         yield
@@ -95,10 +99,10 @@ def signed_in(endpoints: Iterable[str], tls: ClientTls | None, login: Login | No
         _login.reset(before)
 
 
-def _token(endpoints: list[str], tls: ClientTls | None, login: Login) -> str | None:
+def _token(endpoints: list[str], tls: ClientTls | None, login: Login, order: EndpointOrder) -> str | None:
     await_answers(hosts_of(endpoints))
     refusal = "no endpoint"
-    for endpoint in endpoints:
+    for endpoint in order.of(endpoints):
         with _caller(endpoint, tls, TIMEOUT_S) as caller:
             caller.login, caller.token = (login.user, login.password), ""
             try:
@@ -106,6 +110,7 @@ def _token(endpoints: list[str], tls: ClientTls | None, login: Login) -> str | N
                 return caller.token or None
             except RequestError as error:
                 refusal = error.message
+                order.put_last(endpoint)
     raise LabError(f"{login.user} cannot sign in: {refusal}")
 
 

@@ -17,7 +17,7 @@ from raftkv.lab.cluster.access import CALL_TIMEOUT_S, call, metadata, reason
 from raftkv.lab.drill.options import DrillError
 from raftkv.net.blocking_channel import Channel
 from raftkv.net.client_tls import ClientTls
-from raftkv.net.endpoints import hosts_of, parse_endpoints
+from raftkv.net.endpoints import EndpointOrder, hosts_of, parse_endpoints
 from raftkv.net.grpc_status import CallEnded, NotConnected
 from raftkv.net.lookup import await_answers
 from raftkv.pb import paths, report_pb2, rpc_pb2
@@ -65,7 +65,7 @@ class Target:
         return next(member for member in self.members if member.name == name)
 
 
-def discover(endpoints: Sequence[str], tls: ClientTls | None = None) -> Target:
+def discover(endpoints: Sequence[str], tls: ClientTls | None = None, order: EndpointOrder | None = None) -> Target:
     """Read the member list from the first endpoint that responds, and check that a drill is possible on this cluster.
 
     Raises:
@@ -73,12 +73,13 @@ def discover(endpoints: Sequence[str], tls: ClientTls | None = None) -> Target:
             has fewer than three voters and no tie-breaker.
     """
     await_answers(hosts_of(endpoints))
-    answer, asked = _member_list(endpoints, tls)
+    order = order or EndpointOrder()
+    answer, asked = _member_list(endpoints, tls, order)
     _refuse_foreign(asked, tls)
     end = time.monotonic() + ANNOUNCED_S
     while not all(member.clientURLs for member in answer.members) and time.monotonic() < end:
         time.sleep(POLL_S)
-        answer, asked = _member_list([asked, *endpoints], tls)
+        answer, _ = _member_list(endpoints, tls, order)
     members = []
     for member in answer.members:
         if not member.clientURLs:
@@ -131,7 +132,8 @@ def wait_until_healthy(target: Target, *, deadline_s: float) -> str:
 def wait_until_redundant(target: Target, *, deadline_s: float) -> None:
     """Wait until there are as many voters as before the fault, even with new IDs. Raises DrillError at the deadline."""
     end = time.monotonic() + deadline_s
-    while (voters := _voters(_member_list(list(target.endpoints.values()), target.tls)[0])) < target.voters:
+    endpoints, order = list(target.endpoints.values()), EndpointOrder()
+    while (voters := _voters(_member_list(endpoints, target.tls, order)[0])) < target.voters:
         if time.monotonic() > end:
             raise DrillError(
                 f"only {voters} of {target.voters} voters are back {deadline_s:g} s after the fault was healed"
@@ -247,15 +249,18 @@ def reported_state(target: Target) -> Cluster | None:
     return assembled(answers, troubles) if answers else None
 
 
-def _member_list(endpoints: Sequence[str], tls: ClientTls | None) -> tuple[rpc_pb2.MemberListResponse, str]:
+def _member_list(
+    endpoints: Sequence[str], tls: ClientTls | None, order: EndpointOrder
+) -> tuple[rpc_pb2.MemberListResponse, str]:
     """Return the member list and the endpoint that sent it. Without a quorum, the list might be outdated."""
     reasons: dict[str, str] = {}
-    for is_current, endpoint in product((True, False), parse_endpoints(endpoints, tls=tls is not None)):
+    for is_current, endpoint in product((True, False), order.of(parse_endpoints(endpoints, tls=tls is not None))):
         try:
             request = rpc_pb2.MemberListRequest(linearizable=is_current)
             answer = call(endpoint, paths.MEMBER_LIST, request, tls=tls)
         except RequestError as error:
             reasons[endpoint] = reason(error)
+            order.put_last(endpoint)
         else:
             return answer, endpoint
     raise DrillError(f"no node answers: {'; '.join(f'{endpoint} {why}' for endpoint, why in reasons.items())}")
