@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from functools import cache
 from typing import TYPE_CHECKING
 
@@ -72,6 +73,33 @@ def caller_of(settings: Settings, endpoints: Sequence[str] = ()) -> Caller:
     )
 
 
+def lasting_caller_of(settings: Settings) -> Caller:
+    """Like `caller_of`, for a command that runs long enough to fail over to a mistyped endpoint."""
+    from raftkv.net.same_cluster import SameCluster
+
+    caller = caller_of(settings)
+    caller.cluster = SameCluster(caller.endpoints, _warn)
+    return caller
+
+
+def _warn(line: str) -> None:
+    with suppress(OSError):  # A command that holds a lock outlives its terminal.
+        click.echo(f"warning: {line}", err=True)
+
+
+@cache
+def _show_cluster_warnings() -> None:
+    """Print what the Python client logs about endpoints of other clusters."""
+    import logging
+
+    class Warnings(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            if record.module == "own_cluster":
+                _warn(record.getMessage())
+
+    logging.getLogger("raftkv.client").addHandler(Warnings())
+
+
 def client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> Client:
     """Return a blocking client. `names` are the flags for the CA, the certificate and the key, for error messages.
 
@@ -81,6 +109,7 @@ def client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> Client
     from raftkv.client import Client
 
     tls = tls_of_settings(settings, names)
+    _show_cluster_warnings()
     await_names(settings)
     return Client(
         _addresses_in_turn(settings),
@@ -96,6 +125,7 @@ def async_client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> 
     from raftkv.client import AsyncClient
 
     tls = tls_of_settings(settings, names)
+    _show_cluster_warnings()
     await_names(settings)
     return AsyncClient(
         _addresses_in_turn(settings),

@@ -41,6 +41,7 @@ from raftkv.pb.services import method_at
 if TYPE_CHECKING:
     from raftkv.net.client_tls import ClientTls
     from raftkv.net.namespace import Namespace
+    from raftkv.net.same_cluster import SameCluster
 
 Asked = TypeVar("Asked")
 Answer = TypeVar("Answer")
@@ -92,6 +93,7 @@ class Caller:
         login: user name and password with which a token is requested if there is none; None: no login.
         token: sent with every request, unless it is empty.
         order: records which endpoints have failed.
+        cluster: checks the responses to repeatable requests; None: any cluster may answer.
     """
 
     def __init__(
@@ -125,6 +127,7 @@ class Caller:
         self.login = login
         self.token = token
         self.order = order or EndpointOrder()
+        self.cluster: SameCluster | None = None
         self._hosts = hosts_of(endpoints)
         self._tls = tls
         self._is_tls_default = is_tls_default
@@ -188,7 +191,9 @@ class Caller:
 
         def send() -> Any:
             self.log_in(endpoint, share_s)
-            return self.call_at(endpoint, path, request, share_s if path in REPEATABLE else deadline - time.monotonic())
+            if path not in REPEATABLE:
+                return self.call_at(endpoint, path, request, deadline - time.monotonic())
+            return self.checked(endpoint, self.call_at(endpoint, path, request, share_s))
 
         try:
             return send()
@@ -196,6 +201,16 @@ class Caller:
             if not self.drop_rejected_token(error.message):
                 raise
         return send()
+
+    def checked(self, endpoint: str, response: Any) -> Any:
+        """Return a response, or raise Unavailable if `cluster` rejects it."""
+        if self.cluster is not None and hasattr(response, "header"):
+            try:
+                self.cluster.require(endpoint, response.header.cluster_id)
+            except Unavailable:
+                self.order.put_last(endpoint)
+                raise
+        return response
 
     def call_at(self, endpoint: str, path: str, request: Message, timeout_s: float) -> Any:
         """Send a request once, to this endpoint, with the current token. A stream of responses is merged into one.

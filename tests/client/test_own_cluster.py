@@ -1,6 +1,7 @@
 """A client stays with its cluster, and follows a restored one. Relays decide where its endpoints lead."""
 
 import asyncio
+import itertools
 import time
 import uuid
 from contextlib import contextmanager
@@ -9,16 +10,18 @@ import pytest
 
 import raftkv
 from raftkv.client.threads.direct_line import CALLS_BEFORE
-from raftkv.client.transport import cluster_check
+from raftkv.client.transport import cluster_check, own_cluster
 from raftkv.client.transport.channel import Channel
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import paths
 from tests.client.bad_network import network_to, no_name_server
+from tests.client.in_namespace import PASSWORD, USER
 from tests.server.process import servers_in
 from tests.support import WAIT_S, free_port, wait_for
 
 pytestmark = pytest.mark.long
 GONE_S = 0.5
+PATIENT = raftkv.Limits(stall_s=WAIT_S, connect_timeout_s=WAIT_S)
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +38,7 @@ def own(request):
 @pytest.fixture
 def key(other):
     """A key whose value names the cluster."""
-    key = f"where/{uuid.uuid4()}"
+    key = f"shop/where/{uuid.uuid4()}"
     with raftkv.connect(other, timeout=WAIT_S) as kv:
         kv.put(key, "other")
     return key
@@ -57,10 +60,10 @@ def reroute(network, *servers):
 
 
 @contextmanager
-def client_of(own, key, count=3):
+def client_of(own, key, count=3, **login):
     with (
         network_to([own] * count) as network,
-        raftkv.connect(network.endpoints, timeout=WAIT_S, prefer_leader=False) as kv,
+        raftkv.connect(network.endpoints, timeout=WAIT_S, prefer_leader=False, **login) as kv,
     ):
         kv.put(key, "own")
         yield network, kv
@@ -101,6 +104,17 @@ def test_a_neighbour_is_no_restore(own, other, key, caplog, monkeypatch):
         assert kv.get(key).value == b"own"
 
 
+def test_a_user_who_may_not_read_the_status_of_etcd_stays_with_it(restricted_etcd, other, key, caplog, monkeypatch):
+    own = restricted_etcd.removeprefix("http://")
+    with client_of(own, key, user=USER, password=PASSWORD.format(name=USER)) as (network, kv):
+        meet_neighbour(network, kv, key, own, other, caplog)
+        monkeypatch.setattr(cluster_check, "GONE_S", GONE_S)
+        reroute(network, nowhere(), other, nowhere())
+
+        with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
+            kv.get(key, timeout=3 * GONE_S)
+
+
 def test_a_neighbour_is_followed_once_all_endpoints_lead_to_it(node, other, key, caplog):
     with client_of(node, key) as (network, kv):
         meet_neighbour(network, kv, key, node, other, caplog)
@@ -131,7 +145,63 @@ def test_a_short_outage_is_no_restore(node, other, key):
         assert kv.get(key).value == b"own"
 
 
-def test_a_restore_is_followed_only_after_the_last_old_member_has_stopped(other, key, monkeypatch):
+def test_a_mistyped_endpoint_is_found_before_an_outage(other, key, tmp_path, caplog, short_surveys, monkeypatch):
+    monkeypatch.setattr(cluster_check, "STRANGERS_AFTER_S", 0.2)
+    with servers_in(tmp_path) as servers:
+        server = servers.start().ready()
+        with raftkv.connect([server.endpoint, other], timeout=WAIT_S, limits=PATIENT) as kv:
+            kv.put(key, "own")
+            wait_for(lambda: "is not used" in caplog.text)
+
+            server.kill()
+
+            with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
+                kv.get(key, timeout=3 * GONE_S)
+
+
+@pytest.mark.parametrize(
+    ("endpoints", "expected"),
+    [
+        (["a:1", "https://b:1"], []),
+        (["a:1", "b:2", "c:1"], ["b:2", "c:1"]),
+        (["proxy:1", "proxy:2"], []),
+        (["alias-of-b:1", "c:1"], ["c:1"]),
+    ],
+)
+def test_only_an_endpoint_that_differs_from_listed_ones_is_asked_in_advance(endpoints, expected, monkeypatch):
+    monkeypatch.setattr(own_cluster, "answers", lambda: {"alias-of-b": [(0, ("10.0.0.2", 0))]})
+
+    assert own_cluster.strangers(endpoints, ["http://a:1", "https://b:1", "http://10.0.0.2:1", "bad"]) == expected
+
+
+def test_a_survey_ends_when_its_endpoint_leads_to_the_own_cluster_again(node, other, key, caplog):
+    with client_of(node, key, 2) as (network, kv):
+        reroute(network, other, nowhere())
+        with pytest.raises(raftkv.RequestError):
+            kv.get(key, timeout=0.5)
+
+        network.servers[0] = node
+
+        wait_for(lambda: kv.get(key) and "cluster" in caplog.text)
+        assert kv.get(key).value == b"own"
+
+
+def test_one_backend_of_the_only_endpoint_is_no_restore(node, other, key):
+    class Balancer(list):
+        def __getitem__(self, _):
+            return next(backends)
+
+    backends = itertools.chain([node, other], itertools.repeat(node))
+    with network_to([node]) as network, raftkv.connect(network.endpoints, timeout=WAIT_S, limits=PATIENT) as kv:
+        network.servers = Balancer()
+        kv.put(key, "own")
+        broken = network.break_connections()
+        wait_for(lambda: all(task.done() for task in broken))
+
+        assert kv.get(key).value == b"own"
+
+
+def test_a_restore_is_followed_only_after_the_last_old_member_has_stopped(other, key, monkeypatch, caplog):
     monkeypatch.setattr(cluster_check, "GONE_S", 1.0)
     with LocalCluster.temporary(nodes=2, proxy=False) as old:
         old.up()
@@ -141,6 +211,7 @@ def test_a_restore_is_followed_only_after_the_last_old_member_has_stopped(other,
             reroute(network, old.endpoint("n1"), other)
             with pytest.raises(raftkv.RequestError):
                 kv.get(key, timeout=3)
+            wait_for(lambda: "is not used" in caplog.text)
 
             old.kill("n1")
 
@@ -191,8 +262,7 @@ async def test_only_a_later_connection_costs_a_call(own, key, monkeypatch):
     asked, ask = [], Channel.ask
     monkeypatch.setattr(Channel, "ask", lambda one, path, *a, **k: asked.append(path) or ask(one, path, *a, **k))
     with network_to([own]) as network:
-        limits = raftkv.Limits(stall_s=WAIT_S, connect_timeout_s=WAIT_S)
-        async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S, limits=limits) as kv:
+        async with raftkv.aio.connect(network.endpoints, timeout=WAIT_S, limits=PATIENT) as kv:
             await kv.get(key)
             assert set(asked) <= {paths.RANGE}
 

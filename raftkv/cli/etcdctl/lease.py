@@ -13,7 +13,7 @@ import click
 
 from raftkv.cli import goformat
 from raftkv.cli.answers import call, show_answer
-from raftkv.cli.clients import caller_of
+from raftkv.cli.clients import lasting_caller_of
 from raftkv.cli.exits import Exit, Failure, bad_arguments
 from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import Settings, flag
@@ -100,7 +100,7 @@ def lease_keep_alive(settings: Settings, arguments: tuple[str, ...], once: bool)
 
     show = printer(settings, "lease_keep_alive")
     expires_at = 0.0
-    with caller_of(settings) as caller:
+    with lasting_caller_of(settings) as caller:
         while (answer := renewed(caller, lease_id, expires_at)).TTL > 0:
             expires_at = time.monotonic() + answer.TTL
             show(answer)

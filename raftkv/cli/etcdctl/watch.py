@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from raftkv.cli import goformat
-from raftkv.cli.clients import caller_of
+from raftkv.cli.clients import lasting_caller_of
 from raftkv.cli.etcdctl.txn import split_words
 from raftkv.cli.exits import AlreadyReported, Exit, Failure, bad_arguments
 from raftkv.cli.lazy import CliCommand
@@ -83,7 +83,7 @@ def watch(ctx: click.Context, /, arguments: tuple[str, ...], interactive: bool, 
     from raftkv.cli.printers import printer
 
     show = printer(settings, "watch")
-    with caller_of(settings) as caller:
+    with lasting_caller_of(settings) as caller:
         _print_all(Following(caller, request), show, command)
     raise Failure("watch is canceled by the server", Exit.CANCELED)
 
@@ -209,7 +209,7 @@ def _begin(settings: Settings, line: str, words: list[str], show: Show, watches:
     except Failure as error:
         click.echo(f"Invalid command {line} ({error.message})", err=True)
         return
-    following = Following(caller_of(settings), request)
+    following = Following(lasting_caller_of(settings), request)
     watches.append(following)
     threading.Thread(target=_follow, args=(following, show, command), daemon=True).start()
 

@@ -102,6 +102,8 @@ class Following:
             # Continue at the last revision, not after it; `raftkv.client.watches.watch_cursor` explains the reason.
             self._request.start_revision = self._last_revision
         for response in self._stream(endpoint):
+            if response.created:
+                self._caller.checked(endpoint, response)
             if response.created and not response.canceled:
                 self._created(response)
             elif response.events:

@@ -16,8 +16,6 @@ from raftkv.pb import rpc_pb2
 
 STEP_S: Final = 1.0
 """Time limit for each connection and request."""
-LINEARIZABLE: Final = rpc_pb2.MemberListRequest(linearizable=True).SerializeToString()
-"""A request for `MEMBERS`. It is a linearizable read that needs no right to a key."""
 
 
 @contextmanager

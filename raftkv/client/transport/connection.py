@@ -19,7 +19,7 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 
 from raftkv.client.limits import Limits
-from raftkv.client.operation import STATUS, Kind, Operation
+from raftkv.client.operation import MEMBERS, STATUS, Kind, Operation
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.batch_stream import Answer, BatchStream
 from raftkv.client.transport.interface import HEALTH_CHECK, GrpcCall, GrpcChannel
@@ -183,7 +183,7 @@ class Connection:
         return True
 
     async def identify(self, timeout: float) -> tuple[int, bool]:
-        """Return the ID of the server's cluster, 0 if it reports none, or `HIDDEN`; and whether it has a leader.
+        """Return the ID of the server's cluster, 0 if it reports none, or `HIDDEN`; and whether it names a leader.
 
         Raises:
             CallFailed: the server does not answer.
@@ -197,16 +197,26 @@ class Connection:
         cluster_id = status.header.cluster_id
         if self._login is not None and self._token_since and not self.access.cluster.matches(cluster_id):
             self._forget_token(self._login)  # The other connections must not use the token of another cluster.
-        return cluster_id, bool(status.leader)
+        return cluster_id, bool(getattr(status, "leader", 0))
 
     async def _status(self, timeout: float) -> Any:
-        if self.access.cluster.question is IDENTIFY:
+        own = self.access.cluster
+        if own.question is IDENTIFY:
             try:
                 return await self._call(IDENTIFY, b"", timeout)
             except CallFailed:
                 if IDENTIFY not in self._lacking:
                     raise
-        return await self.call_unary(STATUS, b"", timeout)
+        if own.question is not MEMBERS:
+            try:
+                return await self.call_unary(STATUS, b"", timeout)
+            except CallFailed as failed:
+                if failed.failure.code is not Code.PERMISSION_DENIED:
+                    raise
+        members = await self.call_unary(MEMBERS, b"", timeout)
+        if members.header.cluster_id == own.id:
+            own.question = MEMBERS
+        return members
 
     def served_by(self, cluster_id: int) -> None:
         """Record the cluster in the header of a response. It can differ from the client's if two first connections were

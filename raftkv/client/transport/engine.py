@@ -27,7 +27,6 @@ from raftkv.client.cancelling import is_cancelled
 from raftkv.client.limits import Limits
 from raftkv.client.operation import MEMBERS, OPEN_SESSION, Operation, batch_request
 from raftkv.client.transport.access import Access
-from raftkv.client.transport.candidates import LINEARIZABLE
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.interface import NO_SIGN_OF_LIFE
 from raftkv.client.transport.leader_search import LeaderSearch
@@ -35,7 +34,7 @@ from raftkv.client.transport.near_search import NearSearch
 from raftkv.client.transport.operation_queue import NEVER, InFlightCall, OperationQueue
 from raftkv.client.transport.outcomes import CallFailed, Failure, failure_in_answer, is_unserved, too_late
 from raftkv.client.transport.overtaking import STORED_INSTEAD, fail_unless_answered, is_response_lost
-from raftkv.client.transport.own_cluster import IDENTIFY
+from raftkv.client.transport.own_cluster import IDENTIFY, LINEARIZABLE
 from raftkv.client.transport.pool import Expiring, Pool, ask_one
 from raftkv.client.transport.rights import name_rights_of
 from raftkv.client.transport.session import Session

@@ -23,10 +23,11 @@ from typing import Final, NamedTuple
 from weakref import WeakSet
 
 from raftkv.client.operation import MEMBERS, STATUS, Kind
-from raftkv.client.transport.candidates import LINEARIZABLE, STEP_S, open_batches, status_of, time_of, trying
+from raftkv.client.transport.candidates import STEP_S, open_batches, status_of, time_of, trying
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.interface import HEALTH_CHECK
 from raftkv.client.transport.outcomes import CallFailed
+from raftkv.client.transport.own_cluster import LINEARIZABLE
 from raftkv.client.transport.pool import Pool
 
 FAR_S: Final = 0.005

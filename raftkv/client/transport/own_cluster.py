@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from raftkv.client.operation import STATUS, Kind
-from raftkv.pb import paths
+from raftkv.errors import ConfigError
+from raftkv.net.endpoints import parse_endpoint, target_of, without_login
+from raftkv.net.lookup import answers
+from raftkv.net.same_cluster import OTHER_CLUSTER, RESTORED
+from raftkv.pb import paths, rpc_pb2
 
 log = logging.getLogger("raftkv.client")
 
 IDENTIFY: Final = Kind(name="identify", path=paths.IDENTIFY, parse=STATUS.parse, reads=True, otherwise=STATUS)
+LINEARIZABLE: Final = rpc_pb2.MemberListRequest(linearizable=True).SerializeToString()
+"""A request for `MEMBERS`. It is a linearizable read that needs no right to a key."""
 HIDDEN: Final = -1
 """Stands for the cluster of a server that shows its ID only after a login, and rejects that of the client."""
 ENDPOINTS_MAX: Final = 1000
@@ -26,6 +32,7 @@ class OwnCluster:
     Attributes:
         id: 0 before the first response, and if the servers report none.
         question: the call that asks a server for its cluster. Unlike `STATUS`, `IDENTIFY` waits for no login or disk.
+            It is `MEMBERS` if the user may not read the status, which newer versions of etcd show only to root.
         is_hidden: whether the only servers that answer are `HIDDEN`. They are used, so that callers see their errors.
         neighbours: the IDs of other clusters that have answered while this one had a leader.
     """
@@ -45,9 +52,7 @@ class OwnCluster:
         if self.is_hidden:
             return
         if self.id:
-            log.warning(
-                "cluster %x does not answer; continuing with cluster %x, as after a restore", self.id, cluster_id
-            )
+            log.warning(RESTORED.format(self.id, cluster_id))
         self.id = cluster_id
         if len(_last_ids) >= ENDPOINTS_MAX:
             _last_ids.clear()
@@ -57,9 +62,32 @@ class OwnCluster:
         """Record that an endpoint has led to another cluster while this one had a leader, and warn once."""
         if cluster_id != HIDDEN:
             self.neighbours.add(cluster_id)
+        self.warn_of(address, cluster_id)
+
+    def warn_of(self, address: str, cluster_id: int) -> None:
         if self._reported.get(address) != cluster_id:
             self._reported[address] = cluster_id
             log.warning("%s is not used: %s", address, refusal_of(cluster_id, self.id))
+
+
+def strangers(endpoints: Sequence[str], client_urls: Iterable[str]) -> list[str]:
+    """Return the endpoints that are no client URL of a member.
+
+    If that holds for all, as behind proxies, the result is empty. Each client would pay a handshake for each endpoint.
+    """
+    listed = {place for url in client_urls for place in _places_of(url)}
+    found = [endpoint for endpoint in endpoints if listed.isdisjoint(_places_of(endpoint))]
+    return found if len(found) < len(endpoints) else []
+
+
+def _places_of(endpoint: str) -> list[tuple[str, int]]:
+    """Return the host and its remembered addresses, each with the port."""
+    try:
+        target = target_of(parse_endpoint(without_login(endpoint), ()))
+    except ConfigError:
+        return []
+    addresses = (address[0] for _, address in answers().get(target.host, ()))
+    return [(host, target.port) for host in (target.path or target.host, *addresses)]
 
 
 def last_id_at(endpoint: str) -> int:
@@ -69,4 +97,4 @@ def last_id_at(endpoint: str) -> int:
 def refusal_of(cluster_id: int, own_id: int) -> str:
     if cluster_id == HIDDEN:
         return "it rejects the login, and might belong to another cluster"
-    return f"it belongs to another cluster ({cluster_id:x} instead of {own_id:x})"
+    return OTHER_CLUSTER.format(cluster_id, own_id)

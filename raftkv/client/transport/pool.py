@@ -338,6 +338,7 @@ class Pool:
             if decisive.result():
                 endpoint.connected(connection.connect_s, connection.rotation)
                 return connection
+            endpoint.rotation += connection.is_ready  # The name's next address might pass the check.
             endpoint.refusal = connection.refusal
             endpoint.failed()
             return None
@@ -389,6 +390,7 @@ class Pool:
             self.draining = None
         self.current, self.is_reachable = connection, True
         connection.keep(is_kept=True)
+        self._check.connected()
         self._next = (self.addresses.index(connection.address) + 1) % len(self.addresses)
         self._end_search()
 
