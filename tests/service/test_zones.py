@@ -1,4 +1,4 @@
-"""Gunicorn in three zones, with host names, mutual TLS and a user who has one prefix."""
+"""Gunicorn in three zones, with mutual TLS and a user who has one prefix. Clients and members use host names."""
 
 import random
 import sys
@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from tests.rigs.production import production
+from tests.nemesis.surroundings import named_site
 from tests.rigs.resolver import with_resolver
 from tests.service.faults import ENDING_THE_WRAPPER, OF_HOST, OF_STORE, OF_ZONE, fault
 from tests.service.hosts import Term, seconds_with_none_and_two, service_hosts
@@ -32,24 +32,26 @@ def test_the_record_shows_gaps_and_overlaps():
     ],
 )
 @with_resolver()
-def test_two_instances_never_work_at_once_and_one_always_returns(resolver, seed, kinds):
+def test_two_instances_never_work_at_once_and_one_always_returns(resolver, tmp_path, seed, kinds):
     def wrapper(relays):
         named = [relay.replace("localhost", name) for relay, name in zip(relays, resolver.records, strict=True)]
         flags = [f"--endpoints={','.join(named)}", *site.etcdctl("shop")[2:], f"--ttl={TTL_S}"]
         return [sys.executable, "-m", "raftkv", "lock", "--service", *flags, "shop/web"]
 
     rng = random.Random(seed)
-    with production(zones=list(STOP_S), history=1000) as site, memory_directory("service") as directory:
-        resolver.records.update({f"{name}.test": "127.0.0.1" for name in site.cluster.names})
-        with service_hosts(directory, site.endpoints, wrapper, STOP_S) as hosts:
-            for kind in rng.sample(kinds, len(kinds)):
-                time.sleep(rng.random())
-                survive(kind, hosts, site.cluster, outage_s=TTL_S * rng.uniform(1, 2))
+    with (
+        named_site(resolver, tmp_path) as site,
+        memory_directory("service") as directory,
+        service_hosts(directory, site.endpoints, wrapper, STOP_S) as hosts,
+    ):
+        for kind in rng.sample(kinds, len(kinds)):
+            time.sleep(rng.random())
+            survive(kind, hosts, site.cluster, outage_s=TTL_S * rng.uniform(1, 2))
 
-                _, two_s = seconds_with_none_and_two(hosts.terms(), 0, time.monotonic())
-                assert two_s == 0, (kind, hosts.terms())
-                for host in hosts.by_name.values():
-                    assert host.wrapper.poll() is None, (kind, host.log.read_text())
+            _, two_s = seconds_with_none_and_two(hosts.terms(), 0, time.monotonic())
+            assert two_s == 0, (kind, hosts.terms())
+            for host in hosts.by_name.values():
+                assert host.wrapper.poll() is None, (kind, host.log.read_text())
 
 
 def survive(kind, hosts, cluster, outage_s):
