@@ -9,8 +9,9 @@ from typing import Any
 
 from raftkv.system.guard.channel import BYTES_AS_TEXT, SIGNALS, Channel, host_time, not_ignored
 from raftkv.system.guard.command import Command
-from raftkv.system.guard.orphans import adopt_orphans
+from raftkv.system.guard.orphans import adopt_orphans, rename
 
+NAME = "lock-guard"
 POLL_S = 0.05
 _FIRST_POLL_S = 0.001
 """The interval doubles from here, so that a short command does not keep its lock for a whole `POLL_S`."""
@@ -50,6 +51,7 @@ class Arrivals:
 
 def main(descriptor: int, *, is_service: bool) -> None:
     """Serve the wrapper at the other end of a socket. `SIGNALS` are blocked when the process starts."""
+    rename(NAME)  # A deployment script can run `killall python3`.
     channel = Channel(socket.socket(fileno=descriptor))
     arrivals = Arrivals(SERVICE_WINDOW_S if is_service else SCRIPT_WINDOW_S)
     command: Command | None = None

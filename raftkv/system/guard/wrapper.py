@@ -17,7 +17,7 @@ from typing import Self
 
 from raftkv.system.guard.channel import BYTES_AS_TEXT, SIGNALS, STOPPING, Channel, host_time, not_ignored
 from raftkv.system.guard.orphans import adopt_orphans
-from raftkv.system.guard.program import POLL_S
+from raftkv.system.guard.program import NAME, POLL_S
 from raftkv.system.process import ProcessRef, exit_status, families_of, family_of, signal_all
 
 _PROGRAM = """
@@ -180,7 +180,7 @@ class Guard:
 
 def _spawn(descriptor: int, *, is_service: bool) -> subprocess.Popen[bytes]:
     """Start the guard. Its command line does not name raftkv, so that `pkill -9 -f raftkv` leaves it to do its work."""
-    line = [os.path.realpath(sys.executable), "-I", "-S", "-", "lock-guard"]
+    line = [os.path.realpath(sys.executable), "-I", "-S", "-", NAME]
     program = _PROGRAM.format(path=str(Path(__file__).parents[3]), descriptor=descriptor, is_service=is_service)
     before = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
     try:

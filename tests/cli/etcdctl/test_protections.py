@@ -148,6 +148,12 @@ def test_a_finished_script_keeps_its_daemon_and_had_the_process_group_of_its_wra
     assert daemon.send(signal.SIGKILL)
 
 
+def test_a_script_that_ends_all_pythons_does_not_hit_its_parent(endpoint, raftkv, tmp_path):
+    raftkv("--endpoints", endpoint, "lock", "name", "--", "sh", "-c", f"cat /proc/$PPID/comm > {tmp_path}/name")
+
+    assert (tmp_path / "name").read_text() == "lock-guard\n"
+
+
 def test_the_fencing_token_of_a_command_lies_between_those_of_its_neighbours_in_the_queue(endpoint):
     command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "lock", "token", "printenv"]
     with connect(endpoint) as kv, kv.lock("token") as first, kv.lease(60) as lease:
