@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import math
 import os
 import signal
@@ -58,10 +59,7 @@ class Guard:
         self._started: list[ProcessRef] = []
         self._early_signals: list[int] | None = []
         """Signals wait here until the message that starts the command, which can take several writes, is sent."""
-        ours, theirs = socket.socketpair()
-        self._channel = Channel(ours)
-        with theirs:
-            self._process = _spawn(theirs.fileno(), is_service=is_service)
+        self._process, self._channel = _spawn(is_service=is_service)
 
     def __enter__(self) -> Self:
         return self
@@ -178,8 +176,11 @@ class Guard:
                 exit_status(process.pid)
 
 
-def _spawn(descriptor: int, *, is_service: bool) -> subprocess.Popen[bytes]:
+def _spawn(*, is_service: bool) -> tuple[subprocess.Popen[bytes], Channel]:
     """Start the guard. Its command line does not name raftkv, so that `pkill -9 -f raftkv` leaves it to do its work."""
+    ours, theirs = socket.socketpair()
+    with theirs:  # After `2>&-`, it can have the number of stderr, which the command would inherit.
+        descriptor = fcntl.fcntl(theirs, fcntl.F_DUPFD_CLOEXEC, 3)
     line = [os.path.realpath(sys.executable), "-I", "-S", "-", NAME]
     program = _PROGRAM.format(path=str(Path(__file__).parents[3]), descriptor=descriptor, is_service=is_service)
     before = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
@@ -189,7 +190,8 @@ def _spawn(descriptor: int, *, is_service: bool) -> subprocess.Popen[bytes]:
         )
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
+        os.close(descriptor)
     assert process.stdin is not None
     with process.stdin:
         process.stdin.write(program.encode())
-    return process
+    return process, Channel(ours)

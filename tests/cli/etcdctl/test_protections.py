@@ -154,6 +154,15 @@ def test_a_script_that_ends_all_pythons_does_not_hit_its_parent(endpoint, raftkv
     assert (tmp_path / "name").read_text() == "lock-guard\n"
 
 
+def test_a_command_runs_to_its_end_if_stdin_and_stderr_are_closed(endpoint):
+    command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "lock", "closed", "--"]
+    script = "echo warning >&2; sleep 0.1; exit 3"
+
+    ended = subprocess.run(["sh", "-c", '"$@" <&- 2>&-', "sh", *command, "sh", "-c", script], check=False)
+
+    assert ended.returncode == 3
+
+
 def test_the_fencing_token_of_a_command_lies_between_those_of_its_neighbours_in_the_queue(endpoint):
     command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "lock", "token", "printenv"]
     with connect(endpoint) as kv, kv.lock("token") as first, kv.lease(60) as lease:
