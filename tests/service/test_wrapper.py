@@ -101,6 +101,16 @@ def test_after_a_lost_lock_the_wrapper_is_a_standby_again_and_logs_each_change(k
     assert [wrapper.stderr.readline().split()[1] for _ in range(3)] == ["active", "lost", "active"]
 
 
+def test_a_standby_takes_over_although_its_idle_guard_was_killed(kv, start):
+    with kv.lock("web"):
+        wrapper = start(SERVER)
+        wrapper.stderr.readline()
+
+        end_all(family_of(wrapper.pid)[1:], grace_s=0)
+
+    assert printed_process(wrapper).alive
+
+
 def test_a_cut_of_two_seconds_ends_nothing(kv, start):
     with network_to(kv.endpoints) as network:
         server = printed_process(start(SERVER, "--ttl=5", f"--endpoints={network.endpoints[0]}"))

@@ -65,12 +65,18 @@ class Guard:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self._close()
+
+    def _close(self) -> None:
         self._channel.close()
         self._process.kill()
         self._process.wait()
 
     def wait_until_ready(self) -> None:
-        """Wait until the guard can start a command at once. Raises ChildProcessError if it has ended."""
+        """Wait until the guard can start a command at once. Raises ChildProcessError if no guard can run."""
+        if self._process.poll() is not None:  # The wait for the lock can have taken months.
+            self._close()
+            self._process, self._channel = _spawn(is_service=self._is_service)
         while self._channel.is_open and not self._channel.receive(POLL_S):
             pass
         if not self._channel.is_open or self._process.poll() is not None:
