@@ -75,8 +75,13 @@ def test_a_stubborn_daemon_has_ended_before_the_successor_begins(kv, start, vict
         assert not daemon.alive
 
 
-def test_the_command_ends_if_wrapper_and_guard_are_killed_together(start):
-    wrapper = start(SERVER)
+@pytest.mark.parametrize(
+    ("flag", "script"),
+    [("--service", f"sh -c '{SERVER}'; true"), ("--service=false", SERVER)],
+    ids=["service", "script"],
+)
+def test_the_command_ends_if_wrapper_and_guard_are_killed_together(start, flag, script):
+    wrapper = start(script, flag)
     server = printed_process(wrapper)
 
     for number in (signal.SIGSTOP, signal.SIGKILL):

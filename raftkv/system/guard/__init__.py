@@ -7,5 +7,6 @@ The wrapper moves the deadline with each renewal. The guard ends the command (co
 wrapper's end of their socket (channel.py) closes. If the guard dies or hangs, the wrapper kills the command. On Linux,
 both adopt orphans (orphans.py), so no process escapes by a new session, a double fork or the death of its parent.
 
-Not implemented: cgroups. If both are killed at once, the command only gets SIGTERM from the kernel.
+Not implemented: cgroups. If both are killed at once, the kernel sends only SIGTERM: to the process group of a
+service, or to the first process of a script.
 """

@@ -1,13 +1,16 @@
 """Linux's settings that keep processes from running on as orphans. On other systems, these functions do nothing.
 
-Source: prctl(2).
+Source: prctl(2), fcntl(2).
 """
 
 from __future__ import annotations
 
 import ctypes
+import fcntl
+import os
 import signal
 import sys
+from contextlib import suppress
 
 _PR_SET_PDEATHSIG = 1
 _PR_SET_NAME = 15
@@ -27,6 +30,20 @@ def adopt_orphans(*, is_on: bool) -> None:
 def end_with_parent() -> None:
     """Request SIGTERM when the parent ends. Unlike SIGKILL, it lets a server end its workers."""
     _prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGTERM))
+
+
+def end_group_with_this_process(group: int) -> None:
+    """Request SIGTERM for a process group when this process ends. Unlike `end_with_parent`, this reaches a server behind
+    a shell, and one that has changed its user.
+
+    The kernel then closes both ends of a pipe, and the first one to close signals the owner of the other.
+    """
+    if sys.platform == "linux":
+        for end in os.pipe():
+            with suppress(OSError):  # As in `_prctl`.
+                fcntl.fcntl(end, fcntl.F_SETOWN, -group)
+                fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGTERM)
+                fcntl.fcntl(end, fcntl.F_SETFL, os.O_ASYNC)
 
 
 def _prctl(option: int, value: object) -> None:
