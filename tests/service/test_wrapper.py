@@ -6,6 +6,7 @@ import socket
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 import pytest
 
@@ -114,6 +115,20 @@ def test_a_standby_takes_over_although_its_idle_guard_was_killed(kv, start):
         end_all(family_of(wrapper.pid)[1:], grace_s=0)
 
     assert printed_process(wrapper).alive
+
+
+def test_a_standby_takes_over_and_stops_although_nothing_reads_its_log(kv, start):
+    with kv.lock("web"):
+        wrapper = start(SERVER)
+        wrapper.stderr.readline()
+        with Path(f"/proc/{wrapper.pid}/fd/2").open("wb", buffering=0) as log:
+            os.set_blocking(log.fileno(), False)
+            while log.write(bytes(4096)):
+                pass
+
+    wait_for(lambda: len(family_of(wrapper.pid)) > 2, "the command")
+    wrapper.terminate()
+    wait_for(lambda: not kv.count(prefix="web/"), "the release")
 
 
 def test_a_cut_of_two_seconds_ends_nothing(kv, start):

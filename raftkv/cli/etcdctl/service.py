@@ -28,6 +28,7 @@ from raftkv.errors import NotFound, RequestError, SessionExpired
 from raftkv.net.connect_reason import count_rejected_certificates
 from raftkv.system.guard.channel import not_ignored
 from raftkv.system.guard.wrapper import Ending, Guard
+from raftkv.system.log_output import LogOutput, unblock_stream
 
 NOTICE_SHARE = 1 / 4
 """The command gets SIGTERM when this share of the TTL is left."""
@@ -36,6 +37,8 @@ KILL_MARGIN_S = 0.25
 RENEWALS_PER_TTL = 12
 """With these, the command outlasts a silence of two thirds of the TTL in spite of the notice, like any other holder."""
 RETRY_S = 0.2
+LOG_S = 0.25
+"""Time for which a line of the log may delay the next step, so that it comes before the output of the command."""
 
 
 class Service:
@@ -48,6 +51,7 @@ class Service:
         self._ttl = ttl
         self._state = ""
         self._has_connected = False
+        self._log = unblock_stream("stderr")  # Otherwise, a full pipe would keep the lock while no instance runs.
 
     def run(self) -> None:
         """Return when the command has succeeded, or a signal has stopped the standby.
@@ -140,3 +144,5 @@ class Service:
         if state != self._state:
             self._state = state
             say(f"{self._name}: {state}{detail}")
+            if isinstance(self._log, LogOutput):
+                self._log.drain(LOG_S)
