@@ -209,8 +209,8 @@ def test_wrong_credentials_are_errors(start):
         wrappers = [
             ("permission denied", start(SERVER, endpoints, ca, *own)),
             ("authentication failed", start(SERVER, endpoints, ca, *own, "--user=shop:wrong")),
-            ("certificate", start(SERVER, endpoints, ca, "--command-timeout=1s")),
-            ("certificate", start(SERVER, endpoints, *own, "--command-timeout=1s")),
+            ("certificate", start(SERVER, endpoints, ca, "--command-timeout=1h")),
+            ("certificate", start(SERVER, endpoints, *own, "--command-timeout=1h")),
         ]
 
         for text, wrapper in wrappers:

@@ -24,7 +24,7 @@ from raftkv.client import Client, Lease, Lock
 from raftkv.client.coordination.lock_listing import read_lock
 from raftkv.client.scheduling.attempts import is_outage
 from raftkv.client.threads.forwarding import finished
-from raftkv.errors import NotFound, RequestError, SessionExpired
+from raftkv.errors import NotFound, RequestError, SessionExpired, Unreachable
 from raftkv.net.connect_reason import count_rejected_certificates
 from raftkv.system.guard.channel import not_ignored
 from raftkv.system.guard.wrapper import Ending, Guard
@@ -37,6 +37,8 @@ KILL_MARGIN_S = 0.25
 RENEWALS_PER_TTL = 12
 """With these, the command outlasts a silence of two thirds of the TTL in spite of the notice, like any other holder."""
 RETRY_S = 0.2
+PROBE_S = 0.5
+"""Timeout of the first requests. The client reports a rejected certificate only when a request times out."""
 LOG_S = 0.25
 """Time for which a line of the log may delay the next step, so that it comes before the output of the command."""
 
@@ -50,7 +52,6 @@ class Service:
         self._command = command
         self._ttl = ttl
         self._state = ""
-        self._has_connected = False
         self._log = unblock_stream("stderr")  # Otherwise, a full pipe would keep the lock while no instance runs.
 
     def run(self) -> None:
@@ -66,10 +67,29 @@ class Service:
         harmless = [number for number in not_ignored() if number != signal.SIGQUIT]  # A standby has nothing to reload.
         ending = None
         with suppress(Interrupted), handled_by(lambda *_: None, harmless), interruptible():
+            self._connect()
             while ending is None:
                 ending = self._round()
         if ending is not None and (failed := failure_of(self._command, ending)):
             raise failed
+
+    def _connect(self) -> None:
+        """Wait for the first connection, or raise Unreachable if certificates prevent it at most endpoints. Later, that
+        counts as an outage, because a certificate can be renewed while the standby waits.
+        """
+        report_at = time.monotonic() + self._client.sender.timeout
+        while True:
+            try:
+                self._client.get(os.fsencode(self._name) + b"/", timeout=PROBE_S)
+            except Unreachable as error:
+                if 2 * count_rejected_certificates(error.message) > len(self._client.endpoints):
+                    raise
+                if time.monotonic() >= report_at:
+                    self._report("waiting for the store", f": {error}")
+                continue
+            except RequestError:
+                pass  # There is a connection, and a lasting error recurs in `_acquire`.
+            return
 
     def _round(self) -> Ending | None:
         """Wait for the lock, and run the command. Returns None if this process is to be a standby again."""
@@ -103,24 +123,19 @@ class Service:
                     goes_with_client=True,
                     renewals_per_ttl=RENEWALS_PER_TTL,
                 )
-                self._has_connected = True
                 held = self._client.lock(os.fsencode(self._name), lease=lease)
                 if not held.acquire(blocking=False):
                     self._report("standby", f" behind {self._holder()}")
                     held.acquire()
                 return lease, held
             except RequestError as error:
-                if is_outage(error) and not self._has_wrong_certificates(error):
+                if is_outage(error):
                     self._report("waiting for the store", f": {error}")
                 elif not isinstance(error, NotFound | SessionExpired):
                     raise
             if lease is not None:
                 self._revoke(lease)
             time.sleep(RETRY_S)
-
-    def _has_wrong_certificates(self, error: RequestError) -> bool:
-        """One member can have a wrong certificate. One that has worked before can be renewed while the standby waits."""
-        return not self._has_connected and 2 * count_rejected_certificates(error.message) > len(self._client.endpoints)
 
     def _holder(self) -> str:
         found = finished(read_lock(self._client.sender, os.fsencode(self._name), members_max=1))
