@@ -5,6 +5,9 @@ would delay every write. Running a few at a time lets as many as possible finish
 for half of its timeout is refused, because under overload every operation would otherwise start too late to finish. To
 bound memory, no operation starts while the responses that clients have not read exceed `UNREAD_BYTES_MAX`.
 
+Reads that share the first scan of deleted keys all end soon after it, so waiting for a slot would only get them refused.
+They take turns step by step instead.
+
 A client that reads one large page after another can keep a whole processor busy. While other clients write,
 `let_writes_pass` pauses after each page, so that the reader gets about half of the time.
 
@@ -15,7 +18,8 @@ other clients, until the server ends its call (`listeners/grpc_call.py`).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from typing import Final
 
 from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
@@ -23,6 +27,8 @@ from raftkv.node import Node
 
 READS_AT_ONCE: Final = 4
 """Maximum number of simultaneous long operations. A write can have to wait for one step of each of them."""
+SCAN_STEPS_AT_ONCE: Final = 2
+"""The same for steps of first scans. The second one keeps the state machine's thread busy."""
 UNREAD_BYTES_MAX: Final = 512 << 20
 POLL_INTERVAL_S: Final = 0.02
 PAGE_BYTES: Final = 64 << 10
@@ -47,17 +53,25 @@ class LongReadLimit:
     def __init__(self, unread_bytes: Callable[[], int] = lambda: 0, *, at_once: int = READS_AT_ONCE) -> None:
         self._unread_bytes = unread_bytes
         self._slots = asyncio.Semaphore(at_once)
+        self._scan_steps = asyncio.Semaphore(SCAN_STEPS_AT_ONCE)
 
     def slot(self, timeout_s: float) -> Slot:
         """Return a context manager for one long operation. The timeout includes the wait for its start."""
-        return Slot(self._slots, self._unread_bytes, timeout_s)
+        return Slot(self._slots, self._scan_steps, self._unread_bytes, timeout_s)
 
 
 class Slot:
     """A slot for one long operation. `acquire` waits for a free slot, and the end of the `with` block releases it."""
 
-    def __init__(self, places: asyncio.Semaphore, unread_bytes: Callable[[], int], timeout_s: float) -> None:
+    def __init__(
+        self,
+        places: asyncio.Semaphore,
+        scan_steps: asyncio.Semaphore,
+        unread_bytes: Callable[[], int],
+        timeout_s: float,
+    ) -> None:
         self._slots = places
+        self._scan_steps = scan_steps
         self._unread_bytes = unread_bytes
         self._now = asyncio.get_running_loop().time
         self._deadline = self._now() + timeout_s
@@ -91,3 +105,20 @@ class Slot:
                     await asyncio.sleep(POLL_INTERVAL_S)
         except TimeoutError:
             raise ResourceExhausted(TOO_MANY_REQUESTS) from None
+
+    @asynccontextmanager
+    async def scan_step(self) -> AsyncIterator[None]:
+        """Wait for a turn to run one step of a first scan, which needs no `acquire`.
+
+        Raises:
+            ResourceExhausted: the whole timeout has passed.
+        """
+        try:
+            async with asyncio.timeout(self.left_s):
+                await self._scan_steps.acquire()
+        except TimeoutError:
+            raise ResourceExhausted(TOO_MANY_REQUESTS) from None
+        try:
+            yield
+        finally:
+            self._scan_steps.release()

@@ -7,6 +7,7 @@ The whole response belongs to one revision, which is fixed when reading starts.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import nullcontext
 from time import monotonic
 from typing import Any, Final
 
@@ -118,10 +119,10 @@ class RangeReading:
         """
         try:
             while self.is_long:
-                # Reads share a first scan, and all end soon after it. Waiting for a turn would only get them refused.
                 if not self._is_first_scan or self.size >= PAGE_BYTES:
                     await slot.acquire()
-                await node.read_local(self.read_on, timeout_s=slot.left_s, weight=READ_WEIGHT)
+                async with slot.scan_step() if self._is_first_scan else nullcontext():
+                    await node.read_local(self.read_on, timeout_s=slot.left_s, weight=READ_WEIGHT)
         finally:
             self.close(node)
 
@@ -137,11 +138,9 @@ class RangeReading:
 
     def read_on(self, machine: StateMachine) -> None:
         """Read the next part of the range on the state machine's thread."""
-        scanned_before = machine.operation_counts.first_scanned
-        self._read_step()
-        self._is_first_scan = machine.operation_counts.first_scanned > scanned_before
-
-    def _read_step(self) -> None:
+        counts = machine.operation_counts
+        scanned_before = counts.first_scanned
+        has_scan_turn, self._is_first_scan = self._is_first_scan, False
         size = 0
         end = monotonic() + STEP_S
         for _ in range(SLICES_AT_ONCE):
@@ -151,7 +150,8 @@ class RangeReading:
                 return
             self._add(part)
             size += len(part)
-            if size >= BYTES_AT_ONCE or monotonic() >= end:
+            self._is_first_scan = counts.first_scanned > scanned_before
+            if size >= BYTES_AT_ONCE or monotonic() >= end or (self._is_first_scan and not has_scan_turn):
                 return
 
     def _add(self, part: bytes) -> None:
