@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from dataclasses import dataclass, field
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Final
 
 from raftkv.state.mvcc.schema import REVISION
@@ -37,6 +37,7 @@ _RANGE_OVERHEAD_BYTES: Final = 1024
 _LISTED_OVERHEAD_BYTES: Final = 64
 _RETIRED_OVERHEAD_BYTES: Final = 160
 
+_key_of = itemgetter(1)
 _revision_of = REVISION.unpack_from
 
 
@@ -221,11 +222,12 @@ def _retire(sparse: SparseRange, deletions: list[tuple[int, bytes]]) -> None:
         sparse.since = max(sparse.since, deletions[0][0])
         sparse.retired.clear()
         sparse.retired_bytes = 0
-    for revision, key in deletions:
-        if revision > sparse.since:
-            sparse.retired.append((revision, key))
-            sparse.retired_bytes += len(key) + _RETIRED_OVERHEAD_BYTES
-            sparse.last_retired = max(sparse.last_retired, revision)
+    since = sparse.since
+    needed = [one for one in deletions if one[0] > since]
+    if needed:
+        sparse.retired += needed
+        sparse.retired_bytes += sum(map(len, map(_key_of, needed))) + len(needed) * _RETIRED_OVERHEAD_BYTES
+        sparse.last_retired = max(sparse.last_retired, max(needed)[0])
 
 
 def _part(whole: SparseRange, start: bytes, end: bytes) -> SparseRange:
