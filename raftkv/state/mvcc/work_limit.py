@@ -83,15 +83,15 @@ class Allowance:
 
     def begin_answer(self) -> None:
         """Begin the response to the next command of the log entry."""
-        if self.is_spent:  # The rest of the other limit depends on where the last slice has ended.
-            self._keys = self._bytes = 0
-        self._grant_minimum()
-
-    def _grant_minimum(self) -> None:
         if self._keys < ANSWER_KEYS_MIN or self._bytes < ANSWER_BYTES_MIN:
-            self._keys = max(self._keys, ANSWER_KEYS_MIN)
-            self._bytes = max(self._bytes, ANSWER_BYTES_MIN)
+            keys, size = self._carried_over()
+            self._keys = max(keys, ANSWER_KEYS_MIN)
+            self._bytes = max(size, ANSWER_BYTES_MIN)
             self._break_at = self._keys - STEP_KEYS, self._bytes - STEP_BYTES
+
+    def _carried_over(self) -> tuple[int, int]:
+        """Reaching one limit uses up both, because the rest of the other depends on where the last slice has ended."""
+        return (0, 0) if self.is_spent else self.left
 
     def is_break_due(self) -> bool:
         """Return whether enough keys or bytes were processed to allow a break. If so, start counting for the next
@@ -254,8 +254,8 @@ class WalkAllowance(Allowance):
     __slots__ = ()
     _counts_deleted = True
 
-    def begin_answer(self) -> None:
-        self._grant_minimum()
+    def _carried_over(self) -> tuple[int, int]:
+        return self.left
 
     def match_in_steps(
         self, store: Store, compare: Comparison, is_match: Callable[[bytes], bool], revision: int
