@@ -21,6 +21,7 @@ from raftkv.errors import (
     AUTH_FAILED,
     PERMISSION_DENIED,
     TOO_MANY_LEARNERS,
+    UNKNOWN_LOGIN,
     USER_NAME_EMPTY,
     ConfigError,
     DeadlineExceeded,
@@ -96,7 +97,7 @@ async def added(config: ServerConfig, join: str) -> ServerConfig:
                     f"--join: {join} does not serve clients; allowed are client URLs, usually with port 2379"
                 ) from None
             except RequestError as error:
-                if error.message not in (USER_NAME_EMPTY, AUTH_FAILED, PERMISSION_DENIED):
+                if error.message not in (USER_NAME_EMPTY, UNKNOWN_LOGIN, AUTH_FAILED, PERMISSION_DENIED):
                     raise
                 raise ConfigError(
                     "--join: the cluster needs a user with the role root in RAFTKV_USER and RAFTKV_PASSWORD "

@@ -10,6 +10,7 @@ import sys
 import pytest
 
 import raftkv
+from tests.certificate_files import Authority
 from tests.server.process import Servers, Serving, servers_in
 from tests.support import wait_for
 
@@ -85,6 +86,25 @@ def test_joining_without_the_login_of_root_names_the_variables(servers, raftkv, 
         assert raftkv("--endpoints", first.endpoint, *words.split()).code == 0
 
     refusal = start(servers, "n2", "--join", first.endpoint, environment={"RAFTKV_USER": login}).refusal(2)
+
+    assert refusal.startswith("--join: the cluster needs a user with the role root in RAFTKV_USER and RAFTKV_PASSWORD")
+
+
+@pytest.mark.long
+def test_joining_with_only_a_members_certificate_names_the_variables(servers, raftkv, tmp_path):
+    authority, (port,) = Authority(tmp_path), servers.ports(1)
+    cert, key = authority.issue("member", hosts=["127.0.0.1"])
+    tls = (f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={authority.file}", "--client-cert-auth")
+    url = f"https://127.0.0.1:{port}"
+    start(servers, "n1", f"--listen-client-urls={url}", *tls).ready()
+    access = (f"--endpoints={url}", f"--cert={cert}", f"--key={key}", f"--cacert={authority.file}")
+    for words in ("user add root:secret", "user grant-role root root", "auth enable"):
+        assert raftkv(*access, *words.split()).code == 0
+
+    (own_port,) = servers.ports(1)
+    refusal = start(servers, "n2", f"--listen-client-urls=https://127.0.0.1:{own_port}", f"--join={url}", *tls).refusal(
+        2
+    )
 
     assert refusal.startswith("--join: the cluster needs a user with the role root in RAFTKV_USER and RAFTKV_PASSWORD")
 
