@@ -183,7 +183,8 @@ def test_a_survey_ends_when_its_endpoint_leads_to_the_own_cluster_again(node, ot
         network.servers[0] = node
 
         wait_for(lambda: kv.get(key) and "cluster" in caplog.text)
-        assert kv.get(key).value == b"own"
+    assert "is not used" in caplog.text
+    assert "as after a restore" not in caplog.text
 
 
 def test_one_backend_of_the_only_endpoint_is_no_restore(node, other, key):
