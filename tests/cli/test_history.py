@@ -103,6 +103,9 @@ class Recorded:
     def in_turn(self):
         return ["here"]
 
+    def checked(self, _endpoint, response):
+        return response
+
     def call_at(self, *_):
         return rpc_pb2.StatusResponse(version="3.5.30")
 
