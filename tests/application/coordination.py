@@ -77,6 +77,14 @@ def locks(run: Context, kv: AsyncClient) -> list[Step]:
     return [*steps, _change_of_shift(run, kv)] if kv is run.clients[1] else steps
 
 
+def crowded_semaphore(run: Context, kv: AsyncClient) -> list[Step]:
+    async def share_with_many() -> None:
+        async with kv.semaphore(run.key("crowd"), SLOTS, ttl=run.setting.ttl_s) as slot:
+            await _hold(run, kv, "crowd", slot, SLOTS)
+
+    return [share_with_many] * SLOTS
+
+
 def _change_of_shift(run: Context, kv: AsyncClient) -> Step:
     async def free_all_slots() -> None:
         """All holders of a semaphore leave in one revision, so as many waiters must enter."""

@@ -249,3 +249,20 @@ def watches(run: Context, kv: AsyncClient) -> list[Step]:
             )
 
     return [resume, mirror]
+
+
+def late_follows(run: Context, kv: AsyncClient) -> list[Step]:
+    async def follow_late() -> None:
+        """Read on only after the faults. If they have included a compaction, the differences replace the events."""
+        await run.pause(4.0)
+        async with kv.follow(prefix=run.key("items/")) as changes:
+            events = list(await changes.next())
+            await run.is_over.wait()
+            last = (await kv.put(run.key("items/mark"), run.unique())).revision
+            while changes.revision < last:
+                events += await changes.next()
+        latest = {event.key: event.item for event in events}
+        found = run.whole(item for _, item in sorted(latest.items()) if item.version)
+        run.expect(WATCH_RULE, found, lambda: run.history.range(run.stored("items/"), changes.revision))
+
+    return [follow_late]

@@ -32,6 +32,8 @@ STEPS = {
     "stale holders": stale.holders,
 }
 FEATURES = (*STEPS, "long keys")
+FALLBACKS = "fallbacks"
+"""A feature that is not drawn. Its caller lets the members refuse waiters for locks, which must then use watches."""
 STEP_PAUSE_S = 1.5
 POLL_INTERVAL_S = 0.05
 
@@ -87,6 +89,8 @@ async def _record(run: Context) -> None:
 
 async def _work(run: Context, disturb: Callable[[Context], Awaitable[None]]) -> None:
     features = [keys.writes, *(steps for name, steps in STEPS.items() if name in run.setting.features)]
+    if FALLBACKS in run.setting.features:
+        features += [keys.late_follows, coordination.crowded_semaphore]
     async with AsyncExitStack() as clients, asyncio.TaskGroup() as group:
         for kv in run.clients:
             await clients.enter_async_context(kv)

@@ -10,7 +10,9 @@ from heapq import heappop
 from raftkv.client.coordination import lease_validity
 from raftkv.client.coordination.lease_validity import LeaseValidity
 from raftkv.client.scheduling.job_store import JobStore
+from raftkv.client.scheduling.semaphore import SlotQueue
 from raftkv.client.transacting import AttemptBase
+from raftkv.client.watches.following import FollowedState
 from raftkv.net.listeners.call_headers import CallHeaders
 from raftkv.pb import rpc_pb2
 from raftkv.pb.job_keys import JOBS
@@ -203,7 +205,7 @@ def a_put_without_a_lease_leaves_the_key_on_its_old_one(plant: Planter) -> None:
     plant(Store, "put", attaching)
 
 
-@bug(0, tier=7, seed=11)
+@bug(0, tier=7, seed=3)
 def a_search_serves_a_cohort_with_further_ranges(plant: Planter) -> None:
     plant(cohorts, "_is_served", lambda group, search: search is None or not search.ranges.isdisjoint(group.ranges))
 
@@ -265,3 +267,27 @@ def a_revision_wakes_only_one_new_owner(plant: Planter) -> None:
                 self._check(key, waiter)
 
     plant(QueueView, "_wake", wake_last)
+
+
+@bug(0, tier=7, seed=3)
+def a_watching_waiter_enters_a_full_semaphore(plant: Planter) -> None:
+    has_room = SlotQueue._has_room
+
+    def hasty(self, place, waits_for, revision):
+        if len(waits_for) > self._slots:
+            waits_for.popitem()
+        return has_room(self, place, waits_for, revision)
+
+    plant(SlotQueue, "_has_room", hasty)
+
+
+@bug(0, tier=7, seed=7)
+def a_follow_overlooks_a_key_that_was_created_again(plant: Planter) -> None:
+    begin = FollowedState.begin
+
+    def by_version(self, revision, items):
+        versions = {key: item.version for key, item in self.state.items()}
+        self.state |= {item.key: item for item in items if versions.get(item.key) == item.version}
+        return begin(self, revision, items)
+
+    plant(FollowedState, "begin", by_version)

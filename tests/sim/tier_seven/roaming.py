@@ -29,7 +29,8 @@ AS_NEAR_S = 0.0015
 REST_S = 60.0
 """Behind a proxy, the clients get twice as long, because they take turns to measure their distance."""
 QUIET_S = 3.0
-REFUSED_S, RETURN_S = 1.0, 3.0
+REFUSED_S, RETURN_S = 5.5, 3.0
+"""Pauses that double without a limit would end after 5 s and 10 s. The watcher's lease survives up to 6.6 s."""
 DIAL_WINDOW_S, DIALS_MAX = 2.0, 12
 """For one endpoint. Pauses that double from 20 ms to 0.5 s allow ten dials, and searches add theirs."""
 QUIET_DIALS_MAX = 3
@@ -103,7 +104,7 @@ class Roaming:
             require(all(dialed.count(member) <= count_max for member in dialed), DIAL_RULE, one, dialed)
 
     async def be_refused(self) -> None:
-        """Break all connections, and refuse new ones for a moment, as a proxy does that restarts."""
+        """Break all connections, and refuse new ones for some seconds, as a proxy does that restarts."""
         self._network.refuses_clients = True
         for connection in [connection for one in self._roamers for connection in one.sockets]:
             connection.close()

@@ -9,11 +9,13 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
+from unittest.mock import patch
 
 import raftkv.aio
+from raftkv.server.queues import turn_waiters
 from tests.application.context import Context, Setting, call
 from tests.application.history import require
-from tests.application.running import compact, draw_features, run_application
+from tests.application.running import FALLBACKS, compact, draw_features, run_application
 from tests.rigs.production import PASSWORD, user_requests
 from tests.sim.checkers import Violation
 from tests.sim.scenario import Result
@@ -23,6 +25,7 @@ from tests.sim.tier_seven.fakes import faked_client
 from tests.sim.tier_seven.geography import ZonedNetwork
 from tests.sim.tier_seven.roaming import Roaming
 from tests.sim.tier_seven.session_checks import SessionChecks
+from tests.sim.tier_seven.write_checks import checked_writes
 from tests.sim.tier_six import run as tier_six
 from tests.sim.tier_three.cluster import HEAL_S, POLL_INTERVAL_S, Layout
 from tests.sim.tier_three.host import Host
@@ -45,7 +48,7 @@ class Run(tier_six.Run):
     layouts = (*[Layout(3, 3)] * 6, Layout(2, 2, has_tie_breaker=True), Layout(5, 5))
 
     def run(self) -> Result:
-        with checked_beliefs():
+        with checked_beliefs(), checked_writes():
             result = super().run()
         history = self._application.history
         fingerprint = zlib.crc32(repr([(one.key, one.item.mod_revision) for one in history.events(b"")]).encode())
@@ -64,6 +67,9 @@ class Run(tier_six.Run):
         # With its own random numbers, a seed keeps its features and faults when the nodes' code changes.
         rng = self._rng = random.Random(f"tier seven {self.seed}")
         features, is_calm = draw_features(rng), self.seed % 3 == 0
+        if self.seed % 4 == 3:
+            features.append(FALLBACKS)
+            self._patches.enter_context(patch.object(turn_waiters, "WAITERS_MAX", 0))
         snapshot_count = rng.choice((20, 10_000))
         for host in self._cluster.hosts:
             host.config = replace(host.config, snapshot_count=snapshot_count, watch_progress_notify_interval_s=0.7)
