@@ -115,6 +115,20 @@ def test_a_user_who_may_not_read_the_status_of_etcd_stays_with_it(restricted_etc
             kv.get(key, timeout=3 * GONE_S)
 
 
+def test_a_new_connection_is_checked_without_a_login(restricted_etcd, key, monkeypatch):
+    """The logins of many clients at all members would overwhelm etcd after a restart."""
+    own = restricted_etcd.removeprefix("http://")
+    login = {"user": USER, "password": PASSWORD.format(name=USER), "limits": PATIENT}
+    monkeypatch.setattr(cluster_check, "STRANGERS_AFTER_S", WAIT_S)
+    with client_of(own, key, count=1, **login) as (network, kv):
+        asked, ask = [], Channel.ask
+        monkeypatch.setattr(Channel, "ask", lambda one, path, *a, **k: asked.append(path) or ask(one, path, *a, **k))
+        reroute(network, own)
+
+        assert kv.get(key).value == b"own"
+    assert not {paths.STATUS, paths.MEMBER_LIST} & set(asked)  # etcd answers these only after a login.
+
+
 def test_a_neighbour_is_followed_once_all_endpoints_lead_to_it(node, other, key, caplog):
     with client_of(node, key) as (network, kv):
         meet_neighbour(network, kv, key, node, other, caplog)

@@ -68,7 +68,8 @@ class ClusterCheck:
         if not expected:
             return not must_answer or await connection.probe(timeout)
         try:
-            cluster_id, has_leader = await connection.identify(timeout)
+            is_own = await connection.cluster_without_login(timeout) == expected
+            cluster_id, has_leader = (expected, False) if is_own else await connection.identify(timeout)
         except CallFailed as failed:
             connection.refusal = failed.failure.message
             return False

@@ -26,13 +26,13 @@ from raftkv.client.transport.interface import HEALTH_CHECK, GrpcCall, GrpcChanne
 from raftkv.client.transport.login import AUTHENTICATE, Login, is_about_login, is_over, needs_none
 from raftkv.client.transport.outcomes import CLOSED, CallFailed, failure_of, unreadable
 from raftkv.client.transport.own_cluster import HIDDEN, IDENTIFY
-from raftkv.client.transport.renewal_stream import RenewalStream, renew_through_proxy
+from raftkv.client.transport.renewal_stream import RenewalStream, first_response
 from raftkv.client.transport.silence import Silence
 from raftkv.errors import Code, Outcome
 from raftkv.net.endpoints import target_of
 from raftkv.net.grpc_status import CallEnded, End, NotConnected, is_renewal_cut_by_proxy
 from raftkv.net.lookup import was_recalled
-from raftkv.pb import paths, store_pb2
+from raftkv.pb import paths, rpc_pb2, store_pb2
 
 _SHARED_BYTES_MAX: Final = 4 << 20
 """A larger batch gets a stream of its own, because a server ends the whole stream if it rejects a batch as too large.
@@ -40,6 +40,7 @@ Every server accepts twice this size.
 """
 _GONE: Final = End(Code.UNAVAILABLE, "the connection broke", was_refused=True)
 _FULL: Final = End(Code.UNAVAILABLE, "the server's limit of concurrent calls is reached", was_refused=True)
+_ANY_WATCH: Final = rpc_pb2.WatchRequest(create_request={"key": b"\0"}).SerializeToString()
 _CONNECT_S: Final = 2.0
 """Time limit for opening an additional channel."""
 
@@ -181,6 +182,21 @@ class Connection:
                 self.refusal = failure.message
                 return False
         return True
+
+    async def cluster_without_login(self, timeout: float) -> int:
+        """Return the ID of the server's cluster if `identify` might have to log in; otherwise, or after a failure, 0.
+
+        etcd's tokens end with a restart, and each login costs it a password hash. Meanwhile, a pool would take the
+        server for silent, and log in at all others, too. etcd names its cluster even when it denies a watch.
+        """
+        if self._login is None or self.access.cluster.question is IDENTIFY:
+            return 0
+        try:
+            call = (self._free_channel() or await self._another_channel()).begin(paths.WATCH, metadata=())
+            response = await first_response(call, _ANY_WATCH, timeout)
+            return rpc_pb2.WatchResponse.FromString(response).header.cluster_id
+        except (CallEnded, CallFailed, DecodeError):
+            return 0  # `identify` reports a lasting failure.
 
     async def identify(self, timeout: float) -> tuple[int, bool]:
         """Return the ID of the server's cluster, 0 if it reports none, or `HIDDEN`; and whether it names a leader.
@@ -373,7 +389,7 @@ class Connection:
             metadata = self.metadata()
             if stays_open:
                 call = channel.begin(kind.path, metadata=metadata)
-                return kind.parse(await renew_through_proxy(call, request, timeout))
+                return kind.parse(await first_response(call, request, timeout))
             return kind.parse(
                 await channel.ask(kind.path, request, timeout, metadata=metadata, is_stream=kind.is_stream)
             )

@@ -60,10 +60,10 @@ class RenewalStream:
             self._awaited.popleft().set_result(End(Code.UNAVAILABLE, end.message))
 
 
-async def renew_through_proxy(call: GrpcCall, request: bytes, timeout: float) -> bytes:
-    """Send one renewal on a new call, which stays open until the response. Raises CallEnded if there is none.
+async def first_response(call: GrpcCall, request: bytes, timeout: float) -> bytes:
+    """Send one request on a new call, which stays open until the response. Raises CallEnded if there is none.
 
-    Renewals cannot share a stream there. The proxy answers them in any order, and renews by itself while it is open.
+    Renewals through etcd's proxy need this. It answers those on one stream in any order, and renews while that is open.
     """
     try:
         call.say(request)
@@ -74,5 +74,5 @@ async def renew_through_proxy(call: GrpcCall, request: bytes, timeout: float) ->
     finally:
         call.cancel()
     if response is None:
-        raise CallEnded(End(Code.UNAVAILABLE, "the proxy ended the call without an answer"))
+        raise CallEnded(End(Code.UNAVAILABLE, "the server ended the call without an answer"))
     return response
