@@ -70,13 +70,20 @@ class Disk:
             raise
 
     def unmount(self) -> None:
-        """Wait for processes that still use it: a killed process takes a moment to end."""
+        """Wait for processes that still use it: a killed process takes a moment to end.
+
+        A mount namespace that another test has created meanwhile has a copy of the mount, and would keep the file system
+        in its state. Removing the mount point ends these copies; see mount_namespaces(7).
+        """
         end = time.monotonic() + UMOUNT_WAIT_S
         while os.path.ismount(self.mount_point):
             done = subprocess.run(["umount", str(self.mount_point)], capture_output=True, text=True, check=False)
             if done.returncode:
                 assert time.monotonic() < end, done.stderr
                 time.sleep(0.01)
+        if self.mount_point.is_dir() and not any(self.mount_point.iterdir()):
+            self.mount_point.rmdir()
+            self.mount_point.mkdir()
 
     def cut_power(self) -> None:
         """From now on every operation on it fails, and `mount` finds only synced data."""
