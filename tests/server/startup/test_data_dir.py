@@ -21,6 +21,8 @@ from tests.support import copy_data_dir
 
 pytestmark = pytest.mark.long
 
+BLOCK_BYTES = 1024
+
 
 def contents(directory: Path) -> dict[str, tuple[int, list[tuple[int, bytes]]]]:
     """Length and data of every file, except the lock's process id. Preallocated space, such as 256 MiB of the state, is
@@ -31,6 +33,7 @@ def contents(directory: Path) -> dict[str, tuple[int, list[tuple[int, bytes]]]]:
 
 
 def data_of(path: Path) -> list[tuple[int, bytes]]:
+    """Return the blocks that are not zeros. Preallocated ones count as data or as holes, depending on the page cache."""
     found = []
     with path.open("rb") as file:
         end = 0
@@ -42,7 +45,8 @@ def data_of(path: Path) -> list[tuple[int, bytes]]:
                     raise
                 return found  # There are no data after `end`.
             end = os.lseek(file.fileno(), start, os.SEEK_HOLE)
-            found.append((start, os.pread(file.fileno(), end - start, start)))
+            blocks = ((at, os.pread(file.fileno(), BLOCK_BYTES, at)) for at in range(start, end, BLOCK_BYTES))
+            found += [(at, block) for at, block in blocks if block.strip(b"\0")]
 
 
 @pytest.fixture(scope="module")
