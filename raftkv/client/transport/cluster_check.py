@@ -54,6 +54,11 @@ class ClusterCheck:
         """By the ID of the other cluster: for each answer of the own cluster so far, whether it had a leader."""
         self._tasks: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None
+        self._has_lost = False
+
+    def lost(self) -> None:
+        """Call this when a pool gives a connection up. Its server might have restarted, which can end the login."""
+        self._has_lost = True
 
     def connected(self) -> None:
         """Call this when a pool begins to use a connection."""
@@ -68,7 +73,7 @@ class ClusterCheck:
         if not expected:
             return not must_answer or await connection.probe(timeout)
         try:
-            is_own = await connection.cluster_without_login(timeout) == expected
+            is_own = self._has_lost and await connection.cluster_without_login(timeout) == expected
             cluster_id, has_leader = (expected, False) if is_own else await connection.identify(timeout)
         except CallFailed as failed:
             connection.refusal = failed.failure.message

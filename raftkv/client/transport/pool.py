@@ -379,6 +379,7 @@ class Pool:
         log.warning("lost %s", connection.address)
         self.current = None
         self.silence.left()
+        self._check.lost()
         if connection.is_draining:
             self.draining = connection
         else:
