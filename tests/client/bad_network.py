@@ -8,6 +8,7 @@ import threading
 import time
 from concurrent.futures import Future
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 
 PIECE_BYTES = 8192
 
@@ -44,10 +45,13 @@ class Network:
         return tasks
 
     async def run(self, started):
-        def accept(number):
-            return lambda *ends: self._tasks.append(asyncio.create_task(self._serve(number, *ends)))
+        def accept(number, reader, writer):
+            task = asyncio.create_task(self._serve(number, reader, writer))
+            task.add_done_callback(lambda _: writer.close())  # It can be cancelled before it has begun.
+            self._tasks.append(task)
 
-        relays = [await asyncio.start_server(accept(number), "127.0.0.1", 0) for number in range(len(self.servers))]
+        numbers = range(len(self.servers))
+        relays = [await asyncio.start_server(partial(accept, number), "127.0.0.1", 0) for number in numbers]
         self.endpoints = [f"localhost:{relay.sockets[0].getsockname()[1]}" for relay in relays]
         loop, ended = asyncio.get_running_loop(), asyncio.Event()
         started.set_result(lambda: loop.call_soon_threadsafe(ended.set))
@@ -59,11 +63,12 @@ class Network:
 
     async def _serve(self, number, reader, writer):
         self.accepted_at.append(time.monotonic())
-        with closing(writer), suppress(OSError):
+        with suppress(OSError):
             if self.new_connections == "served":
                 await asyncio.sleep(self.round_trip_s)
                 far_reader, far_writer = await asyncio.open_connection(*self.servers[number].split(":"))
-                await asyncio.gather(self._carry(reader, far_writer, "up"), self._carry(far_reader, writer, "down"))
+                with closing(far_writer):  # A cancellation can end `_carry` before it has begun.
+                    await asyncio.gather(self._carry(reader, far_writer, "up"), self._carry(far_reader, writer, "down"))
             elif self.new_connections != "refused":
                 writer.write(b"\0\0\0\4\0\0\0\0\0" if self.new_connections == "greeted" else b"")  # SETTINGS
                 self.ignored_count += 1
