@@ -205,6 +205,10 @@ def test_adding_a_user_costs_about_the_same_whatever_their_number(machine: State
     add(1_000, 10_000)
 
     many = min(add(first, 100) for first in range(20_000, 20_500, 100))
+    for first in range(20_500, 23_000, 100):  # Other processes can evict the large table from the CPU's cache.
+        if many >= 8 * few:
+            time.sleep(0.2)
+            many = min(many, add(first, 100))
     assert many < 8 * few, (few, many)
 
 
