@@ -24,7 +24,7 @@ from raftkv.pb import paths, report_pb2, rpc_pb2
 from raftkv.raft.lag import Lag, has_caught_up
 
 ANNOUNCED_S = 5.0
-"""Maximum time, in seconds, until the members of a new cluster have announced their client URLs."""
+"""Maximum time, in seconds, until the members of a new cluster have announced their client URLs, or read their tie-breaker."""
 SETTLED_S = 3.0
 """Maximum time, in seconds, until an election has ended or a node that was just started is ready."""
 VOTERS_MIN = 3
@@ -90,11 +90,14 @@ def discover(endpoints: Sequence[str], tls: ClientTls | None = None, order: Endp
     by_name = tuple(sorted(members, key=lambda member: member.name))
     target = Target(cluster_id=answer.header.cluster_id, members=by_name, tls=tls, voters=voters)
     await_answers(hosts_of(target.endpoints.values()), share=1)
-    if voters < VOTERS_MIN and not _has_tie_breaker(target):
-        raise DrillError(
-            f"this cluster has {voters} voting node{'s'[: voters != 1]}: a failover needs {VOTERS_MIN} voters, "
-            "or 2 and a tie-breaker"
-        )
+    end = time.monotonic() + ANNOUNCED_S
+    while voters < VOTERS_MIN and not _has_tie_breaker(target):
+        if voters == 1 or time.monotonic() >= end:
+            raise DrillError(
+                f"this cluster has {voters} voting node{'s'[: voters != 1]}: a failover needs {VOTERS_MIN} voters, "
+                "or 2 and a tie-breaker"
+            )
+        time.sleep(POLL_S)
     return target
 
 

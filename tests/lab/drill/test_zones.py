@@ -13,7 +13,7 @@ from raftkv.lab.drill.demo import Reviver
 from raftkv.lab.drill.faults import RemoteBreaker
 from raftkv.lab.drill.lock import KEY
 from raftkv.lab.drill.options import ZONE_FAULTS, DrillError
-from raftkv.lab.drill.target import discover
+from raftkv.lab.drill.target import discover, reported_state
 from raftkv.pb import paths, rpc_pb2
 from tests.lab.drill.conftest import everything_is_good, last_line, wait_for_line
 from tests.lab.drill.test_drill import PATIENCE, WAIT_S, result_of
@@ -166,6 +166,19 @@ def test_a_drill_checks_the_zones_again_before_each_round(run, make_cluster):
 
     assert (done.returncode, starts(cluster)) == (1, [1, 1, 2])
     assert "without zone a, only n2 would remain" in last_line(done)
+
+
+def test_a_drill_waits_until_a_new_pair_reports_its_tie_breaker(make_cluster, monkeypatch):
+    sites = make_cluster(nodes=2, zones="ab", tie_breaker="")
+    sites.up()
+    too_early = [None]
+    monkeypatch.setattr("raftkv.lab.drill.target.ANNOUNCED_S", WAIT_S)
+    monkeypatch.setattr(
+        "raftkv.lab.drill.target.reported_state",
+        lambda target: too_early.pop() if too_early else reported_state(target),
+    )
+
+    assert discover(list(sites.endpoints.values())).voters == 2
 
 
 @pytest.mark.rotated
