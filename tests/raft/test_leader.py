@@ -302,6 +302,28 @@ def test_timeout_now_is_sent_when_the_target_has_the_whole_log() -> None:
     assert [m.receiver for m in group[1].ready().messages if isinstance(m, TimeoutNow)] == [2]
 
 
+def test_a_lost_timeout_now_is_sent_again_after_the_next_heartbeat() -> None:
+    """Otherwise, a transfer to a member that is still connecting would refuse writes for a whole election timeout."""
+    group = cluster(3, election_timeout_ticks=10, heartbeat_interval_ticks=2).elect(1).isolate(2)
+    group[1].transfer_leadership(2)
+    group.settle()
+    assert group[1].role is RoleName.LEADER
+
+    group.heal().tick(2, nodes=[1])
+    group.settle()
+
+    assert (group[2].role, group[2].term) == (RoleName.LEADER, 2)
+
+
+def test_timeout_now_is_not_repeated_while_the_first_can_still_arrive() -> None:
+    group = cluster(3).elect(1)
+    group[1].transfer_leadership(2)
+
+    group[1].step(HeartbeatResponse(sender=2, receiver=1, term=1))
+
+    assert [m.receiver for m in group[1].ready().messages if isinstance(m, TimeoutNow)] == [2]
+
+
 def test_a_forwarded_transfer_request_is_carried_out() -> None:
     group = cluster(3).elect(1)
     group[1].step(TransferLeadership(sender=2, receiver=1, term=1, target=3))
