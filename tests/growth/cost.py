@@ -1,7 +1,8 @@
-"""Processor time of a piece of work at two sizes. Other processes on a busy host do not change it much."""
+"""The cost of a piece of work, in lines or in processor time. Other processes on a busy host do not change it much."""
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Callable
 
@@ -9,6 +10,23 @@ RATIO_MAX = 30
 """Allowed for ten times the work. Linear work takes up to twenty times as long, because the larger size does not fit
 into the processor's caches. Quadratic work takes a hundred times as long.
 """
+
+
+def lines_run(work: Callable[[], object], *, package: str) -> int:
+    """Lines of `package` that `work` runs on this thread. Unlike a time, this is the same on every host."""
+    count, before = 0, sys.gettrace()
+
+    def trace(frame, *_):
+        nonlocal count
+        count += 1
+        return trace if frame.f_globals["__name__"].startswith(package) else None
+
+    sys.settrace(trace)
+    try:
+        work()
+    finally:
+        sys.settrace(before)
+    return count
 
 
 def processor_s(work: Callable[[], object]) -> float:

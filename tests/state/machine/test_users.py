@@ -4,7 +4,6 @@ every member.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -20,6 +19,7 @@ from raftkv.state.auth.tokens import digest_of
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc import meta
 from raftkv.version import LONG_KEYS
+from tests.growth.cost import lines_run
 from tests.state.auth.support import BOTH, READ, change, grant, switching_on, user_with
 from tests.state.machine.support import US, apply, batch, crash_and_reopen, open_machine, put
 from tests.state.machine.test_small_work import committing, move_index
@@ -194,22 +194,16 @@ def test_a_lease_with_keys_of_others_is_protected_during_a_commit(machine: State
 
 
 @pytest.mark.long
-def test_adding_a_user_costs_about_the_same_whatever_their_number(machine: StateMachine) -> None:
-    def add(first: int, count: int) -> float:
-        began = time.process_time()
+def test_adding_a_user_runs_as_many_lines_whatever_their_number(machine: StateMachine) -> None:
+    def add(first: int, count: int) -> None:
         changes = [change("user_add", name=f"u{number}") for number in range(first, first + count)]
         apply(machine, *auth(*changes), caller=caller(machine, "root"))
-        return time.process_time() - began
 
-    few = min(add(first, 100) for first in range(0, 500, 100))
+    few = lines_run(lambda: add(0, 100), package="raftkv")
     add(1_000, 10_000)
 
-    many = min(add(first, 100) for first in range(20_000, 20_500, 100))
-    for first in range(20_500, 23_000, 100):  # Other processes can evict the large table from the CPU's cache.
-        if many >= 8 * few:
-            time.sleep(0.2)
-            many = min(many, add(first, 100))
-    assert many < 8 * few, (few, many)
+    assert lines_run(lambda: add(20_000, 100), package="raftkv") < 1.1 * few
+    assert len(machine.records.users.users) == 10_202
 
 
 # Signing in

@@ -1,7 +1,6 @@
 """A watch that resumes reads its own events instead of the whole history, and gets those of a plain scan."""
 
 import random
-import sys
 
 import pytest
 
@@ -11,6 +10,7 @@ from raftkv.state.mvcc import store as store_module
 from raftkv.state.mvcc.history import ChangeReader
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 from raftkv.state.watch import WatchLimits, cohorts
+from tests.growth.cost import lines_run
 from tests.state.watch.support import Driver
 
 LONG = b"x" * KEY_BYTES_MAX
@@ -119,22 +119,6 @@ def test_watches_of_many_keys_that_are_a_little_behind_share_a_few_slices(driver
     assert len(slices) <= 10
 
 
-def lines_run(function):
-    count, before = 0, sys.gettrace()
-
-    def trace(frame, *_):
-        nonlocal count
-        count += 1
-        return trace if frame.f_globals["__name__"].startswith("raftkv.state.watch") else None
-
-    sys.settrace(trace)
-    try:
-        function()
-    finally:
-        sys.settrace(before)
-    return count
-
-
 @pytest.mark.parametrize("kind", ["keys", "ranges", "with a common key", "with progress requests"])
 def test_the_work_for_quiet_watches_grows_in_proportion_to_their_number(driver, monkeypatch, kind):
     monkeypatch.setattr(cohorts, "TURN_REVISIONS", 0)  # As if they were far apart.
@@ -156,7 +140,8 @@ def test_the_work_for_quiet_watches_grows_in_proportion_to_their_number(driver, 
                 pass
         assert {(one.outbox.event_count, one.outbox.behind_count) for one in clients} == {(1, 0)}
 
-    assert lines_run(lambda: catch_up(400)) < 15 * lines_run(lambda: catch_up(40))
+    many = lines_run(lambda: catch_up(400), package="raftkv.state.watch")
+    assert many < 15 * lines_run(lambda: catch_up(40), package="raftkv.state.watch")
 
 
 def test_many_small_ranges_at_one_revision_need_no_scan(driver, reads, monkeypatch):
