@@ -181,9 +181,8 @@ def drill(
 
     def once() -> int:
         with sign_in():
-            target, breaker = _target(
-                settings, cluster, max_outage
-            )  # The members might have changed since the last drill.
+            # The members might have changed since the last drill.
+            target, breaker = _target(settings, cluster, max_outage)
             hit = _zones(target, zones, each_zone=each_zone)
             options = Options(
                 faults=_chosen(faults, target, hit, breaker),
