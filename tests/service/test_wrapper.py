@@ -167,6 +167,18 @@ def test_a_stopped_service_frees_its_lock_and_has_the_exit_code_of_its_command(k
     assert (wrapper.wait(PROGRAM_S), worker.alive, kv.count(prefix="web/")) == (7, False, 0)
 
 
+@pytest.mark.parametrize(
+    ("receiver", "number", "code"), [("wrapper", "SIGTERM", 0), ("wrapper", "SIGINT", 0), ("command", "SIGTERM", 255)]
+)
+def test_a_command_without_a_handler_has_failed_unless_its_wrapper_was_stopped(start, receiver, number, code):
+    wrapper = start(SERVER)
+    processes = {"command": printed_process(wrapper), "wrapper": ProcessRef.of(wrapper.pid)}
+
+    processes[receiver].send(signal.Signals[number])
+
+    assert wrapper.wait(PROGRAM_S) == code
+
+
 def test_a_standby_ignores_a_reload_and_leaves_the_queue_when_it_is_stopped(kv, start):
     with kv.lock("web"):
         wrapper = start(SERVER)

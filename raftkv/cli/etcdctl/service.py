@@ -26,7 +26,7 @@ from raftkv.client.scheduling.attempts import is_outage
 from raftkv.client.threads.forwarding import finished
 from raftkv.errors import NotFound, RequestError, SessionExpired, Unreachable
 from raftkv.net.connect_reason import count_rejected_certificates
-from raftkv.system.guard.channel import not_ignored
+from raftkv.system.guard.channel import STOPPING, not_ignored
 from raftkv.system.guard.wrapper import Ending, Guard
 from raftkv.system.log_output import LogOutput, unblock_stream
 
@@ -55,7 +55,7 @@ class Service:
         self._log = unblock_stream("stderr")  # Otherwise, a full pipe would keep the lock while no instance runs.
 
     def run(self) -> None:
-        """Return when the command has succeeded, or a signal has stopped the standby.
+        """Return when the command has succeeded, or a signal has stopped it or the standby.
 
         Raises:
             Failure: the command has failed, or cannot be started.
@@ -108,7 +108,9 @@ class Service:
                     on_lost=lambda: self._report_loss(lease, held),
                 )
                 self._revoke(lease)
-            return None if ending.is_lost and not guard.is_stopping else ending
+            if guard.is_stopping:  # As for systemd, a command that the signal has ended has not failed.
+                return Ending() if -ending.status in STOPPING else ending
+            return None if ending.is_lost else ending
 
     def _acquire(self) -> tuple[Lease, Lock]:
         """Wait for the lock, through any outage."""
