@@ -16,13 +16,14 @@ Source: RFC 8767 (serving stale data).
 
 from __future__ import annotations
 
+import _socket
 import errno
 import math
 import os
 import re
 import socket
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from raftkv.system.daemon_call import DaemonCall
@@ -183,8 +184,12 @@ def addresses_of(host: str, port: int) -> Addresses:
         OSError: the lookup failed.
         ValueError: the name is invalid.
     """
+    ask: Callable[..., list[Any]] = socket.getaddrinfo
+    if str(getattr(ask, "__module__", "")).startswith(("gevent.", "eventlet.")):
+        # Their replacements start an event loop on each thread, and leave its descriptors open when the thread ends.
+        ask = _socket.getaddrinfo
     families: dict[int, Addresses] = {}
-    for family, _, _, _, address in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+    for family, _, _, _, address in ask(host, port, type=socket.SOCK_STREAM):
         families.setdefault(family, []).append((family, address))
     ranked = [ranked for found in families.values() for ranked in enumerate(found)]
     return [address for _, address in sorted(ranked, key=lambda one: one[0])]

@@ -158,6 +158,21 @@ def test_a_lookup_without_a_thread_counts_as_failed(monkeypatch):
         address("new.test")
 
 
+@pytest.mark.parametrize(
+    ("module", "is_used"), [("gevent._socketcommon", False), ("eventlet.support.greendns", False), ("program", True)]
+)
+def test_a_replacement_of_getaddrinfo_is_used_unless_it_is_for_greenlets(module, is_used, monkeypatch):
+    """With gevent's, each lookup would leak two descriptors."""
+
+    def replacement(*_, **__):
+        return []
+
+    replacement.__module__ = module
+    monkeypatch.setattr(socket, "getaddrinfo", replacement)
+
+    assert (lookup.addresses_of("localhost", 7) == []) is is_used
+
+
 def test_the_number_of_remembered_names_is_limited(monkeypatch):
     monkeypatch.setattr(lookup, "_names", {})
     found = [(socket.AF_INET, ("127.0.0.1", 0))]
@@ -174,7 +189,7 @@ RESOLVING = {
     *("secure_channel", "insecure_channel", "SysLogHandler", "SocketHandler", "HTTPHandler"),
 }
 ALLOWED = {
-    "net/lookup.py": ["getaddrinfo"],
+    "net/lookup.py": ["getaddrinfo"] * 2,
     # These get IP addresses or sockets.
     "net/connecting.py": ["create_connection", "sock_connect"],
     "net/listeners/listener.py": ["create_server"],
