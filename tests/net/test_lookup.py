@@ -3,6 +3,7 @@
 import ast
 import asyncio
 import os
+import select
 import socket
 import threading
 import time
@@ -103,6 +104,27 @@ def test_a_client_under_uvloop_fails_over_to_a_moved_host_without_name_servers(r
         with network_to([server.endpoint]) as network:
             has_succeeded = uvloop.new_event_loop().run_until_complete(fail_over(network, server.client_port))
     os._exit(0 if has_succeeded else 1)  # An orderly exit would wait for the program's own lookups.
+
+
+@with_resolver(options=ENDLESS)
+def test_a_new_client_waits_for_a_slow_name_server_but_not_for_a_silent_one(resolver, tmp_path):
+    """The remembered address could be that of a cluster which is retired, but still runs."""
+    resolver.records["a.test"] = "127.0.0.9"
+    address("a.test")
+    with servers_in(tmp_path) as servers:
+        port = servers.start().ready().client_port
+        resolver.records["a.test"] = "127.0.0.1"
+        resolver.set("healthy", delay_s=0.3)
+
+        with socket.create_server(("127.0.0.9", port)) as retired:
+            with raftkv.connect(f"a.test:{port}", timeout=WAIT_S) as kv:
+                kv.put("k", "moved")
+            assert not select.select([retired], [], [], 0)[0]
+
+        resolver.set("silent")
+        wait_for(lambda: not name_of("a.test").look_up().done())
+        with raftkv.connect(f"a.test:{port}", timeout=WAIT_S) as kv:
+            assert kv.get("k").value == b"moved"
 
 
 @with_resolver(options=ENDLESS)

@@ -14,7 +14,7 @@ from raftkv.errors import ConfigError
 from raftkv.net.blocking_channel import Channel as BlockingChannel
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.endpoints import parse_endpoint, target_of
-from raftkv.net.lookup import can_move
+from raftkv.net.lookup import SILENT_S, can_move
 from raftkv.net.namespace import Namespace
 
 if TYPE_CHECKING:
@@ -53,7 +53,9 @@ class Access:
         if self.channels is not None:
             channel = await self.channels.connect(address)
         else:
-            channel = await Channel.connect(address, self.tls, rotation)
+            # The first answer decides the cluster, and a name might have moved to another one since its last lookup.
+            patience_s = None if self.cluster.id else SILENT_S
+            channel = await Channel.connect(address, self.tls, rotation, patience_s)
         return channel if self.namespace is None else NamespacedChannel(channel, self.namespace)
 
     def dial_blocking(self, address: str, timeout_s: float) -> BlockingChannel:

@@ -204,11 +204,14 @@ class Channel(asyncio.Protocol):
         """Called at least once when the server accepts no further calls."""
 
     @classmethod
-    async def connect(cls, address: str, tls: ClientTls | None, rotation: int = 0) -> Channel:
+    async def connect(
+        cls, address: str, tls: ClientTls | None, rotation: int = 0, patience_s: float | None = None
+    ) -> Channel:
         """Connect to an endpoint from `parse_endpoints`, or raise NotConnected. The caller sets the time limit.
 
         The first `rotation` addresses of a host name are tried last. A rotation follows a dial without an answer, so
         it also selects small packets: the route might have dropped the large ones of a TLS handshake.
+        `patience_s` is that of `lookup.known_addresses`.
         """
         target = target_of(address)
         loop = asyncio.get_running_loop()
@@ -222,7 +225,7 @@ class Channel(asyncio.Protocol):
             elif is_ip_address(target.host) and not (rotation and is_remote_address(target.host)):
                 await loop.create_connection(lambda: channel, target.host, target.port, **security)
             else:
-                found = await resolved(target.host, target.port)
+                found = await resolved(target.host, target.port, patience_s)
                 first = rotation % len(found)
                 connected = await first_to_accept(found[first:] + found[:first], small_packets=rotation > 0)
                 await hand_to_loop(connected, channel, **security)
