@@ -15,8 +15,9 @@ from raftkv.client.transport.channel import Channel
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import paths
 from tests.client.bad_network import network_to, no_name_server
-from tests.client.in_namespace import PASSWORD, USER
+from tests.client.in_namespace import PASSWORD, USER, restrict
 from tests.server.process import servers_in
+from tests.state.auth.signing_in import etcd_for_users
 from tests.support import WAIT_S, free_port, wait_for
 
 pytestmark = pytest.mark.long
@@ -127,6 +128,22 @@ def test_a_new_connection_is_checked_without_a_login(restricted_etcd, key, monke
 
         assert kv.get(key).value == b"own"
     assert not {paths.STATUS, paths.MEMBER_LIST} & set(asked)  # etcd answers these only after a login.
+    assert paths.AUTHENTICATE not in asked
+
+
+def test_a_user_follows_a_restored_etcd_with_a_shorter_log(restricted_etcd, key, tmp_path):
+    """etcd does not respond to a token until its log has reached the index in that token."""
+    own = restricted_etcd.removeprefix("http://")
+    login = {"user": USER, "password": PASSWORD.format(name=USER)}
+    with raftkv.connect(own, timeout=WAIT_S, **login) as kv:
+        for _ in range(50):
+            kv.put(key, "own")
+    with etcd_for_users(tmp_path) as restored, client_of(own, key, count=1, **login) as (network, kv):
+        restrict(restored)
+
+        reroute(network, restored)
+
+        assert kv.get(key) is None
 
 
 def test_a_neighbour_is_followed_once_all_endpoints_lead_to_it(node, other, key, caplog):

@@ -194,9 +194,13 @@ class Connection:
         try:
             call = (self._free_channel() or await self._another_channel()).begin(paths.WATCH, metadata=())
             response = await first_response(call, _ANY_WATCH, timeout)
-            return rpc_pb2.WatchResponse.FromString(response).header.cluster_id
+            cluster_id = rpc_pb2.WatchResponse.FromString(response).header.cluster_id
         except (CallEnded, CallFailed, DecodeError):
             return 0  # `identify` reports a lasting failure.
+        if not self.access.cluster.matches(cluster_id):
+            # etcd holds a call until its log reaches the index in the token, and a restored log begins anew.
+            self._forget_token(self._login)
+        return cluster_id
 
     async def identify(self, timeout: float) -> tuple[int, bool]:
         """Return the ID of the server's cluster, 0 if it reports none, or `HIDDEN`; and whether it names a leader.
