@@ -83,7 +83,7 @@ def single_node_cannot_elect_itself(plant: Planter) -> None:
     plant(Candidate, "saved", nothing)
 
 
-@bug(21, seed=258, is_rare=True)
+@bug(21, seed=407, is_rare=True)
 def pre_vote_of_a_lower_term_gets_no_answer(plant: Planter) -> None:
     original = Roles._on_lower_term
 

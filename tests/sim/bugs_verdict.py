@@ -15,7 +15,7 @@ def the_verdict_counts_voters_whatever_their_links(plant: Planter) -> None:
     plant(VoterWatch, "unreached", ())
 
 
-@bug(0, tier=9)
+@bug(0, tier=9, seed=1)
 def the_verdict_takes_a_readable_record_for_writable(plant: Planter) -> None:
     """As in release 0.10."""
     original = VoterWatch.electorate
@@ -27,7 +27,7 @@ def the_verdict_takes_a_readable_record_for_writable(plant: Planter) -> None:
     plant(VoterWatch, "electorate", electorate)
 
 
-@bug(0, tier=9)
+@bug(0, tier=9, seed=1)
 def the_verdict_expects_logs_of_equal_length(plant: Planter) -> None:
     """As `--may-stop` did in release 0.10."""
 
