@@ -102,9 +102,13 @@ def discover(endpoints: Sequence[str], tls: ClientTls | None = None, order: Endp
 
 
 def _has_tie_breaker(target: Target) -> bool:
-    """Return whether every voter can reach the tie-breaker record, which lets half of the voters continue."""
+    """Return whether every voter can read the tie-breaker record. Only a fault that stops a member needs to write it."""
     cluster = reported_state(target)
-    return cluster is not None and cluster.successors == cluster.membership.voters
+    if cluster is None:
+        return False
+    records = {report.header.member_id: report.tie_breaker for report in cluster.reports}
+    readers = {node for node, record in records.items() if record.address and record.read_at and not record.trouble}
+    return cluster.membership.voters <= readers
 
 
 def require_healthy(target: Target, settle_s: float | None = None) -> str:

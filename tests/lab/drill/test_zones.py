@@ -13,8 +13,9 @@ from raftkv.lab.drill.demo import Reviver
 from raftkv.lab.drill.faults import RemoteBreaker
 from raftkv.lab.drill.lock import KEY
 from raftkv.lab.drill.options import ZONE_FAULTS, DrillError
-from raftkv.lab.drill.target import discover, reported_state
+from raftkv.lab.drill.target import discover, reported_state, require_may_stop
 from raftkv.pb import paths, rpc_pb2
+from raftkv.pb.report_pb2 import TieBreaker
 from tests.lab.drill.conftest import everything_is_good, last_line, wait_for_line
 from tests.lab.drill.test_drill import PATIENCE, WAIT_S, result_of
 from tests.support import wait_for
@@ -179,6 +180,29 @@ def test_a_drill_waits_until_a_new_pair_reports_its_tie_breaker(make_cluster, mo
     )
 
     assert discover(list(sites.endpoints.values())).voters == 2
+
+
+def test_a_pair_that_cannot_write_its_tie_breaker_allows_drills_that_stop_no_member(make_cluster, monkeypatch):
+    sites = make_cluster(nodes=2, zones="ab", tie_breaker="")
+    sites.up()
+    endpoints, fault = list(sites.endpoints.values()), TieBreaker(unwritable="no space")
+
+    def call_with_fault(endpoint, path, request, **options):
+        answer = call(endpoint, path, request, **options)
+        if path == paths.NODE_REPORT:
+            answer.tie_breaker.MergeFrom(fault)
+        return answer
+
+    monkeypatch.setattr("raftkv.lab.drill.target.call", call_with_fault)
+    monkeypatch.setattr("raftkv.lab.drill.target.ANNOUNCED_S", WAIT_S)
+    target = discover(endpoints)
+
+    with pytest.raises(DrillError, match="n1 must not be stopped"):
+        require_may_stop(target, "n1", deadline_s=0)
+    fault.trouble = "no answer"
+    monkeypatch.setattr("raftkv.lab.drill.target.ANNOUNCED_S", 0)
+    with pytest.raises(DrillError, match="or 2 and a tie-breaker"):
+        discover(endpoints)
 
 
 @pytest.mark.rotated
