@@ -131,19 +131,34 @@ def test_a_new_connection_is_checked_without_a_login(restricted_etcd, key, monke
     assert paths.AUTHENTICATE not in asked
 
 
-def test_a_user_follows_a_restored_etcd_with_a_shorter_log(restricted_etcd, key, tmp_path):
-    """etcd does not respond to a token until its log has reached the index in that token."""
+@pytest.fixture
+def two_etcds(restricted_etcd, key, tmp_path):
+    """The second has a shorter log. etcd does not respond to a token until its log has reached the index in it."""
     own = restricted_etcd.removeprefix("http://")
     login = {"user": USER, "password": PASSWORD.format(name=USER)}
     with raftkv.connect(own, timeout=WAIT_S, **login) as kv:
         for _ in range(50):
             kv.put(key, "own")
-    with etcd_for_users(tmp_path) as restored, client_of(own, key, count=1, **login) as (network, kv):
-        restrict(restored)
+    with etcd_for_users(tmp_path) as younger:
+        restrict(younger)
+        yield own, younger, login
 
+
+def test_a_user_follows_a_restored_etcd_with_a_shorter_log(two_etcds, key):
+    own, restored, login = two_etcds
+    with client_of(own, key, count=1, **login) as (network, kv):
         reroute(network, restored)
 
         assert kv.get(key) is None
+
+
+def test_a_user_finds_a_mistyped_etcd_with_a_shorter_log(two_etcds, key, caplog, monkeypatch):
+    own, mistyped, login = two_etcds
+    monkeypatch.setattr(cluster_check, "STRANGERS_AFTER_S", 1.0)
+    with raftkv.connect([own, mistyped], timeout=WAIT_S, limits=PATIENT, **login) as kv:
+        kv.put(key, "own")
+
+        wait_for(lambda: "is not used" in caplog.text)
 
 
 def test_a_neighbour_is_followed_once_all_endpoints_lead_to_it(node, other, key, caplog):

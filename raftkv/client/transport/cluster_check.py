@@ -123,6 +123,7 @@ class ClusterCheck:
             with suppress(CallFailed, TimeoutError):
                 async with asyncio.timeout(GONE_S):
                     if await connection.connect():
+                        await connection.cluster_without_login(GONE_S)  # It drops a token that would get no answer.
                         cluster_id, _ = await connection.identify(GONE_S)
                         if not (self._own.matches(cluster_id) or connection.is_recalled):
                             self._consider(address, cluster_id)
