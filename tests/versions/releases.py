@@ -46,6 +46,7 @@ RELEASES: Final = (
     Release("99ab184a1efbbcb561f54c5e5e36abc8f36a2b2c", cluster_version=10),
     Release("63fb11deb81f81386decb16f3c0c36469c346214", cluster_version=10),
     Release("b317cf680e37c706dbbc82fbfb4f01307a684f4e", cluster_version=10),
+    Release("f1a54a225d4d960ee7d4a2db96150927ea147b0e", cluster_version=11),
 )
 """Oldest first. To test a new release, add a line."""
 

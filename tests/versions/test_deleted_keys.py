@@ -15,10 +15,13 @@ from tests.versions.clusters import (
     status_of,
     wait_for_cluster_version,
 )
-from tests.versions.releases import since
+from tests.versions.releases import RELEASES
 from tests.versions.test_backup import Backup, data_of
 
-pytestmark = [pytest.mark.long, since("b317cf6")]
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.parametrize("release", [one for one in RELEASES if str(one) == "b317cf6"], ids=str),
+]
 
 
 def use_prefix(kv, is_over, pause_s):

@@ -7,7 +7,7 @@ import pytest
 
 from raftkv import errors
 from raftkv.pb.store_pb2 import Command
-from raftkv.version import EQUAL_WORK, JOB_CLAIMS
+from raftkv.version import EQUAL_WORK, EXISTING_KEYS, JOB_CLAIMS
 from tests.versions.programs import random_log
 from tests.versions.releases import since
 
@@ -36,10 +36,7 @@ def test_the_random_log_draws_every_kind_of_command():
     assert {*random_log.KEY_WEIGHTS, *random_log.OTHER_WEIGHTS} == KINDS
 
 
-@pytest.mark.long
-@since("99ab184")
-@pytest.mark.parametrize(("seed", "cluster_version"), [(0, 1), (1, EQUAL_WORK), (2, JOB_CLAIMS), (3, JOB_CLAIMS)])
-def test_a_random_log_has_the_same_results_as_in_the_release(released, today, tmp_path, seed, cluster_version):
+def assert_same_results(released, today, tmp_path, seed, cluster_version):
     expected = results(released, tmp_path / "released", seed, ENTRIES, cluster_version)
 
     found = results(today, tmp_path / "today", seed, ENTRIES, cluster_version, seed % 2)
@@ -54,3 +51,17 @@ def test_a_random_log_has_the_same_results_as_in_the_release(released, today, tm
     }
     for refusal in REFUSALS + (LATER_REFUSALS if cluster_version >= EQUAL_WORK else ()):
         assert any(refusal.format(keys=16, size=0) in line for line in found), refusal
+
+
+@pytest.mark.long
+@since("99ab184")
+@pytest.mark.parametrize(("seed", "cluster_version"), [(0, 1), (1, EQUAL_WORK), (2, JOB_CLAIMS), (3, JOB_CLAIMS)])
+def test_a_random_log_has_the_same_results_as_in_the_release(released, today, tmp_path, seed, cluster_version):
+    assert_same_results(released, today, tmp_path, seed, cluster_version)
+
+
+@pytest.mark.long
+@since("f1a54a2")
+@pytest.mark.parametrize("seed", [4, 5])
+def test_the_results_are_also_the_same_where_only_existing_keys_count(released, today, tmp_path, seed):
+    assert_same_results(released, today, tmp_path, seed, EXISTING_KEYS)
