@@ -53,19 +53,24 @@ RELEASES: Final = (
 
 def since(first: str) -> pytest.MarkDecorator:
     """Run a test only with the release that has introduced a feature, and with all later releases."""
-    return _only(tuple(release for release in RELEASES[_position(first) :] if not release.is_interim))
+    return _each(tuple(release for release in RELEASES[_position(first) :] if not release.is_interim))
 
 
 def before(first: str) -> pytest.MarkDecorator:
     """Run a test only with the releases that are older than this one."""
-    return _only(RELEASES[: _position(first)])
+    return _each(RELEASES[: _position(first)])
+
+
+def only(name: str) -> pytest.MarkDecorator:
+    """Run a test with this release alone."""
+    return _each((RELEASES[_position(name)],))
 
 
 def _position(name: str) -> int:
     return [str(release) for release in RELEASES].index(name)
 
 
-def _only(releases: tuple[Release, ...]) -> pytest.MarkDecorator:
+def _each(releases: tuple[Release, ...]) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("release", matrix(releases), ids=str)
 
 

@@ -15,13 +15,10 @@ from tests.versions.clusters import (
     status_of,
     wait_for_cluster_version,
 )
-from tests.versions.releases import RELEASES
+from tests.versions.releases import only
 from tests.versions.test_backup import Backup, data_of
 
-pytestmark = [
-    pytest.mark.long,
-    pytest.mark.parametrize("release", [one for one in RELEASES if str(one) == "b317cf6"], ids=str),
-]
+pytestmark = [pytest.mark.long, only("b317cf6")]
 
 
 def use_prefix(kv, is_over, pause_s):

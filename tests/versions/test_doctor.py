@@ -10,12 +10,9 @@ from raftkv.lab.cluster import LocalCluster
 from tests.cli.serve.test_join import start
 from tests.server.process import servers_in
 from tests.support import wait_for
-from tests.versions.releases import RELEASES
+from tests.versions.releases import only
 
-pytestmark = [
-    pytest.mark.before_release,
-    pytest.mark.parametrize("release", [one for one in RELEASES if str(one) == "63fb11d"], ids=str),
-]
+pytestmark = [pytest.mark.before_release, only("63fb11d")]
 
 
 def doctor(version, endpoint):

@@ -8,7 +8,7 @@ import raftkv
 from tests.support import free_port, wait_for
 from tests.versions.clusters import DEADLINE_S, assert_same_data, identities, start_with, wait_for_log
 from tests.versions.conftest import StartCluster
-from tests.versions.releases import RELEASES, Version, since
+from tests.versions.releases import Version, only, since
 
 pytestmark = pytest.mark.long
 
@@ -18,7 +18,7 @@ def put_at(endpoint: str) -> None:
         kv.put("written at", endpoint)
 
 
-@pytest.mark.parametrize("release", [one for one in RELEASES if str(one) == "d7366b5"], ids=str)
+@only("d7366b5")
 def test_upgraded_members_stop_beside_a_forced_member_that_cannot_yield(
     released: Version, today: Version, start_cluster: StartCluster
 ) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from raftkv.lab.cluster import LocalCluster
 from tests.versions.clusters import connect, make_leader, restart_with, settle, wait_for_cluster_version
-from tests.versions.releases import RELEASES, Version
+from tests.versions.releases import Version, only
 
 pytestmark = pytest.mark.long
 
@@ -24,7 +24,7 @@ runpy.run_module("raftkv", run_name="__main__")
 STILL_S = 3.0
 
 
-@pytest.mark.parametrize("release", [one for one in RELEASES if str(one) == "5495868"], ids=str)
+@only("5495868")
 def test_no_ttl_is_shortened_if_the_leader_is_upgraded_last(released: Version, today: Version, tmp_path) -> None:
     command = [*released.python, "-c", STANDING_STILL, "serve"]
     with LocalCluster.create(tmp_path / "cluster", nodes=3, proxy=False, command=command, with_reaper=True) as cluster:

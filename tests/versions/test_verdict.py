@@ -9,13 +9,10 @@ import pytest
 from raftkv.lab.cluster import LocalCluster
 from tests.support import wait_for
 from tests.versions.clusters import endpoints_of, make_leader, restart_with
-from tests.versions.releases import RELEASES
+from tests.versions.releases import only
 from tests.versions.test_doctor import doctor
 
-pytestmark = [
-    pytest.mark.long,
-    pytest.mark.parametrize("release", [one for one in RELEASES if str(one) == "b317cf6"], ids=str),
-]
+pytestmark = [pytest.mark.long, only("b317cf6")]
 
 OF_VERDICTS = {"quorum", "zone", "zone-down", "tie-breaker", "link"}
 
