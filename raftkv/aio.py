@@ -13,8 +13,9 @@ from __future__ import annotations
 from raftkv.client.asynchronous import AsyncClient, AsyncRange, AsyncTxn
 from raftkv.client.connecting import connect_async as connect
 from raftkv.client.coordination.electing import AsyncElection, AsyncObservation
-from raftkv.client.coordination.leasing import AsyncLease
+from raftkv.client.coordination.leasing import AsyncLease, AsyncLost
 from raftkv.client.coordination.locking import AsyncLock
+from raftkv.client.maintenance import AsyncMaintenance
 from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule
 from raftkv.client.scheduling.job_queue import AsyncJobQueue
 from raftkv.client.scheduling.jobs import AsyncJob
@@ -34,6 +35,8 @@ __all__ = [
     "AsyncJobQueue",
     "AsyncLease",
     "AsyncLock",
+    "AsyncLost",
+    "AsyncMaintenance",
     "AsyncMirror",
     "AsyncObservation",
     "AsyncRange",

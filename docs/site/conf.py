@@ -17,7 +17,7 @@ import raftkv
 from raftkv.build_version import RELEASE
 
 sys.path.insert(0, str(Path(__file__).parent))
-from public_api import DOCS, OTHER_SUBJECTS, api_subjects, internal_members
+from public_api import DOCS, OTHER_SUBJECTS, aliases, api_subjects, internal_members
 
 FULLY_DOCUMENTED = tuple(f"raftkv.{name}" for name in (*raftkv.__all__, "testing"))
 
@@ -57,7 +57,9 @@ def api_page(subject: str) -> str:
 
 def api_directive(name: str) -> str:
     target = pkgutil.resolve_name(name)
-    if inspect.ismodule(target):
+    if name in aliases():
+        lines = [f".. py:data:: {name}", f":value: {aliases()[name].partition(' = ')[2]}"]
+    elif inspect.ismodule(target):
         hidden = "__new__, __init__" if name in OTHER_SUBJECTS["fixtures"] else "__new__"
         lines = [f".. automodule:: {name}", ":members:", ":undoc-members:", f":exclude-members: {hidden}"]
     elif not inspect.isclass(target):

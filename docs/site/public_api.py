@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import inspect
+import pkgutil
 import re
 from pathlib import Path
 
@@ -21,7 +23,29 @@ OTHER_SUBJECTS = {
 }
 """The pages of the API reference that follow those of the table in api.md."""
 INTERNAL_MEMBERS = {"__init__", "__new__", "client", "finish", "inner", "only_user", "write", "write_done"}
-INTERNAL_BY_CLASS = {"Attempt": {"commit", "find"}, "Client": {"sender"}, "Schedule": {"id_of"}}
+INTERNAL_BY_CLASS = {
+    "Attempt": {"commit", "find"},
+    "Client": {"sender"},
+    "Condition": {"compare", "namespace", "others"},
+    "Schedule": {"id_of"},
+    "Txn": {"counters"},
+    "TxnBuilder": {"counters"},
+    "TxnOperation": {"counter", "namespace", "op"},
+}
+ALIASES = {
+    "durations": "Duration",
+    "net.client_tls": "Pem",
+    "client.connecting": "Channels",
+    "client.calls": "Key Value Old Sort",
+    "client.bulk": "Rows",
+    "client.maintenance": "Target",
+    "client.watches.watch_cursor": "Only",
+    "client.watches.mirroring": "Codec OnChange OnError",
+    "client.scheduling.periods": "Period Missed",
+    "client.scheduling.every": "OnCrash",
+    "client.scheduling.job_listing": "JobState",
+}
+"""The type aliases that `raftkv` exports, by the module that defines them."""
 
 
 def api_subjects() -> dict[str, list[str]]:
@@ -37,7 +61,19 @@ def api_subjects() -> dict[str, list[str]]:
     return subjects | OTHER_SUBJECTS
 
 
+def aliases() -> dict[str, str]:
+    """Return the definition of each type alias, by its full name."""
+    sources = {module: inspect.getsource(pkgutil.resolve_name(f"raftkv.{module}")) for module in ALIASES}
+    return {
+        f"raftkv.{name}": re.search(rf"(?m)^ *({name} = .*)", sources[module])[1]
+        for module, names in ALIASES.items()
+        for name in names.split()
+    }
+
+
 def internal_members(cls: type) -> set[str]:
     """Return the members to hide. Those of an asyncio class are public only if its blocking twin has them."""
     twin = getattr(raftkv, cls.__name__.removeprefix("Async"), cls)
+    if cls is raftkv.Writable:  # Its only method has the name of an internal one.
+        return INTERNAL_MEMBERS - {"write"}
     return INTERNAL_MEMBERS | INTERNAL_BY_CLASS.get(twin.__name__, set()) | set(dir(cls)) - set(dir(twin))

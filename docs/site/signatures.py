@@ -12,30 +12,11 @@ from enum import Enum
 from functools import cached_property
 from typing import Any, get_overloads
 
-from public_api import OTHER_SUBJECTS, api_subjects, internal_members
+from public_api import aliases, api_subjects, internal_members
 
 import raftkv.errors
 
 WIDTH = 120
-RETURNED_TYPES = {
-    "keys": ["synchronous.Range"],
-    "transactions": ["synchronous.Txn", "transaction.Operations", "transaction.KeyReference"],
-    "coordination": ["coordination.leasing_sync.LeaseLostEvent", "coordination.leasing.AsyncLost"],
-    "the cluster": ["maintenance.Maintenance", "maintenance.AsyncMaintenance"],
-}
-"""Classes in `raftkv.client` that programs use, but do not import."""
-ALIASES = {
-    "durations": "Duration",
-    "net.client_tls": "Pem",
-    "client.calls": "Key Value Old Sort",
-    "client.bulk": "Rows",
-    "client.maintenance": "Target",
-    "client.watches.watch_cursor": "Only",
-    "client.watches.mirroring": "Codec OnChange OnError",
-    "client.scheduling.periods": "Period Missed",
-    "client.scheduling.every": "OnCrash",
-    "client.scheduling.job_listing": "JobState",
-}
 PROTOCOLS = {f"__{name}__" for name in ("enter", "aenter", "iter", "next", "anext", "contains", "getitem", "len")}
 
 
@@ -99,10 +80,10 @@ def documented_attributes(cls: type) -> dict[str, str]:
 
 def own_stubs(cls: type) -> Iterator[tuple[str, str]]:
     """Return the name and the stub of each member that is not inherited. A later one replaces an earlier one."""
-    texts = documented_attributes(cls)
+    texts = {name: text for base in reversed(cls.__mro__) for name, text in documented_attributes(base).items()}
     types = {name: getattr(one, "__forward_arg__", one) for name, one in inspect.get_annotations(cls).items()}
     defaults = {field.name: field.default for field in dataclasses.fields(cls)} if dataclasses.is_dataclass(cls) else {}
-    for name in types | texts:
+    for name in types | documented_attributes(cls):
         stub = f"{name}: {types[name]}" if name in types else name
         if defaults.get(name, dataclasses.MISSING) is not dataclasses.MISSING:
             stub += f" = {default_text(defaults[name])}"
@@ -152,12 +133,6 @@ def section(title: str, target: Any) -> Iterator[str]:
         yield f"```python3\n{stub}\n```" if stub else ""
 
 
-def aliases() -> Iterator[str]:
-    for module, names in ALIASES.items():
-        source = inspect.getsource(pkgutil.resolve_name(f"raftkv.{module}"))
-        yield from (re.search(rf"(?m)^{name} = .*", source)[0] for name in names.split())
-
-
 def further_errors() -> Iterator[str]:
     for name, cls in inspect.getmembers(raftkv.errors, inspect.isclass):
         if cls.__module__ == "raftkv.errors" and name not in raftkv.__all__ and not name.startswith("_"):
@@ -169,16 +144,14 @@ def python_page() -> Iterator[str]:
     yield "<!-- fmt:off -->"
     yield (
         "These are the functions and classes of the [public API](../api.md), without `self`. `help()` has the whole "
-        "docstrings. They use these types:"
+        "docstrings. They use these aliases, which `raftkv` exports. `Channel` is a channel of grpcio."
     )
-    yield "\n".join(["```python3", *aliases(), "```"])
+    yield "\n".join(["```python3", *aliases().values(), "```"])
     subjects = api_subjects()
     subjects["errors"] += further_errors()
+    del subjects["adapters"]  # Their frameworks define the signatures.
+    del subjects["type aliases"]
     for subject, names in subjects.items():
-        if names == OTHER_SUBJECTS["adapters"]:  # Their frameworks define the signatures.
-            continue
         yield f"## {subject.capitalize()}"
         for name in names:
             yield from section(name, pkgutil.resolve_name(name))
-        for name in RETURNED_TYPES.get(subject, []):
-            yield from section(name.rpartition(".")[2], pkgutil.resolve_name(f"raftkv.client.{name}"))

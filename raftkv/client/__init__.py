@@ -28,21 +28,25 @@ use a blocking client, unless it runs on grpcio channels, but not an asyncio cli
 from __future__ import annotations
 
 from raftkv.client.asynchronous import AsyncClient, AsyncRange, AsyncTxn
-from raftkv.client.connecting import connect
+from raftkv.client.bulk import Rows
+from raftkv.client.calls import Key, Old, Sort, Value
+from raftkv.client.connecting import Channels, connect
 from raftkv.client.coordination.electing import AsyncElection, AsyncObservation, Election, Observation
 from raftkv.client.coordination.leasing import AsyncLease
-from raftkv.client.coordination.leasing_sync import Lease
+from raftkv.client.coordination.leasing_sync import Lease, LeaseLostEvent
 from raftkv.client.coordination.locking import AsyncLock, Lock
 from raftkv.client.limits import Limits
-from raftkv.client.maintenance import Alarm, AsyncMaintenance, Maintenance
-from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule, Run, Schedule
-from raftkv.client.scheduling.job_listing import JobInfo
+from raftkv.client.maintenance import Alarm, AsyncMaintenance, Maintenance, Target
+from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule, OnCrash, Run, Schedule
+from raftkv.client.scheduling.job_listing import JobInfo, JobState
 from raftkv.client.scheduling.job_queue import AsyncJobQueue, JobQueue
 from raftkv.client.scheduling.jobs import AsyncJob, Job
+from raftkv.client.scheduling.periods import Missed, Period
 from raftkv.client.scheduling.semaphore import AsyncSemaphore, Semaphore
+from raftkv.client.snapshot_file import Writable
 from raftkv.client.synchronous import Attempt, Client, Range, Txn
 from raftkv.client.transacting import AsyncAttempt
-from raftkv.client.transaction import Condition, KeyReference, TxnOperation
+from raftkv.client.transaction import Condition, KeyReference, Operand, Operations, TxnBuilder, TxnOperation
 from raftkv.client.values import (
     CompactResult,
     DeleteResult,
@@ -57,9 +61,11 @@ from raftkv.client.values import (
     TxnResult,
 )
 from raftkv.client.watches.following import AsyncFollow, Follow
-from raftkv.client.watches.mirroring import AsyncMirror, Mirror
-from raftkv.client.watches.watch_cursor import WatchBatch, WatchEvent
+from raftkv.client.watches.mirroring import AsyncMirror, Codec, Mirror, OnChange, OnError
+from raftkv.client.watches.watch_cursor import Only, WatchBatch, WatchEvent
 from raftkv.client.watches.watching import AsyncWatch, Watch
+from raftkv.durations import Duration
+from raftkv.net.client_tls import Pem
 
 __all__ = [
     "Alarm",
@@ -81,10 +87,13 @@ __all__ = [
     "AsyncTxn",
     "AsyncWatch",
     "Attempt",
+    "Channels",
     "Client",
+    "Codec",
     "CompactResult",
     "Condition",
     "DeleteResult",
+    "Duration",
     "Election",
     "Follow",
     "HashResult",
@@ -92,28 +101,47 @@ __all__ = [
     "Job",
     "JobInfo",
     "JobQueue",
+    "JobState",
     "Json",
+    "Key",
     "KeyReference",
     "KeyValue",
     "Lease",
+    "LeaseLostEvent",
     "Limits",
     "Lock",
     "Maintenance",
     "Member",
     "Mirror",
+    "Missed",
     "Observation",
+    "Old",
+    "OnChange",
+    "OnCrash",
+    "OnError",
+    "Only",
+    "Operand",
+    "Operations",
+    "Pem",
+    "Period",
     "PutResult",
     "Range",
     "RangeResult",
+    "Rows",
     "Run",
     "Schedule",
     "Semaphore",
+    "Sort",
     "Status",
+    "Target",
     "Txn",
+    "TxnBuilder",
     "TxnOperation",
     "TxnResult",
+    "Value",
     "Watch",
     "WatchBatch",
     "WatchEvent",
+    "Writable",
     "connect",
 ]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from raftkv.client.asynchronous import AsyncClient
 from raftkv.client.limits import DEFAULT_TIMEOUT_S, Limits
@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
     Channel = grpc.Channel | grpc.aio.Channel
     Channels = Channel | Sequence[Channel] | Mapping[str, Channel]
+else:
+    Channels = Any  # Programs can name the type without importing grpcio, which is optional.
 
 
 def connect(

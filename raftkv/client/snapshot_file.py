@@ -22,7 +22,8 @@ DIGEST_BYTES: Final = hashlib.sha256().digest_size
 class Writable(Protocol):
     """An open binary file, or another object with the same method `write`."""
 
-    def write(self, data: bytes, /) -> Any: ...
+    def write(self, data: bytes, /) -> Any:
+        """Write all of `data`."""
 
 
 class SnapshotFile:

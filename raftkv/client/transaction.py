@@ -35,15 +35,10 @@ _TARGETS = {
 class Condition:
     """A condition of a transaction. A condition cannot be used in a Python `if` statement, because the server checks
     the condition when it applies the transaction.
-
-    Attributes:
-        compare: the condition as a protobuf message.
-        others: further conditions that must also hold.
-        namespace: the prefix to which its keys are relative.
     """
 
     compare: rpc_pb2.Compare
-    others: tuple[rpc_pb2.Compare, ...] = ()
+    others: tuple[rpc_pb2.Compare, ...] = ()  # They must hold, too.
     namespace: bytes | None = None
 
     def __repr__(self) -> str:
@@ -163,9 +158,9 @@ class CounterChange:
 
 @dataclass(frozen=True, slots=True)
 class TxnOperation:
-    """One operation in a transaction. For an increment, `op` is filled in only after its `counter` was read."""
+    """One operation in a transaction. Create it with `kv.op`."""
 
-    op: rpc_pb2.RequestOp
+    op: rpc_pb2.RequestOp  # For an increment, it is filled in only after the counter was read.
     counter: CounterChange | None = None
     namespace: bytes | None = None
 
@@ -243,7 +238,7 @@ OPERATIONS = Operations()
 
 
 class TxnBuilder:
-    """Builds a transaction. `when`, `then` and `otherwise` can be called several times, and add to earlier calls.
+    """The base class of `Txn` and `AsyncTxn`. `when`, `then` and `otherwise` add to their earlier calls.
 
     They raise ConfigError for a condition or an operation from a client with another namespace.
     """

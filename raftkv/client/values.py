@@ -6,7 +6,9 @@ import json
 import warnings
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
+
+R = TypeVar("R")
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,11 +118,51 @@ class IncrementResult:
 
 @dataclass(frozen=True, slots=True)
 class TxnResult:
-    """`succeeded` says whether all conditions held. `responses` has the results of the applied operations, in order."""
+    """The result of a transaction.
+
+        done = kv.txn().then(kv.op.put("mode", "red"), kv.op.get("size")).commit()
+        size = done.reads[0].first
+
+    `reads`, `puts`, `deletes`, `increments` and `txns` have the `responses` of one kind each, so a type checker knows
+    their attributes.
+
+    Attributes:
+        succeeded: whether all conditions held, so that `then` was applied instead of `otherwise`.
+        revision: revision of the store after the transaction.
+        responses: the results of the applied operations, in order.
+    """
 
     succeeded: bool
     revision: int
     responses: tuple[PutResult | DeleteResult | RangeResult | IncrementResult | TxnResult, ...] = ()
+
+    @property
+    def reads(self) -> tuple[RangeResult, ...]:
+        """The results of `op.get` and `op.range`, in order."""
+        return self._responses_of(RangeResult)
+
+    @property
+    def puts(self) -> tuple[PutResult, ...]:
+        """The results of `op.put`, in order."""
+        return self._responses_of(PutResult)
+
+    @property
+    def deletes(self) -> tuple[DeleteResult, ...]:
+        """The results of `op.delete`, in order."""
+        return self._responses_of(DeleteResult)
+
+    @property
+    def increments(self) -> tuple[IncrementResult, ...]:
+        """The results of `op.increment`, in order."""
+        return self._responses_of(IncrementResult)
+
+    @property
+    def txns(self) -> tuple[TxnResult, ...]:
+        """The results of the nested transactions, in order."""
+        return self._responses_of(TxnResult)
+
+    def _responses_of(self, kind: type[R]) -> tuple[R, ...]:
+        return tuple(response for response in self.responses if isinstance(response, kind))
 
     def __bool__(self) -> bool:
         """Always true, because programs tell a result from None in this way. Warns if that might hide a failure."""

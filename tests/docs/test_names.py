@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from importlib import import_module
 
 import pytest
 
@@ -13,6 +14,8 @@ from raftkv.server.metrics.names import HELP, OUR_HELP
 from tests.docs.page import ROOT, pages
 
 PYTHON_CLIENT = ROOT / "docs/python-client.md"
+SIGNATURES = ROOT / "docs/reference/python.md"
+STANDARD_MODULES = ("builtins", "collections.abc", "contextlib", "os", "pathlib", "types", "typing", "zoneinfo")
 METRIC = re.compile(r"^(?:etcd|grpc_server|raftkv(?!_(?:client|async_client|cluster|namespace|node)$))_\w+$")
 """The exceptions are fixtures of pytest."""
 FOR_OURSELVES = {"inner"}
@@ -44,14 +47,38 @@ def test_the_api_page_lists_exactly_the_public_names():
 
 
 def signatures():
-    return dict(part.split("\n", 1) for part in (ROOT / "docs/reference/python.md").read_text().split("\n### ")[1:])
+    return dict(part.split("\n", 1) for part in SIGNATURES.read_text().split("\n### ")[1:])
 
 
 @pytest.mark.parametrize("module", [raftkv, raftkv.aio, raftkv.testing], ids=lambda module: module.__name__)
 def test_the_page_of_signatures_has_every_public_name(module):
     shown = {title.rpartition(".")[2] for title in signatures()}
+    aliases = set(re.findall(r"(?m)^(\w+) = ", SIGNATURES.read_text()))
 
-    assert not set(module.__all__) - shown - {"aio", "errors"}
+    assert not set(module.__all__) - shown - aliases - {"aio", "errors"}
+
+
+def types_without_an_import(page: str) -> set[str]:
+    """Return the types in the stubs of a page that neither raftkv nor the standard library exports."""
+    stubs = "".join(re.findall(r"(?s)```python3\n(.*?)```", page))
+    code = re.sub(r"""#.*|'[^'\n]*'|"[^"\n]*\"""", "", stubs)
+    named = set(re.findall(r"\b[A-Z][a-z]\w*", code))  # Type variables and members of enums have no lower case there.
+    ours = {*raftkv.__all__, *raftkv.aio.__all__, *raftkv.testing.__all__, *dir(raftkv.errors)}
+    standard = {name for module in STANDARD_MODULES for name in dir(import_module(module))}
+    return named - ours - standard - {"Channel"}  # It is grpcio's.
+
+
+def test_every_type_in_the_signatures_of_the_client_has_a_public_import():
+    of_the_client, heading, _ = SIGNATURES.read_text().partition("\n## Raft core\n")
+
+    assert heading
+    assert types_without_an_import(of_the_client) == set()
+
+
+def test_a_type_without_a_public_import_is_found():
+    page = "```python3\ndef put(key: Key = 'Some', to: Callable[[Sender], T]) -> Batch | None\n    # Store it.\n```"
+
+    assert types_without_an_import(page) == {"Batch", "Sender"}
 
 
 def test_the_signatures_of_the_blocking_client_are_complete_and_not_those_of_asyncio():

@@ -52,7 +52,7 @@ def test_the_compared_interface_has_each_kind_of_public_name_and_no_internal_one
         "raftkv.KeyValue.text": ["is an attribute"],
         "raftkv.Unavailable": ["is caught as RequestError"],
         "raftkv.raft.Raft.tick": ["is called"],
-        "Txn.commit": ["takes timeout="],
+        "raftkv.Txn.commit": ["takes timeout="],
         "pytest": ["has the fixture raftkv_client"],
         "raftkv serve": ["takes --zone VALUE"],
         "raftkv member add": ["takes --learner", "takes --endpoints VALUE"],

@@ -37,8 +37,8 @@ from zoneinfo import ZoneInfo
 from raftkv.client import calls
 from raftkv.client.cancelling import is_cancelled
 from raftkv.client.closing import AsyncClosing, Closing
-from raftkv.client.coordination.leasing import AsyncLease, checked_ttl
-from raftkv.client.coordination.leasing_sync import Lease
+from raftkv.client.coordination.leasing import AsyncLease, AsyncLost, checked_ttl
+from raftkv.client.coordination.leasing_sync import Lease, LeaseLostEvent
 from raftkv.client.coordination.loop_tasks import repeated
 from raftkv.client.scheduling import registry
 from raftkv.client.scheduling.attempts import (
@@ -151,6 +151,8 @@ class TakenRun:
 class AsyncRun(TakenRun):
     """One run of a periodic job. See `AsyncClient.every`."""
 
+    lost: AsyncLost
+
     async def done(self, *writes: TxnOperation) -> None:
         """Record that the run for this period is done, and apply `writes` in the same transaction. If the job does not
         call `done`, the client records the run as done when the job returns.
@@ -166,6 +168,8 @@ class AsyncRun(TakenRun):
 
 class Run(TakenRun):
     """One run of a periodic job. See `Client.every`."""
+
+    lost: LeaseLostEvent
 
     done = blocking(AsyncRun.done)
 

@@ -87,9 +87,11 @@ def python_parts() -> Parts:
     listed = [name for subject, names in manual.api_subjects().items() if subject != "adapters" for name in names]
     for name in (*listed, *manual.further_errors()):
         yield from named_parts(name, pkgutil.resolve_name(name), manual)
-    for names in manual.RETURNED_TYPES.values():
-        for name in names:  # Programs do not import these, so their modules may change.
-            yield from named_parts(name.rpartition(".")[2], pkgutil.resolve_name(f"raftkv.client.{name}"), manual)
+    for names in getattr(manual, "RETURNED_TYPES", {}).values():  # 0.11 documents these, but does not export them.
+        for name in names:
+            cls = pkgutil.resolve_name(f"raftkv.client.{name}")
+            module = "raftkv.aio" if cls.__name__.startswith("Async") else "raftkv"
+            yield from named_parts(f"{module}.{cls.__name__}", cls, manual)
 
 
 def flag_facts(flag: click.Option) -> Iterator[str]:
