@@ -1,36 +1,43 @@
 """Generate `raftkv/pb` from the files here: `python proto/generate.py DIRECTORY`, as `make proto` does.
 
-protoc stamps what it makes with its own version, and protobuf refuses to load code that is newer than itself. But for that stamp, what
-protoc 6.31.1 and 7.35.1 make of these files is equal, so it gets the stamp of the older one, and installs beside both.
+Protobuf never supports code from a protoc that is newer than the runtime, but it supports old Python code until at
+least version 8. The modules therefore come from the protoc of the oldest protobuf that `pyproject.toml` allows. Its
+package requires protobuf 5, so it is installed apart from the others. The stubs never run, and come from the current
+protoc, whose types are more exact.
+
+Source: https://protobuf.dev/support/cross-version-runtime-guarantee/#python
 """
 
 from __future__ import annotations
 
-import re
+import os
+import subprocess
 import sys
 from pathlib import Path
-
-from grpc_tools import protoc
+from tempfile import TemporaryDirectory
 
 PROTO = Path(__file__).parent
-STAMP = (6, 31, 1)
-"""The least protobuf that the project installs with; `pyproject.toml` says the same."""
+OLD_PROTOC = "grpcio-tools==1.64.1"
+"""Contains the protoc of protobuf 5.26.1. The code from later 5.x makes protobuf 6.31 warn at each import."""
 
 
 def generate(directory: Path) -> None:
     """Write `raftkv/pb/*_pb2.py` and their stubs below a directory."""
+    with TemporaryDirectory() as packages:
+        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]
+        _run([*pip, "--target", packages, OLD_PROTOC])
+        _protoc(f"--python_out={directory}", PYTHONPATH=packages)
+    _protoc(f"--pyi_out={directory}")
+
+
+def _protoc(output: str, **variables: str) -> None:
     sources = sorted(map(str, PROTO.glob("raftkv/pb/*.proto")))
-    if protoc.main(["protoc", f"-I{PROTO}", f"--python_out={directory}", f"--pyi_out={directory}", *sources]):
+    _run([sys.executable, "-m", "grpc_tools.protoc", f"-I{PROTO}", output, *sources], **variables)
+
+
+def _run(command: list[str], **variables: str) -> None:
+    if subprocess.run(command, env=os.environ | variables).returncode:  # noqa: S603 - our own commands
         sys.exit(1)
-    for path in (directory / "raftkv/pb").glob("*_pb2.py"):
-        path.write_text(stamped(path.read_text()))
-
-
-def stamped(code: str) -> str:
-    """Generated code with the stamp of the least version."""
-    code = re.sub(r"(?m)^(# Protobuf Python Version: ).*$", rf"\g<1>{'.'.join(map(str, STAMP))}", code, count=1)
-    numbers = "".join(f"    {number},\n" for number in STAMP)
-    return re.sub(r"(Domain\.PUBLIC,\n)(?:    \d+,\n){3}", rf"\g<1>{numbers}", code, count=1)
 
 
 if __name__ == "__main__":

@@ -36,18 +36,28 @@ ETCD_3_4 = {
 
 @pytest.fixture(scope="module")
 def generated(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory with newly generated code, from the command of `make proto`."""
+    """A directory with newly generated code, from the installed protoc."""
     out = tmp_path_factory.mktemp("generated")
-    subprocess.run([sys.executable, str(ROOT / "proto/generate.py"), str(out)], check=True)
+    options = [f"-I{ROOT / 'proto'}", f"--python_out={out}", f"--pyi_out={out}"]
+    subprocess.run([sys.executable, "-m", "grpc_tools.protoc", *options, *SOURCES], check=True)
     return out
 
 
-@pytest.mark.parametrize("source", [source.stem for source in SOURCES])
-@pytest.mark.parametrize("suffix", ["_pb2.py", "_pb2.pyi"])
-def test_generated_protobuf_code_matches_its_source(generated: Path, source: str, suffix: str) -> None:
-    path = Path("raftkv") / "pb" / f"{source}{suffix}"
+@pytest.mark.long  # It downloads a protoc.
+def test_generated_protobuf_code_matches_its_source(tmp_path: Path) -> None:
+    subprocess.run([sys.executable, str(ROOT / "proto/generate.py"), str(tmp_path)], check=True)
 
-    assert (ROOT / path).read_text() == (generated / path).read_text(), f"{path} is stale: run `make proto`"
+    for name in (f"raftkv/pb/{source.stem}{suffix}" for source in SOURCES for suffix in ("_pb2.py", "_pb2.pyi")):
+        assert (ROOT / name).read_text() == (tmp_path / name).read_text(), f"{name} is stale: run `make proto`"
+
+
+@pytest.mark.parametrize("source", [source.stem for source in SOURCES])
+def test_the_current_protoc_generates_the_same_descriptor_and_stub(generated: Path, source: str) -> None:
+    def descriptor_and_stub(root: Path) -> tuple[str, str]:
+        (descriptor,) = re.findall(r"AddSerializedFile.*", (root / f"raftkv/pb/{source}_pb2.py").read_text())
+        return descriptor, (root / f"raftkv/pb/{source}_pb2.pyi").read_text()
+
+    assert descriptor_and_stub(ROOT) == descriptor_and_stub(generated), f"{source} is stale: run `make proto`"
 
 
 def test_generated_code_works_with_the_oldest_allowed_protobuf() -> None:

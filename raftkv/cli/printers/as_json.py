@@ -25,6 +25,7 @@ from raftkv.cli.printers import (
     Style,
 )
 from raftkv.pb import rpc_pb2
+from raftkv.pb.descriptors import is_repeated
 
 
 def _message(answer: Message, _: Style) -> bytes:
@@ -147,7 +148,7 @@ def message_as_json(message: Message) -> dict[str, Any]:
             if message.HasField(field.name):  # Go encodes a oneof field like this: {"Response":{"ResponsePut":{…}}}.
                 name = field.containing_oneof.name.capitalize()
                 fields[name] = {_camel(field.name): message_as_json(getattr(message, field.name))}
-        elif field.is_repeated:
+        elif is_repeated(field):
             values = getattr(message, field.name)
             if values:
                 fields[field.name] = [_json_value(field, value) for value in values]

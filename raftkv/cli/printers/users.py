@@ -13,6 +13,7 @@ from raftkv.cli.options import Settings
 from raftkv.cli.printers import Style
 from raftkv.cli.printers.fields import header_fields, write_fields
 from raftkv.pb import auth_pb2
+from raftkv.pb.descriptors import is_repeated
 
 Show = Callable[[str, Message], None]
 
@@ -38,7 +39,7 @@ def answer_printer(settings: Settings) -> Show:
 def _fields(answer: Any, style: Style) -> bytes:
     fields = header_fields(answer.header, style)
     for field, value in answer.ListFields():
-        for one in value if field.is_repeated else (value,):
+        for one in value if is_repeated(field) else (value,):
             if field.name == "perm":
                 kind = auth_pb2.Permission.Type.Name(one.permType)
                 fields += [("PermType", kind), ("Key", one.key), ("RangeEnd", one.range_end)]

@@ -28,6 +28,7 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
+from raftkv.pb.descriptors import is_repeated
 from raftkv.server.gateway.json_values import TOO_DEEP, Malformed, Number
 
 DEPTH_MAX = 100
@@ -64,7 +65,7 @@ def _standardized(descriptor: Any, value: Any, *, depth: int) -> dict[str, Any]:
         given = value.get(camel_case if camel_case in value else name)
         if given is None:
             continue
-        if not field.is_repeated:
+        if not is_repeated(field):
             fields[slot] = name, _standard_value(field, given, depth)
         elif isinstance(given, list):
             fields[slot] = name, [_standard_value(field, item, depth) for item in given]
@@ -152,7 +153,7 @@ def to_json(message: Message) -> str:
 
 def _written(field: FieldDescriptor, value: Any) -> str:
     name, write = _writer(field)
-    return name + (f"[{','.join(map(write, value))}]" if field.is_repeated else write(value))
+    return name + (f"[{','.join(map(write, value))}]" if is_repeated(field) else write(value))
 
 
 @cache
