@@ -30,10 +30,13 @@ import sys
 from collections.abc import Sequence
 
 from raftkv.extras import EXTRA_BY_COMMAND, how_to_install
+from raftkv.system.first_process import end_on_sigterm
 
 
 def main(argv: Sequence[str] | None = None) -> None:
     """Run the command in `argv`, by default this process's arguments, and exit with its exit code."""
+    if argv is None:
+        end_on_sigterm()  # Before the slow imports.
     arguments = sys.argv[1:] if argv is None else list(argv)
     # The process receives SIGBUS if the disk cannot read a page of the memory-mapped database. With `faulthandler`, the
     # process prints the name of a fatal signal before it ends.

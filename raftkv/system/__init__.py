@@ -2,7 +2,8 @@
 
     process.py        starts, watches and ends processes
     guard/            ends a command with its lease, even if its wrapper dies
-    logs.py           reads their log files
+    first_process.py  the duties of process 1 in a container
+    logs.py           reads log files
     daemon_call.py    calls a function that might hang, on a thread that does not keep the process alive
     shield.py         waits for work that outlasts a cancellation
     log_once.py       limits repeated log messages

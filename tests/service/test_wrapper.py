@@ -1,6 +1,7 @@
 """The promises of `raftkv lock --service` about processes, signals, exit codes and its log."""
 
 import os
+import shlex
 import signal
 import socket
 import subprocess
@@ -15,6 +16,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.system.process import ProcessRef, end_all, family_of, processes_with
 from raftkv.testing import cluster
 from tests.client.bad_network import network_to
+from tests.compat.packages import HOME, once, run
 from tests.needs import missing, needs
 from tests.rigs.production import production
 from tests.service.hosts import service_hosts
@@ -26,6 +28,15 @@ SERVICE = [sys.executable, "-m", "raftkv", "lock", "--service"]
 SERVER = "echo $$; exec sleep 600"
 WITH_DAEMON = f"""(setsid sh -c 'trap "" TERM; {SERVER}' &); exec sleep 600"""
 """Its worker has no parent, has a session of its own, and ignores SIGTERM."""
+CELERY = "celery==5.7.0"
+MIXED = "--kill-mode=mixed"
+POOL = """
+import subprocess, signal, sys
+for number in (signal.SIGTERM, signal.SIGINT):
+    signal.signal(number, lambda *_: print("stopping", flush=True))
+sys.exit(abs(subprocess.run(["sh", "-c", "echo $$; until test -e $TEST/go; do sleep 0.05; done"]).returncode))
+"""
+"""Waits for its job, and exits with the number of the signal that has ended it."""
 
 
 @pytest.fixture(scope="module")
@@ -74,6 +85,18 @@ def test_a_stubborn_daemon_has_ended_before_the_successor_begins(kv, start, vict
 
     with kv.lock("web", timeout=PROGRAM_S):
         assert not daemon.alive
+
+
+@pytest.mark.parametrize("fault", ["SIGKILL", "SIGSTOP"])
+def test_in_mixed_mode_a_stubborn_command_and_its_worker_end_before_the_successor_begins(kv, start, fault):
+    wrapper = start(f"""trap "" TERM; {WITH_DAEMON}""", "--ttl=3", MIXED)
+    printed_process(wrapper)
+    processes = family_of(wrapper.pid)[2:]
+
+    wrapper.send_signal(signal.Signals[fault])
+
+    with kv.lock("web", timeout=PROGRAM_S):
+        assert {process.alive for process in processes} == {False}
 
 
 @pytest.mark.parametrize(
@@ -144,10 +167,11 @@ def test_a_cut_of_two_seconds_ends_nothing(kv, start):
         assert server.alive
 
 
+@pytest.mark.parametrize("flags", [(), (MIXED,)], ids=["", "mixed"])
 @pytest.mark.parametrize("is_for_all", [False, True], ids=["wrapper", "all processes"])
-def test_a_slow_stop_behind_a_shell_keeps_the_lock_and_is_not_interrupted(kv, start, tmp_path, is_for_all):
+def test_a_slow_stop_behind_a_shell_keeps_the_lock_and_is_not_interrupted(kv, start, tmp_path, is_for_all, flags):
     slow = """trap "sleep 1.5 && touch $TEST/clean; exit" TERM; echo $$; while :; do sleep 0.05; done"""
-    wrapper = start(f"sh -c '{slow}'; true", "--ttl=5")
+    wrapper = start(f"sh -c '{slow}'; true", "--ttl=5", *flags)
     printed_process(wrapper)
 
     for process in family_of(wrapper.pid)[: None if is_for_all else 1]:
@@ -155,6 +179,57 @@ def test_a_slow_stop_behind_a_shell_keeps_the_lock_and_is_not_interrupted(kv, st
 
     with kv.lock("web", timeout=PROGRAM_S):
         assert (tmp_path / "clean").exists()
+
+
+@pytest.mark.parametrize(
+    ("flag", "number", "code"),
+    [(MIXED, signal.SIGTERM, 0), (MIXED, signal.SIGINT, 0), ("--kill-mode=control-group", signal.SIGTERM, 15)],
+)
+def test_only_mixed_mode_lets_a_pool_finish_its_job_at_a_stop(start, tmp_path, flag, number, code):
+    wrapper = start(f"exec {sys.executable} -c {shlex.quote(POOL)}", flag)
+    job = printed_process(wrapper)
+
+    wrapper.send_signal(number)
+    assert wrapper.stdout.readline() == "stopping\n"
+    wait_for(lambda: flag == MIXED or not job.alive, "the end of the job")
+    (tmp_path / "go").touch()
+
+    assert wrapper.wait(PROGRAM_S) == code
+
+
+def test_celery_finishes_its_task_at_a_switchover_in_mixed_mode(kv, start, tmp_path):
+    celery = f"cd $TEST && PYTHONPATH={celery_packages()}:{Path(__file__).parent} exec {sys.executable} -m celery -A"
+    wrapper = start(f"{celery} celery_app worker --concurrency=1 --without-mingle --without-gossip", MIXED)
+    wait_for((tmp_path / "started").exists, "the task")
+
+    wrapper.terminate()
+    assert any("Warm shutdown" in line for line in wrapper.stdout)
+    assert kv.count(prefix="web/") == 1
+    (tmp_path / "go").touch()
+
+    with kv.lock("web", timeout=PROGRAM_S):
+        assert (tmp_path / "finished").exists()
+    assert wrapper.wait(PROGRAM_S) == 0
+
+
+def celery_packages():
+    folder = HOME / "celery"
+    command = [sys.executable, "-m", "pip", "install", "--quiet", "--target", str(folder / "packages"), CELERY]
+    once(folder, CELERY, lambda: run(command, folder))
+    return folder / "packages"
+
+
+@pytest.mark.parametrize(
+    ("script", "code", "count"),
+    [("setsid sleep 600 &", 0, 1), ("true", 0, 0), ("sleep 0.01 &", 0, 0), ("sleep 600 & exit 7", 7, 0)],
+    ids=["daemon", "plain end", "helper that ends", "crash"],
+)
+def test_only_a_program_that_goes_into_the_background_is_told_to_stay_in_the_foreground(start, script, code, count):
+    wrapper = start(script)
+
+    _, log = wrapper.communicate(timeout=PROGRAM_S)
+
+    assert (wrapper.returncode, log.count("must stay in the foreground")) == (code, count)
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
@@ -205,9 +280,15 @@ def test_the_wrapper_waits_for_an_unreachable_store_and_says_why(kv, start):
 
 @pytest.mark.parametrize(
     ("command", "text"),
-    [(["no-such-program"], "not found"), ([__file__], "permission denied"), ([], "needs a command")],
+    [
+        (["no-such-program"], "not found"),
+        ([__file__], "permission denied"),
+        ([], "needs a command"),
+        (["--kill-mode=none", "true"], "'control-group', 'mixed'"),
+        (["--service=false", MIXED, "true"], "--kill-mode needs --service"),
+    ],
 )
-def test_a_missing_program_is_an_error_before_any_wait(command, text):
+def test_a_missing_program_or_a_wrong_flag_is_an_error_before_any_wait(command, text):
     line = [*SERVICE, f"--endpoints=127.0.0.1:{free_port()}", "web", *command]
 
     ended = subprocess.run(line, capture_output=True, text=True, timeout=PROGRAM_S, check=False)
@@ -242,6 +323,49 @@ def test_the_first_process_of_a_container_reaps_orphans_and_stops_for_sigterm(kv
     family_of(container.pid)[1].send(signal.SIGTERM)
 
     assert (container.wait(PROGRAM_S), kv.count(prefix="web/")) == (7, 0)
+
+
+@needs("nsenter", "unshare")
+@pytest.mark.parametrize("flag", ["--service", "--service=false"])
+def test_the_first_process_reaps_the_orphans_of_health_checks_and_keeps_the_exit_code(kv, start, tmp_path, flag):
+    def leaves_no_zombie():
+        before = family_of(first.pid)
+        subprocess.run(["nsenter", f"--target={first.pid}", "--pid", "sh", "-c", "sleep 0.1 &"], check=True)
+        wait_for(lambda: family_of(first.pid) == before, "the end of the orphan")
+
+    if os.geteuid() != 0:
+        missing("a PID namespace needs root")
+    os.mkfifo(tmp_path / "end")
+    with kv.lock("web"):
+        container = start("echo; read < $TEST/end line; exit 7", flag, before=["unshare", "-pf", "--mount-proc"])
+        wait_for(lambda: kv.count(prefix="web/") == 2, "the standby")
+        first = family_of(container.pid)[1]
+        leaves_no_zombie()
+    container.stdout.readline()
+    leaves_no_zombie()
+
+    (tmp_path / "end").write_text("\n")
+
+    assert container.wait(PROGRAM_S) == 7
+
+
+@needs("unshare")
+@pytest.mark.real_starts
+@pytest.mark.parametrize("words", [["serve"], ["lock", "--service", "web", "true"]], ids=["node", "wrapper"])
+def test_the_first_process_obeys_sigterm_during_its_imports(tmp_path, words):
+    if os.geteuid() != 0:
+        missing("a PID namespace needs root")
+    (tmp_path / "click.py").write_text("import time; print(flush=True); time.sleep(600)")
+    command = ["unshare", "--pid", "--fork", "--kill-child", sys.executable, "-m", "raftkv", *words]
+    with subprocess.Popen(command, env=os.environ | {"PYTHONPATH": str(tmp_path)}, stdout=subprocess.PIPE) as container:
+        try:
+            container.stdout.readline()
+
+            family_of(container.pid)[1].send(signal.SIGTERM)
+
+            assert container.wait(PROGRAM_S) == 128 + signal.SIGTERM
+        finally:
+            container.kill()
 
 
 @needs("etcd")

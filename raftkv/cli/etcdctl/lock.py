@@ -16,6 +16,7 @@ from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Integer, Settings, flag
 from raftkv.cli.signals import DEFAULT_TTL_S, Interrupted, interruptible
 from raftkv.errors import RequestError
+from raftkv.system.first_process import reap_orphans
 from raftkv.system.guard.wrapper import Guard
 
 if TYPE_CHECKING:
@@ -26,6 +27,7 @@ raftkv lock deploy                              hold the lock until Ctrl-C
 raftkv lock deploy make deploy                  hold the lock while `make deploy` runs; exit with its exit code
 raftkv lock deploy -- sh -c 'echo $ETCD_LOCK_KEY $ETCD_LOCK_REV'
 raftkv lock --service web -- gunicorn app:app   on every host: one runs the server, and the others are standbys
+raftkv lock --service --kill-mode mixed jobs -- celery -A tasks worker
 """
 KILL_AFTER_S = 10.0
 """Time between SIGTERM and SIGKILL for a command whose lock is lost."""
@@ -41,7 +43,13 @@ LOST = "the lock was lost while the command ran"
     help="Number of seconds after which the lock is released if its holder dies (TTL of its lease).",
 )
 @flag("--service", help="Run one active instance of COMMAND among all hosts, and be a standby without the lock.")
-def lock(settings: Settings, arguments: tuple[str, ...], ttl: int, service: bool) -> None:
+@click.option(
+    "--kill-mode",
+    type=click.Choice(["control-group", "mixed"]),
+    help="With --service, which processes get the signal to stop: all at once (control-group, the default), or only "
+    "COMMAND, and the others when it has ended (mixed). Worker pools such as Celery need mixed.",
+)
+def lock(settings: Settings, arguments: tuple[str, ...], ttl: int, service: bool, kill_mode: str | None) -> None:
     """Acquire a distributed lock. Waiting clients get it in the order of their requests.
 
     The lock is held while COMMAND runs, or else until Ctrl-C. Write `--` before a COMMAND that has flags. Its
@@ -59,15 +67,18 @@ def lock(settings: Settings, arguments: tuple[str, ...], ttl: int, service: bool
 
     if service and len(arguments) == 1:
         raise bad_arguments("--service needs a command: lock --service NAME -- COMMAND")
+    if kill_mode and not service:
+        raise bad_arguments("--kill-mode needs --service")
     if hint := _hint(settings.program, arguments):
         click.echo(f'note: this takes a lock named "{arguments[0]}"; {hint}', err=True)
     show = printer(settings, "get")
     ttl = ttl if ttl > 0 else DEFAULT_TTL_S
+    reap_orphans()
     with client_of(settings) as client:
         if service:
             from raftkv.cli.etcdctl.service import Service
 
-            Service(client, arguments[0], arguments[1:], ttl).run()
+            Service(client, arguments[0], arguments[1:], ttl, is_mixed=kill_mode == "mixed").run()
             return
         held = client.lock(os.fsencode(arguments[0]), ttl=ttl)
         try:

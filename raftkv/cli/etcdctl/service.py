@@ -41,16 +41,18 @@ PROBE_S = 0.5
 """Timeout of the first requests. The client reports a rejected certificate only when a request times out."""
 LOG_S = 0.25
 """Time for which a line of the log may delay the next step, so that it comes before the output of the command."""
+LEFTOVERS = " the processes that the command left behind; it must stay in the foreground, and not run as a daemon"
 
 
 class Service:
     """One host's part in a service."""
 
-    def __init__(self, client: Client, name: str, command: Sequence[str], ttl: int) -> None:
+    def __init__(self, client: Client, name: str, command: Sequence[str], ttl: int, *, is_mixed: bool) -> None:
         self._client = client
         self._name = name
         self._command = command
         self._ttl = ttl
+        self._is_mixed = is_mixed
         self._state = ""
         self._log = unblock_stream("stderr")  # Otherwise, a full pipe would keep the lock while no instance runs.
 
@@ -93,7 +95,7 @@ class Service:
 
     def _round(self) -> Ending | None:
         """Wait for the lock, and run the command. Returns None if this process is to be a standby again."""
-        with Guard(is_service=True) as guard:
+        with Guard(is_service=True, is_mixed=self._is_mixed) as guard:
             lease, held = self._acquire()
             notice_s = lease.ttl * NOTICE_SHARE
             guard.wait_until_ready()
@@ -110,7 +112,11 @@ class Service:
                 self._revoke(lease)
             if guard.is_stopping:  # As for systemd, a command that the signal has ended has not failed.
                 return Ending() if -ending.status in STOPPING else ending
-            return None if ending.is_lost else ending
+            if ending.is_lost:
+                return None
+            if ending.has_leftovers and not ending.status:  # The workers of a crashed server are no daemon.
+                self._report("ended", LEFTOVERS)
+            return ending
 
     def _acquire(self) -> tuple[Lease, Lock]:
         """Wait for the lock, through any outage."""

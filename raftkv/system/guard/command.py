@@ -14,6 +14,8 @@ from raftkv.system.process import ProcessRef, families_of, signal_all
 
 LEFTOVERS_S = 0.5
 """Time between SIGTERM and SIGKILL for processes that a service leaves behind. Its successor waits meanwhile."""
+HELPERS_S = 0.2
+"""After a service has succeeded, helpers such as `tee` have this long to end before they count as left behind."""
 _ENDING_A_SCRIPT = (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 
 
@@ -22,13 +24,16 @@ class Command:
 
     A script stays in the wrapper's process group, so that Ctrl-C reaches it, and it can ask for passwords on the
     terminal. Its daemons may outlive it. A service gets a session of its own, and has ended only when all descendants
-    of the guard have.
+    of the guard have. If it `is_mixed`, only its first process is told to stop, and the others when that has ended.
 
     Attributes:
         status: exit status of the first process, which is negative after a signal; None while it runs.
+        has_leftovers: whether that process has left others behind, which had to be ended.
     """
 
-    def __init__(self, words: Sequence[bytes], environment: Mapping[bytes, bytes], *, is_service: bool) -> None:
+    def __init__(
+        self, words: Sequence[bytes], environment: Mapping[bytes, bytes], *, is_service: bool, is_mixed: bool
+    ) -> None:
         """Start the command, or raise OSError."""
         process = subprocess.Popen(  # noqa: S603 - asked for
             words,
@@ -42,22 +47,29 @@ class Command:
         process.returncode = 0  # Only `_reap` may wait for it.
         self.first = ProcessRef.of(process.pid)
         self.status: int | None = None
+        self.has_leftovers = False
         self._is_service = is_service
+        self._is_mixed = is_mixed
         self._awaited = [self.first]
-        """The first process, and those that were told to end."""
+        """The first process, and those that were running when it was told to end."""
         self._is_interrupted = False
+        self._has_spared_others = False
+        self._leftovers_at = math.inf
         self._kill_at = math.inf
 
     def pass_on(self, number: signal.Signals, *, has_arrived: bool = False) -> None:
         """Send a signal, unless it `has_arrived` from elsewhere. One that ends the command goes to its descendants,
-        too, because a shell passes no signal on.
+        too, because a shell passes no signal on. In mixed mode, `poll` signals them later.
         """
         if has_arrived and not self._is_service:
             return
         receivers = [self.first]
         if number in (STOPPING if self._is_service else _ENDING_A_SCRIPT):
             receivers = self._awaited = self._processes()
-            self._is_interrupted = number == signal.SIGINT
+            self._has_spared_others = self._is_mixed and self.status is None and not has_arrived
+            self._is_interrupted = number == signal.SIGINT and not self._has_spared_others
+            if self._has_spared_others:
+                receivers = [self.first]
         if not has_arrived:
             signal_all(receivers, number)
 
@@ -76,6 +88,8 @@ class Command:
         has_children = self._reap()
         if self.status is None:
             return False
+        if self._has_spared_others:
+            self.pass_on(signal.SIGTERM)
         if self._is_interrupted:  # The background jobs of a shell ignore SIGINT.
             self._is_interrupted = False
             signal_all(self._awaited, signal.SIGTERM)
@@ -83,7 +97,8 @@ class Command:
             return False
         if not (self._is_service and has_children):
             return True
-        if not may_be_stopping:
+        if not may_be_stopping and host_time() >= self._leftovers_at:
+            self.has_leftovers = True
             self.end(host_time() + LEFTOVERS_S)
         return False
 
@@ -109,3 +124,4 @@ class Command:
                 return True
             if pid == self.first.pid and self.status is None:
                 self.status = os.waitstatus_to_exitcode(status)
+                self._leftovers_at = host_time() + (0.0 if self.status else HELPERS_S)

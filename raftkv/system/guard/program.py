@@ -49,7 +49,7 @@ class Arrivals:
                 yield signal.Signals(number), len(receivers) > 1
 
 
-def main(descriptor: int, *, is_service: bool) -> None:
+def main(descriptor: int, *, is_service: bool, is_mixed: bool) -> None:
     """Serve the wrapper at the other end of a socket. `SIGNALS` are blocked when the process starts."""
     rename(NAME)  # A deployment script can run `killall python3`.
     channel = Channel(socket.socket(fileno=descriptor))
@@ -72,18 +72,19 @@ def main(descriptor: int, *, is_service: bool) -> None:
         latest |= _receive(channel, arrivals, _IDLE_S)
     if not channel.is_open or host_time() >= latest["deadline"]:
         channel.send("lost")
-        channel.send("ended", 0)
+        channel.send("ended", 0, False)
         return
     words, variables, grace_s = latest["start"]
     environment = {name.encode(BYTES_AS_TEXT): value.encode(BYTES_AS_TEXT) for name, value in variables.items()}
+    line = [word.encode(BYTES_AS_TEXT) for word in words]
     try:
-        command = Command([word.encode(BYTES_AS_TEXT) for word in words], environment, is_service=is_service)
+        command = Command(line, environment, is_service=is_service, is_mixed=is_mixed)
     except OSError as error:
         channel.send("failed", error.errno)
         return
     channel.send("started", command.first.pid, command.first.started)
     _supervise(command, channel, arrivals, latest["deadline"], grace_s, is_service=is_service)
-    channel.send("ended", command.status)
+    channel.send("ended", command.status, command.has_leftovers)
 
 
 def _receive(channel: Channel, arrivals: Arrivals, timeout_s: float) -> dict[str, Any]:

@@ -25,7 +25,7 @@ _PROGRAM = """
 import sys
 sys.path.append({path!a})
 from raftkv.system.guard.program import main
-main({descriptor}, is_service={is_service})
+main({descriptor}, is_service={is_service}, is_mixed={is_mixed})
 """
 
 
@@ -37,29 +37,33 @@ class Ending:
         status: its exit status, which is negative after a signal.
         errno: the reason if it could not be started, or else 0.
         is_lost: whether it was ended, or never started, because its time was over.
+        has_leftovers: whether its first process has left others behind, which had to be ended.
     """
 
     status: int = 0
     errno: int = 0
     is_lost: bool = False
+    has_leftovers: bool = False
 
 
 class Guard:
     """A process that runs one command. Create it before the wait for a lock, so that its start delays no takeover.
+    `Command` explains the arguments.
 
     Attributes:
         is_stopping: whether SIGTERM or SIGINT has arrived during `passing_signals`.
     """
 
-    def __init__(self, *, is_service: bool) -> None:
+    def __init__(self, *, is_service: bool, is_mixed: bool = False) -> None:
         self.is_stopping = False
         self._is_service = is_service
+        self._is_mixed = is_mixed
         self._strangers = family_of(os.getpid())[1:]
         """Children that this process had before, as after `logger & exec raftkv lock`."""
         self._started: list[ProcessRef] = []
         self._early_signals: list[int] | None = []
         """Signals wait here until the message that starts the command, which can take several writes, is sent."""
-        self._process, self._channel = _spawn(is_service=is_service)
+        self._process, self._channel = _spawn(is_service=is_service, is_mixed=is_mixed)
 
     def __enter__(self) -> Self:
         return self
@@ -76,7 +80,7 @@ class Guard:
         """Wait until the guard can start a command at once. Raises ChildProcessError if no guard can run."""
         if self._process.poll() is not None:  # The wait for the lock can have taken months.
             self._close()
-            self._process, self._channel = _spawn(is_service=self._is_service)
+            self._process, self._channel = _spawn(is_service=self._is_service, is_mixed=self._is_mixed)
         while self._channel.is_open and not self._channel.receive(POLL_S):
             pass
         if not self._channel.is_open or self._process.poll() is not None:
@@ -150,8 +154,8 @@ class Guard:
                         on_lost()
                     case ["failed", errno]:
                         return Ending(errno=errno)
-                    case ["ended", status]:
-                        return Ending(status=status, is_lost=is_lost)
+                    case ["ended", status, has_leftovers]:
+                        return Ending(status=status, is_lost=is_lost, has_leftovers=has_leftovers)
             if give_up_at == math.inf:
                 now = host_time()  # First, so that a pause between these two lines makes the deadline earlier.
                 left = left_s()
@@ -182,13 +186,14 @@ class Guard:
                 exit_status(process.pid)
 
 
-def _spawn(*, is_service: bool) -> tuple[subprocess.Popen[bytes], Channel]:
+def _spawn(*, is_service: bool, is_mixed: bool) -> tuple[subprocess.Popen[bytes], Channel]:
     """Start the guard. Its command line does not name raftkv, so that `pkill -9 -f raftkv` leaves it to do its work."""
     ours, theirs = socket.socketpair()
     with theirs:  # After `2>&-`, it can have the number of stderr, which the command would inherit.
         descriptor = fcntl.fcntl(theirs, fcntl.F_DUPFD_CLOEXEC, 3)
     line = [os.path.realpath(sys.executable), "-I", "-S", "-", NAME]
-    program = _PROGRAM.format(path=str(Path(__file__).parents[3]), descriptor=descriptor, is_service=is_service)
+    path = str(Path(__file__).parents[3])
+    program = _PROGRAM.format(path=path, descriptor=descriptor, is_service=is_service, is_mixed=is_mixed)
     before = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
     try:
         process = subprocess.Popen(  # noqa: S603 - constant
