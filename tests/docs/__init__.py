@@ -15,6 +15,7 @@ exist.
 by a free port on loopback, which stays the same for the whole page. The directory also contains `cluster/`. At the end
 of the page, the test stops a cluster that `raftkv cluster up` has started. Only production.md runs on the hosts of
 `hosts/`, with its addresses unchanged. There, a command with the comment `# repeat until` may need several attempts.
+The tutorial starts its own cluster; see `test_tutorial.py`.
 
 **Output.** The standard output and standard error of a command together must equal the lines under the command. All
 numbers, IDs and times count as equal, and so do runs of spaces or dashes. A line `...` matches any lines. Without lines

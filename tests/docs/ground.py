@@ -76,9 +76,8 @@ class Ground:
 
 
 @contextmanager
-def ground_of(page: Page) -> Iterator[Ground]:
-    """The environment of a page, until the block ends."""
-    text = "".join(block.text for block in page.blocks if block.language in ("python", "console"))
+def empty_ground() -> Iterator[Ground]:
+    """An environment without nodes, until the block ends."""
     with ExitStack() as stack:
         directory = stack.enter_context(memory_directory("raftkv-docs-"))  # No page depends on syncing.
         work, commands = directory / "work", directory / "commands"
@@ -86,9 +85,18 @@ def ground_of(page: Page) -> Iterator[Ground]:
         commands.mkdir()
         (work / "cluster").symlink_to(ROOT / "cluster")
         _write_commands(commands)
-        ground = Ground(work, commands, stack.enter_context(servers_in(directory)))
+        stack.callback(_take_down, work)
+        yield Ground(work, commands, stack.enter_context(servers_in(directory)))
+
+
+@contextmanager
+def ground_of(page: Page) -> Iterator[Ground]:
+    """The environment of a page, with the nodes that it needs, until the block ends."""
+    text = "".join(block.text for block in page.blocks if block.language in ("python", "console"))
+    with ExitStack() as stack:
+        ground = stack.enter_context(empty_ground())
         if f"10.0.0.2:{CLIENT_PORT}" in text:
-            cluster = stack.enter_context(LocalCluster.temporary(nodes=3, proxy=False, parent=directory))
+            cluster = stack.enter_context(LocalCluster.temporary(nodes=3, proxy=False, parent=ground.directory.parent))
             cluster.up()
             for number, name in enumerate(cluster.names, 1):
                 peer = cluster.peer_url(name).removeprefix("http://")
@@ -99,7 +107,6 @@ def ground_of(page: Page) -> Iterator[Ground]:
             (peer_port,) = ground.servers.ports(1)
             for host in ("127.0.0.1", "10.0.0.1"):
                 ground.meet(host, node.endpoint, f"127.0.0.1:{peer_port}")
-        stack.callback(_take_down, work)
         yield ground
 
 
@@ -117,5 +124,5 @@ def _write_commands(directory: Path) -> None:
 
 def _take_down(directory: Path) -> None:
     """Stop the local cluster that examples may have left running."""
-    if (directory / ".raftkv/local/cluster.json").exists():
-        LocalCluster.load(directory / ".raftkv/local").down()
+    for state in list(directory.glob("**/.raftkv/local/cluster.json")):
+        LocalCluster.load(state.parent).down()

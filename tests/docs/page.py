@@ -108,6 +108,8 @@ class Page:
 
 PRODUCTION = Page(ROOT / "docs/production.md")
 """Its examples change whole hosts, so only `test_production.py` may run them."""
+TUTORIAL = Page(ROOT / "docs/tutorial.md")
+"""Its Python examples are separate programs, which `test_tutorial.py` saves as files."""
 
 
 def pages() -> list[Page]:

@@ -6,7 +6,7 @@ import os
 import re
 import signal
 import subprocess
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -82,10 +82,10 @@ def plain(line: str) -> str:
     return line.strip()
 
 
-def matches(shown: Iterable[str], printed: Iterable[str]) -> bool:
-    """Whether the output is what the manual shows."""
-    any_lines, got = r"(?:.*\n)*", "".join(f"{plain(line)}\n" for line in printed).rstrip("\n") + "\n"
-    wanted = [any_lines if line.strip() == ANY_LINES else re.escape(plain(line)) + r"\n" for line in shown]
+def matches(shown: Iterable[str], printed: Iterable[str], same: Callable[[str], str] = plain) -> bool:
+    """Whether the output is what the manual shows, after `same` has rewritten each line."""
+    any_lines, got = r"(?:.*\n)*", "".join(f"{same(line)}\n" for line in printed).rstrip("\n") + "\n"
+    wanted = [any_lines if line.strip() == ANY_LINES else re.escape(same(line)) + r"\n" for line in shown]
     while wanted and wanted[-1] == r"\n":  # An empty line before the next command is not output.
         wanted.pop()
     return not wanted or re.fullmatch("".join(wanted), got) is not None

@@ -14,7 +14,7 @@ import pytest
 
 from tests.client.in_namespace import NAMESPACE, USER, enter_namespace, restrict
 from tests.docs.ground import OURS, Ground, ground_of
-from tests.docs.page import PRODUCTION, ROOT, Block, Page, pages
+from tests.docs.page import PRODUCTION, ROOT, TUTORIAL, Block, Page, pages
 from tests.docs.program import deadline, program, surroundings
 from tests.docs.shell import examples, matches, shell
 from tests.needs import require
@@ -57,7 +57,9 @@ def try_out(page: Page, prepare: Callable[[Ground], None] = lambda _: None) -> N
                 assert not wrong, f"{page.name}:{example.line}: {wrong}"
 
 
-@pytest.mark.parametrize("page", [page for page in pages() if page != PRODUCTION], ids=lambda page: page.name)
+@pytest.mark.parametrize(
+    "page", [page for page in pages() if page not in (PRODUCTION, TUTORIAL)], ids=lambda page: page.name
+)
 def test_the_examples_of_a_page_run_and_print_what_it_shows(page: Page) -> None:
     try_out(page)
 
