@@ -89,6 +89,7 @@ def written(directory: Path, *blocks: tuple[str, str]) -> Page:
         ("README.md", "python"),
         ("docs/getting-started.md", "python"),
         ("docs/python-client.md", "python"),
+        ("docs/python-connections.md", "python"),
         ("docs/jobs.md", "python"),
         ("docs/everyday-data.md", "console"),
     ],

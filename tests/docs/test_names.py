@@ -13,7 +13,7 @@ from raftkv.errors import RaftkvError
 from raftkv.server.metrics.names import HELP, OUR_HELP
 from tests.docs.page import ROOT, pages
 
-PYTHON_CLIENT = ROOT / "docs/python-client.md"
+PYTHON_CLIENT = "".join((ROOT / "docs" / name).read_text() for name in ("python-client.md", "python-connections.md"))
 SIGNATURES = ROOT / "docs/reference/python.md"
 STANDARD_MODULES = ("builtins", "collections.abc", "contextlib", "os", "pathlib", "types", "typing", "zoneinfo")
 METRIC = re.compile(r"^(?:etcd|grpc_server|raftkv(?!_(?:client|async_client|cluster|namespace|node)$))_\w+$")
@@ -24,7 +24,7 @@ FOR_OURSELVES = {"inner"}
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["Client", "Lease", "Lock", "Election", "Watch", "KeyValue"])
 def test_the_client_page_lists_every_method(name: str) -> None:
-    told = set(re.findall(r"\w+", PYTHON_CLIENT.read_text()))
+    told = set(re.findall(r"\w+", PYTHON_CLIENT))
 
     public = {method for method in dir(getattr(raftkv, name)) if not method.startswith("_")}
 
@@ -32,7 +32,7 @@ def test_the_client_page_lists_every_method(name: str) -> None:
 
 
 def test_the_client_page_lists_every_error() -> None:
-    told = set(re.findall(r"\w+", PYTHON_CLIENT.read_text()))
+    told = set(re.findall(r"\w+", PYTHON_CLIENT))
     exported = {name: getattr(raftkv, name) for name in raftkv.__all__}
 
     errors = {name for name, one in exported.items() if isinstance(one, type) and issubclass(one, RaftkvError)}
