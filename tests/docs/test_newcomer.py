@@ -1,4 +1,4 @@
-"""The first commands of the README and of Getting started, exactly as printed.
+"""The first commands of the README, the tutorial and Getting started, exactly as printed.
 
 They install raftkv into an empty home directory, and run in a network namespace, so that no address is replaced.
 """
@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.page import ROOT, Page
+from tests.docs.page import ROOT, TUTORIAL, Page
 from tests.docs.shell import examples, shell
 from tests.needs import missing, needs
 
@@ -65,18 +65,19 @@ def checkout(tmp_path):
 
 
 def lose_a_zone(bash):
-    up, kill = block(README, "cluster up").lines
+    (up,) = (step.command for step in examples(block(TUTORIAL, "cluster up")) if "cluster up" in step.command)
     try:
         endpoints = re.search(r"RAFTKV_ENDPOINTS=\S+", "\n".join(run(bash, up)))[0]
-        run(bash, kill)
+        run(bash, "raftkv cluster kill --zone a")
         run(bash, f"{endpoints} {WAIT}")
     finally:
         run(bash, "raftkv cluster down")
 
 
 def test_a_newcomer_installs_raftkv_and_uses_it_from_another_shell(checkout, environment, inside):
-    create, install, serve = block(README, "-m venv").lines
-    assert list(map(str.split, block(GETTING_STARTED, "-m venv").lines)) == [create.split(), install.split()[:3]]
+    create, install = block(GETTING_STARTED, "-m venv").lines
+    (serve,) = block(GETTING_STARTED, "raftkv serve\n").lines
+    assert block(TUTORIAL, "-m venv").lines == (create, install)
     with shell(checkout, environment) as first:
         run(first, f"{create} && {install}")
         run(first, " && ".join(line.partition("#")[0] for line in block(GETTING_STARTED, "pip wheel").lines))
