@@ -52,7 +52,7 @@ class Event(NamedTuple):
 
 EVENTS: Final = {
     "kill": Event("after kill -9", _kill_leader),
-    "dark": Event("after a dark zone", _darken_leader),
+    "dark": Event("after an unreachable zone", _darken_leader),
     "restart": Event("after a rolling restart", _restart_all),
 }
 

@@ -36,7 +36,7 @@ class Layout:
 LAYOUTS: Final = {
     "near": Layout("three near zones", "a1 b1 c1", 2, 2),
     "distant": Layout("one distant zone", "a1 b1 c1", 2, 30),
-    "names": Layout("the name servers burn, too", "a1 b1 c1", 2, 30, name_servers="a0 a1"),
+    "names": Layout("the name servers fail, too", "a1 b1 c1", 2, 30, name_servers="a0 a1"),
     "five": Layout("2 + 2 + 1", "a1 a2 b1 b2 c1", 2, 30),
     "tie-breaker": Layout("2 + 2 and a tie-breaker", "a1 a2 b1 b2", 10, 45, has_tie_breaker=True),
 }

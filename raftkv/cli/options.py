@@ -220,7 +220,11 @@ GLOBAL_OPTIONS: tuple[click.Option, ...] = (
         help=f"Output format: {', '.join(FORMATS)}.  [default: simple]",
     ),
     shared_flag("--hex", help="Print keys and values as hexadecimal bytes: \\xNN."),
-    shared_option("--command-timeout", type=Duration(), help="Timeout for the whole command.  [default: 5s]"),
+    shared_option(
+        "--command-timeout",
+        type=Duration(),
+        help="Timeout for each request. A command with many requests, such as import, can take longer.  [default: 5s]",
+    ),
     shared_option("--dial-timeout", type=Duration(), help="Timeout for connecting to a server.  [default: 2s]"),
     shared_option(
         "--keepalive-time",
