@@ -22,6 +22,7 @@ from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
 from tests.needs import needs, require
 from tests.server.process import servers_in
+from tests.shipped_members import STARTS, image_variables, systemd_variables
 from tests.support import wait_for
 
 CLUSTER = Path(__file__).parent.parent / "cluster"
@@ -43,16 +44,6 @@ def configured(monkeypatch: pytest.MonkeyPatch, variables: dict[str, str], *flag
     config = config_from(ctx.params, given=ctx.obj.where)
     config.check_first_start(is_joining=bool(ctx.params["join"]))
     return config
-
-
-def image_variables() -> dict[str, str]:
-    """The variables that the image sets."""
-    return dict(re.findall(r"\b(ETCD_\w+)=(\S+)", (CLUSTER / "container/Dockerfile").read_text()))
-
-
-def systemd_variables() -> dict[str, str]:
-    lines = (CLUSTER / "systemd/raftkv.env").read_text().splitlines()
-    return dict(line.split("=", 1) for line in lines if line and not line.startswith("#"))
 
 
 def pod_variables() -> dict[str, str]:
@@ -178,7 +169,7 @@ def pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
 def test_the_first_kubernetes_pods_create_one_cluster(pod: Any) -> None:
     first = [pod(number) for number in range(3)]
 
-    assert {config.initial_cluster_state for config in first} == {"new"}
+    assert {config.initial_cluster_state for config in first} == {"auto"}
     assert len({config.cluster_id for config in first}) == 1
     assert len({config.member_id for config in first}) == 3
 
@@ -221,6 +212,32 @@ def test_pods_use_tls_with_the_certificates_of_the_manual(tmp_path):
     done = subprocess.run(command, capture_output=True, text=True, timeout=300)
 
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "file", [one if "kubernetes" in one else pytest.param(one, marks=pytest.mark.rotated) for one in STARTS]
+)
+def test_a_majority_with_empty_disks_waits_for_the_member_with_the_data(tmp_path, file):
+    require_namespaces()
+    command = [*NAMESPACES, sys.executable, "-m", "tests.shipped_members", file, str(tmp_path)]
+
+    done = subprocess.run(command, capture_output=True, text=True, timeout=300)
+
+    assert done.returncode == 0, "\n".join([done.stderr, *(log.read_text() for log in tmp_path.glob("*.log"))])
+
+
+def test_every_file_that_starts_members_is_tested_with_empty_disks():
+    """A new file needs an entry in `shipped_members.STARTS`."""
+    starts_members = re.compile(r"\braftkv\W+serve\b|initial.cluster|\bimage:|\bExecStart=", re.IGNORECASE)
+    used_by_starts = {"container/Dockerfile", "systemd/raftkv.service", "systemd/install.sh"}
+    backups = {"kubernetes/backup.yaml", "systemd/raftkv-backup.service"}
+    advice = {"monitoring/rules.yml"}
+    files = [path for path in CLUSTER.rglob("*") if path.is_file() and "__pycache__" not in path.parts]
+
+    found = {str(path.relative_to(CLUSTER)) for path in files if starts_members.search(path.read_text())}
+
+    assert found == STARTS.keys() | used_by_starts | backups | advice
 
 
 def test_only_members_reach_the_peer_port_of_a_pod():

@@ -175,8 +175,10 @@ GENERAL: Final = (
     ),
     ServeFlag(
         "--initial-cluster-state",
-        ("new", "existing"),
-        "Initial cluster state: start a new cluster, or join an existing one.",
+        ("new", "existing", "auto"),
+        "What a node without data does. new: create the cluster, unless a member says that it exists. existing: join "
+        "it. auto: join it if it exists, and create it only after all members in --initial-cluster have answered. Use "
+        "auto in production: empty disks then create no second cluster.",
     ),
     ServeFlag(
         "--initial-cluster-token",

@@ -85,6 +85,8 @@ class ServerConfig:
     initial_cluster_token: str = DEFAULT_TOKEN
     founded_ids: tuple[int, ...] = ()
     """The possible IDs of the cluster that `raftkv serve` would create alone with these flags and an empty disk."""
+    starts_as_new: bool = False
+    """Whether the operator's flags would let a majority of empty disks create the cluster again."""
     voters: int | None = None
     """Number of voters to keep; None if not set. Like `replace_after_s`, it is ignored if the cluster settings already
     contain a value.
@@ -194,8 +196,10 @@ class ServerConfig:
             raise ConfigError(
                 f"--force-new-cluster: {self.data_dir} has no data; allowed: the data of a surviving member, also after raftkv data put-back"
             )
-        if self.initial_cluster_state not in ("new", "existing"):
-            raise ConfigError(f"--initial-cluster-state: {self.initial_cluster_state!r}; allowed are new, existing")
+        if self.initial_cluster_state not in ("new", "existing", "auto"):
+            raise ConfigError(
+                f"--initial-cluster-state: {self.initial_cluster_state!r}; allowed are new, existing, auto"
+            )
         if not self.initial_cluster_token:
             raise ConfigError("--initial-cluster-token: is empty; allowed: any text that is unique to this cluster")
         if self.initial_cluster and self.name not in self.initial_cluster:
@@ -268,6 +272,11 @@ class ServerConfig:
     @property
     def members_by_name(self) -> dict[str, tuple[str, ...]]:
         return self.initial_cluster or {self.name: self._peer_urls}
+
+    @property
+    def asks_all_members(self) -> bool:
+        """Whether the node creates its cluster only after other members have answered. Alone, `auto` is like `new`."""
+        return self.initial_cluster_state == "auto" and len(self.members_by_name) > 1
 
     @property
     def member_id(self) -> NodeId:

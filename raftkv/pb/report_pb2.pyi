@@ -256,7 +256,7 @@ class Machine(_message.Message):
     def __init__(self, id: _Optional[str] = ..., open_files_max: _Optional[int] = ..., processor_time: _Optional[float] = ..., resident_bytes: _Optional[int] = ...) -> None: ...
 
 class Settings(_message.Message):
-    __slots__ = ("zone", "heartbeat_interval", "election_timeout", "drills", "compacts", "spreads_votes", "founds_alone")
+    __slots__ = ("zone", "heartbeat_interval", "election_timeout", "drills", "compacts", "spreads_votes", "founds_alone", "starts_as_new")
     ZONE_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_INTERVAL_FIELD_NUMBER: _ClassVar[int]
     ELECTION_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
@@ -264,6 +264,7 @@ class Settings(_message.Message):
     COMPACTS_FIELD_NUMBER: _ClassVar[int]
     SPREADS_VOTES_FIELD_NUMBER: _ClassVar[int]
     FOUNDS_ALONE_FIELD_NUMBER: _ClassVar[int]
+    STARTS_AS_NEW_FIELD_NUMBER: _ClassVar[int]
     zone: str
     heartbeat_interval: float
     election_timeout: float
@@ -271,7 +272,8 @@ class Settings(_message.Message):
     compacts: bool
     spreads_votes: bool
     founds_alone: bool
-    def __init__(self, zone: _Optional[str] = ..., heartbeat_interval: _Optional[float] = ..., election_timeout: _Optional[float] = ..., drills: _Optional[bool] = ..., compacts: _Optional[bool] = ..., spreads_votes: _Optional[bool] = ..., founds_alone: _Optional[bool] = ...) -> None: ...
+    starts_as_new: bool
+    def __init__(self, zone: _Optional[str] = ..., heartbeat_interval: _Optional[float] = ..., election_timeout: _Optional[float] = ..., drills: _Optional[bool] = ..., compacts: _Optional[bool] = ..., spreads_votes: _Optional[bool] = ..., founds_alone: _Optional[bool] = ..., starts_as_new: _Optional[bool] = ...) -> None: ...
 
 class Storage(_message.Message):
     __slots__ = ("disk", "file_system", "free_bytes", "total_bytes", "database_bytes", "database_bytes_in_use", "quota_bytes", "log_syncs", "history_share", "set_aside", "own_quota_bytes", "index_bytes", "memory_bytes", "own_memory_bytes")

@@ -417,6 +417,10 @@ class Server:
         self._opened.push_async_callback(asyncio.to_thread, file.close, FLIGHT_RECORD_CLOSE_S)
         return flight_record.FlightRecord(file, earlier=earlier, run=data_dir.incarnation)
 
+    def named_tie_breaker(self) -> store_pb2.TieBreaker | None:
+        """The record that the cluster uses; None if it never had one."""
+        return self._machine.records.table.tie_breaker
+
     @property
     def config(self) -> ServerConfig:
         """The settings in effect. Some addresses come from the member table."""

@@ -10,6 +10,7 @@
 |---|---|
 | `bootstrap.py` | the identity and the first state of a new member |
 | `earlier_cluster.py` | signs that the cluster of a node without data exists already |
+| `waiting.py` | the health checks of a node that waits for other members |
 | `join.py`, `rebuilding.py` | the steps `Add` and `Rebuild` |
 | `promotion.py` | how such a new member gets its vote |
 | `force_new_cluster.py` | `--force-new-cluster` |

@@ -4,6 +4,8 @@
 - `--initial-cluster-state new`: it is one of the first members, which `--initial-cluster` lists.
 - `--initial-cluster-state existing`: it was added to a running cluster (`raftkv member add`). It asks its peers for the
   cluster's ID and the member table, and finds its own ID there by its peer URLs.
+- `--initial-cluster-state auto`: like `existing` if a member says that the cluster has run, and like `new` after all
+  listed members have said that it has not.
 
 Until a new cluster has elected its first leader, its members can be restarted with corrected flags.
 
@@ -102,7 +104,7 @@ def correct_first_members(config: ServerConfig, data_dir: DataDir) -> Bootstrap 
         ConfigError: the new list of members contradicts other flags.
         StorageError: the data cannot be read, or the data directory cannot be replaced.
     """
-    if config.initial_cluster_state != "new" or _has_same_ids(config, data_dir.identity):
+    if config.initial_cluster_state == "existing" or _has_same_ids(config, data_dir.identity):
         return None
     waiting = _members_without_leader(data_dir)
     if waiting == 0 or (waiting > 1 and not config.initial_cluster):
@@ -176,12 +178,12 @@ def _members_without_leader(data_dir: DataDir) -> int:
 
 def peer_addresses(config: ServerConfig) -> list[str]:
     """Return the addresses for connections to the other members in `--initial-cluster`."""
-    return [
-        dial_address_of(url, config.peer_dial.get(name))
-        for name, urls in config.initial_cluster.items()
-        if name != config.name
-        for url in urls
-    ]
+    return [dial_address_of(url, config.peer_dial.get(name)) for name, url in listed_peers(config)]
+
+
+def listed_peers(config: ServerConfig) -> list[tuple[str, str]]:
+    """Return the name and the URL for each of `peer_addresses`."""
+    return [(name, url) for name, urls in config.initial_cluster.items() if name != config.name for url in urls]
 
 
 async def ask_members(addresses: Sequence[str], tls: ClientContext | None) -> list[peer_pb2.Roster | PeerError]:

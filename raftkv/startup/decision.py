@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from shlex import quote
 from typing import Final
 
-from raftkv.config import ServerConfig
+from raftkv.config import ServerConfig, member_id
 from raftkv.errors import ConfigError, DataDirError, DataLostError, PeerError, RaftkvError
 from raftkv.pb import peer_pb2, rpc_pb2
 from raftkv.server.lineage_guard import LOST_DATA
@@ -18,6 +18,7 @@ from raftkv.startup.bootstrap import (
     freshness,
     has_run,
     is_own_cluster,
+    listed_peers,
     peer_addresses,
     serves_another_cluster,
 )
@@ -40,7 +41,7 @@ class Facts:
         must_be_added: whether the node has `--join`, and has not asked the cluster to add it yet.
         set_aside: why data that was set aside forbids a new cluster.
         record: why the tie-breaker's records forbid a new cluster.
-        answers: the member table, or the error, of each other member in `--initial-cluster`.
+        answers: the member table, or the error, from each URL of the other members in `--initial-cluster`.
         caller: the member table of a member of this cluster that has called while this node was waiting.
         waited_s: time since the node first asked the other members.
     """
@@ -117,6 +118,12 @@ def decide(config: ServerConfig, facts: Facts) -> Step:
     rosters = [one for one in facts.answers if isinstance(one, peer_pb2.Roster)]
     if config.initial_cluster_state == "existing":
         return _with_existing_cluster(config, facts, max(rosters, key=freshness, default=None))
+    if isinstance(facts.set_aside, DataLostError):
+        return _repair(facts, facts.set_aside)
+    if facts.set_aside is not None:
+        return Refuse(facts.set_aside)
+    if config.asks_all_members:
+        return _with_all_members(config, facts, rosters)
     ours = [one for one in rosters if is_own_cluster(config, one)]
     return _with_new_cluster(config, facts, max(ours, key=freshness, default=None))
 
@@ -137,24 +144,83 @@ def _with_existing_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.
 
 
 def _with_new_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.Roster | None) -> Step:
-    if isinstance(facts.set_aside, DataLostError):
-        return _repair(facts, facts.set_aside)
-    if facts.set_aside is not None:
-        return Refuse(facts.set_aside)
     if facts.caller is not None and len(config.members_by_name) == 1:
-        others = [one for one in facts.caller.table.members if set(one.peerURLs).isdisjoint(config.peer_urls)]
-        urls = [url for one in others for url in one.peerURLs]
-        return _repair(facts, DataLostError(f"{config.data_dir}: {LOST_DATA}", peer_urls=urls))
+        return _repair(facts, _lost_data(config, facts.caller))
     other = next((one for one in facts.answers if serves_another_cluster(config, one)), None)
     if isinstance(other, peer_pb2.Roster) and not (roster is not None and has_run(roster)):
         return Wait(_exists_already(config, other))
     if roster is None:
         return Wait(facts.record) if facts.record and facts.caller is None else Create(first_member(config))
     member = _own_member(config, roster)
-    # A member publishes its client URLs when it starts, so a member without client URLs has never started.
-    if member is None or (member.ID == config.member_id and not member.clientURLs):
+    if member is None or (member.ID == config.member_id and not _has_started(member)):
         return Create(first_member(config, roster))
     return _as_listed(config, facts, roster, member)
+
+
+def _with_all_members(config: ServerConfig, facts: Facts, rosters: Sequence[peer_pb2.Roster]) -> Step:
+    """Decide for `auto`. A member that does not answer might have the only copy of the data."""
+    used = [one for one in rosters if _is_used(one)]
+    if facts.caller is not None and _has_started(_own_member(config, facts.caller)):
+        used.append(facts.caller)  # It might have joined later, so that it is not in the list.
+    ours = [one for one in used if is_own_cluster(config, one) or _expects_this_node(config, one)]
+    if ours:
+        return _with_used_cluster(config, facts, max(ours, key=freshness))
+    if used:
+        return Wait(_exists_already(config, used[0]))
+    if missing := _missing_members(config, facts):
+        return Wait(_waits_for_all(config, missing))
+    return Wait(facts.record) if facts.record else Create(first_member(config))
+
+
+def _with_used_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.Roster) -> Step:
+    member = _own_member(config, roster)
+    if member is None:
+        return Wait(_waits_to_be_added(config, roster))
+    if not member.name:
+        return _as_listed(config, facts, roster, member)
+    if not roster.claim.is_serving:  # Members without data could form a quorum, and only a leader can replace one.
+        return Wait(_waits_for_quorum(config, roster))
+    if member.ID == config.member_id and not _has_started(member):
+        return Create(first_member(config, roster))
+    return _repair(facts, _lost_data(config, roster))
+
+
+def _is_used(roster: peer_pb2.Roster) -> bool:
+    """A member that has just joined has no log yet, but its table shows that the cluster has run."""
+    return has_run(roster) or any(map(_has_started, roster.table.members))
+
+
+def _has_started(member: rpc_pb2.Member | None) -> bool:
+    """A member publishes its client URLs when it starts."""
+    return member is not None and bool(member.clientURLs)
+
+
+def _expects_this_node(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
+    """Whether a cluster has added this node, although its IDs do not follow from the flags, as after a restore.
+
+    A stale name can also lead to another installation with the same peer URLs. Its client URLs must differ.
+    """
+    member = _own_member(config, roster)
+    return member is not None and (not member.name or set(member.clientURLs) == set(config.client_urls))
+
+
+def _missing_members(config: ServerConfig, facts: Facts) -> dict[str, str]:
+    """Return the listed members that have answered at none of their URLs, with the reasons."""
+    reasons: dict[str, str] = {}
+    answered = set()
+    for (name, url), answer in zip(listed_peers(config), facts.answers, strict=True):
+        if isinstance(answer, PeerError):
+            reasons[name] = str(answer)
+        elif answer.sender == member_id(config.initial_cluster[name], config.initial_cluster_token):
+            answered.add(name)
+        else:  # The name of a pending pod can still lead to an address that another pod has now.
+            reasons[name] = f"{url}: another node answers, or one with another URL or --initial-cluster-token"
+    return {name: reason for name, reason in reasons.items() if name not in answered}
+
+
+def _lost_data(config: ServerConfig, roster: peer_pb2.Roster) -> DataLostError:
+    others = [one for one in roster.table.members if set(one.peerURLs).isdisjoint(config.peer_urls)]
+    return DataLostError(f"{config.data_dir}: {LOST_DATA}", peer_urls=[url for one in others for url in one.peerURLs])
 
 
 def _as_listed(config: ServerConfig, facts: Facts, roster: peer_pb2.Roster, member: rpc_pb2.Member) -> Step:
@@ -177,16 +243,48 @@ def _not_expected(config: ServerConfig) -> str:
     urls = ",".join(config.peer_urls)
     return (
         f"--initial-cluster-state: existing: the cluster has no member with the peer URLs {urls}; "
-        f"add it first: raftkv member add {quote(config.name)} --peer-urls={urls}"
+        f"add it first: {_add_command(config)}"
+    )
+
+
+def _add_command(config: ServerConfig) -> str:
+    return f"raftkv member add {quote(config.name)} --peer-urls={','.join(config.peer_urls)}"
+
+
+def _waits_for_all(config: ServerConfig, missing: dict[str, str]) -> str:
+    return (
+        f"waits for {', '.join(missing)}: {config.data_dir} has no data, and they might have the cluster's "
+        f"({'; '.join(missing.values())}). Start them. If a host will never come, and no member has data, restore a "
+        "backup, or create an empty cluster: remove that host from --initial-cluster on all others"
+    )
+
+
+def _waits_for_quorum(config: ServerConfig, roster: peer_pb2.Roster) -> str:
+    sender = next((one.name for one in roster.table.members if roster.sender == one.ID), "") or "another member"
+    return (
+        f"waits for a quorum: {config.data_dir} has no data, and {sender} has the cluster {roster.cluster_id:x}, but no "
+        "leader. Start the other members, and check that all volumes are mounted. If a majority has lost its data for "
+        "good, restart the member with the last write, which raftkv doctor names, with --force-new-cluster. Then add "
+        f"this node: {_add_command(config)}"
+    )
+
+
+def _waits_to_be_added(config: ServerConfig, roster: peer_pb2.Roster) -> str:
+    return (
+        f"waits to be added: {config.data_dir} has no data, and the cluster {roster.cluster_id:x} has no member with its "
+        f"peer URLs. Run {_add_command(config)}"
     )
 
 
 def _exists_already(config: ServerConfig, roster: peer_pb2.Roster) -> str:
     members = roster.table.members
     urls = ",".join(url for one in members for url in one.clientURLs[:1] or one.peerURLs[:1])
+    how = f"start this node with --join {urls} in place of --initial-cluster"
+    if config.asks_all_members:
+        how = f"run {_add_command(config)}"
     return (
         f"{config.data_dir} has no data, and a member in --initial-cluster serves the cluster {roster.cluster_id:x}, "
         f"which has another cluster id than these flags give ({config.cluster_id:x}). Waits instead of creating a second "
-        f"cluster. To become its member, for example after a restore, start this node with --join {urls} in place of "
-        "--initial-cluster. Otherwise, correct --initial-cluster or --initial-cluster-token, and start it again"
+        f"cluster. To become its member, for example after a restore, {how}. "
+        "Otherwise, correct --initial-cluster or --initial-cluster-token, and start it again"
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
@@ -16,14 +17,19 @@ from raftkv.offline.restoring import refuse_unfinished_restore
 from raftkv.pb import peer_pb2
 from raftkv.server.certificates import open_peer_tls
 from raftkv.startup.bootstrap import ask_members, is_own_cluster, peer_addresses, serves_another_cluster
-from raftkv.startup.decision import Facts, Step, Wait, decide
+from raftkv.startup.decision import Create, Facts, Step, Wait, decide
 from raftkv.startup.earlier_cluster import reason_to_wait, set_aside_error
+from raftkv.startup.waiting import answering_probes
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.storage import DataDir
 from raftkv.transport.discovery import without_data
 
 ASK_AGAIN_S: Final = 0.2
 READ_AGAIN_S: Final = 2.0
+TELL_AGAIN_S: Final = 2.0
+"""Minimum time between two reasons for a wait, because the error of an unreachable host can alternate."""
+CALL_VALID_S: Final = 5.0
+"""A member that has not called for this long counts as stopped. It calls every second."""
 
 Answers = Sequence[peer_pb2.Roster | PeerError]
 
@@ -56,38 +62,65 @@ async def next_step(config: ServerConfig, known: Facts, waits_for: Callable[[str
     Raises:
         ConfigError: a certificate or a file with credentials cannot be used.
         DataDirError: the data directory cannot be read.
-        ListenError: the peer port is in use.
+        ListenError: the peer port or the metrics port is in use.
     """
     facts = known if known.damage else _with_directory(config, known)
     if facts.damage or facts.has_data or facts.must_be_added or facts.set_aside:
         return decide(config, facts)  # No answer of another host could change this.
-    loop, tls = asyncio.get_running_loop(), open_peer_tls(config)
-    began, told = loop.time(), ""
-    called: asyncio.Future[peer_pb2.Roster] = loop.create_future()
+    now, tls = asyncio.get_running_loop().time, open_peer_tls(config)
+    began, calls = now(), _Calls(config)
+    told, told_at, read_at = "", -math.inf, -math.inf
 
-    def on_call(roster: peer_pb2.Roster) -> None:
-        """A running member calls all members to which it is not connected."""
-        if is_own_cluster(config, roster) and not called.done():
-            called.set_result(roster)
+    async def with_answers(earlier: Facts) -> Facts:
+        latest = await ask_members(peer_addresses(config), None if tls is None else tls.client_context)
+        answers = _with_earlier(config, latest, earlier.answers)
+        return replace(earlier, answers=answers, caller=calls.latest(), waited_s=now() - began)
 
     async with AsyncExitStack() as listening:
         while True:
-            if config.tie_breaker and config.initial_cluster_state == "new" and not called.done():
+            facts = await with_answers(facts)
+            is_record_due = not facts.record or now() >= read_at + READ_AGAIN_S
+            if is_record_due and _depends_on_record(config, facts):
                 facts = replace(facts, record=await reason_to_wait(config, known=facts.record))
-            answers = await ask_members(peer_addresses(config), None if tls is None else tls.client_context)
-            facts = replace(facts, answers=_with_earlier(config, answers, facts.answers))
-            caller = called.result() if called.done() else None
-            step = decide(config, replace(facts, caller=caller, waited_s=loop.time() - began))
+                read_at = now()
+                facts = await with_answers(facts)  # A member might have started during the read.
+            step = decide(config, facts)
             if not isinstance(step, Wait):
                 return step
-            if step.reason != told:
-                if not told:
-                    await listening.enter_async_context(without_data(config.listen_peer_urls, tls, on_call))
-                waits_for(told := step.reason)
-            if called.done():
-                await asyncio.sleep(ASK_AGAIN_S)
-            else:
-                await asyncio.wait([called], timeout=READ_AGAIN_S if told else ASK_AGAIN_S)
+            if step.reason and not told:
+                peer_port = without_data(config.listen_peer_urls, tls, calls.note, sender=config.member_id)
+                await listening.enter_async_context(peer_port)
+                await listening.enter_async_context(answering_probes(config, lambda: told))  # noqa: B023 - the latest
+            if step.reason != told and now() >= told_at + TELL_AGAIN_S:
+                told, told_at = step.reason, now()
+                waits_for(told)
+            await asyncio.sleep(ASK_AGAIN_S)
+
+
+class _Calls:
+    """The last call from a member of this node's cluster. A running member calls those to which it is not connected."""
+
+    def __init__(self, config: ServerConfig) -> None:
+        self._config = config
+        self._now = asyncio.get_running_loop().time
+        self._roster: peer_pb2.Roster | None = None
+        self._valid_until = -math.inf
+
+    def note(self, roster: peer_pb2.Roster) -> None:
+        if is_own_cluster(self._config, roster):
+            self._roster = roster
+            self._valid_until = self._now() + CALL_VALID_S
+
+    def latest(self) -> peer_pb2.Roster | None:
+        return self._roster if self._now() < self._valid_until else None
+
+
+def _depends_on_record(config: ServerConfig, facts: Facts) -> bool:
+    """Whether only a record of the tie-breaker could keep the node from creating its cluster."""
+    if not config.tie_breaker:
+        return False
+    with_record, without = (decide(config, replace(facts, record=record)) for record in ("exists", ""))
+    return isinstance(with_record, Wait) and isinstance(without, Create)
 
 
 def _with_earlier(config: ServerConfig, answers: Answers, earlier: Answers) -> Answers:
@@ -107,6 +140,6 @@ def _with_directory(config: ServerConfig, facts: Facts) -> Facts:
         facts = replace(facts, owner=DataDir.identity_in(config.data_dir), has_data=has_data(config.data_dir))
     except DataLostError as damage:
         return replace(facts, damage=damage)
-    if facts.has_data or facts.must_be_added or config.initial_cluster_state != "new":
+    if facts.has_data or facts.must_be_added or config.initial_cluster_state == "existing":
         return facts
     return replace(facts, set_aside=set_aside_error(config))

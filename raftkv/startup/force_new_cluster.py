@@ -99,7 +99,7 @@ async def _term_of_record(table: MemberTable, config: ServerConfig, cluster_id: 
 
 
 async def _check_gone(members: list[rpc_pb2.Member], config: ServerConfig, tls: ClientContext | None) -> None:
-    """Raises ConfigError if another member still answers."""
+    """Raises ConfigError if another member still answers, unless it only waits without data."""
     overrides = dial_overrides(config)
     asked = {
         f"{_name_of(member)} at {url}": dial_address_of(
@@ -109,7 +109,8 @@ async def _check_gone(members: list[rpc_pb2.Member], config: ServerConfig, tls: 
         for url in member.peerURLs
     }
     answers = await ask_members(list(asked.values()), tls)
-    running = [name for name, answer in zip(asked, answers, strict=True) if not isinstance(answer, PeerError)]
+    rosters = {name: one for name, one in zip(asked, answers, strict=True) if not isinstance(one, PeerError)}
+    running = [name for name, roster in rosters.items() if roster.cluster_id]
     if running:
         raise ConfigError(
             f"--force-new-cluster: still running: {', '.join(running)}; allowed when all other members are lost for good. Start without the flag, "

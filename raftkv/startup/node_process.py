@@ -94,11 +94,16 @@ async def run(
     systemd = Systemd.from_environment(os.environ, pid=os.getpid())
     loop, signalled = asyncio.get_running_loop(), asyncio.Event()
     known, data_lost = Facts(must_be_added=bool(join)), ""
+
+    def waits(reason: str) -> None:
+        systemd.waits(reason)
+        waits_for(reason)
+
     while True:
         if os.getpid() == 1:  # Linux ignores a signal for a container's first process, unless that has a handler.
             loop.add_signal_handler(signal.SIGTERM, os._exit, 128 + signal.SIGTERM)
         with systemd.starting():  # A signal ends the process here, because no data is open.
-            step = await next_step(config, known, waits_for)
+            step = await next_step(config, known, waits)
         match step:
             case Refuse(error):
                 raise error

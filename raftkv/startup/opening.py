@@ -85,4 +85,4 @@ async def _start(server: Server, origin: Origin, data_lost: str, *, is_url_chose
     )
     await server.start(config, start)
     if config.founded_ids:
-        server.in_background(warn_of_founding_flags(config, server.node), "raftkv-flags")
+        server.in_background(warn_of_founding_flags(config, server.node, server.named_tie_breaker), "raftkv-flags")

@@ -39,7 +39,7 @@ def find_reachable_host(config: ServerConfig, own_addresses: Sequence[str]) -> s
     stated = [host for host in peer_hosts if not is_loopback(host)]
     if stated or own_addresses:
         return (stated or own_addresses)[0]
-    is_alone = len(config.members_by_name) == 1 and config.initial_cluster_state == "new"
+    is_alone = len(config.members_by_name) == 1 and config.initial_cluster_state != "existing"
     if is_alone or peer_hosts:  # Peers that reach each other over loopback are all on this host.
         return LOOPBACK
     raise ConfigError(

@@ -3,7 +3,7 @@
 - `EXTEND_TIMEOUT_USEC` requests more time until the node is ready. While the node reads its data, the event loop is
   blocked, so a thread sends it. Later, while the node waits for a quorum, the event loop sends it.
 - `READY=1` reports that the cluster answers through this member.
-- `STATUS=` contains the role and the term, for `systemctl status`.
+- `STATUS=` contains the role and the term, or the reason for a wait, for `systemctl status`.
 - `WATCHDOG=1` shows that the event loop is not blocked.
 - `STOPPING=1` reports that the node transfers its leadership and stops.
 
@@ -44,6 +44,7 @@ class Systemd:
         self._look_s = min(POLL_INTERVAL_S, watchdog_s / BEATS) if watchdog_s else POLL_INTERVAL_S
         self._extend_every_s = extend_every_s
         self._status = ""
+        self._waits_for = ""
 
     @classmethod
     def from_environment(cls, environment: MutableMapping[str, str], *, pid: int) -> Systemd:
@@ -68,11 +69,15 @@ class Systemd:
         ended = threading.Event()
 
         def extend() -> None:
-            for _ in range(round(READ_DATA_S_MAX / self._extend_every_s)):
-                self.tell(_EXTEND, "STATUS=reading its data")
+            reading_s = 0.0
+            while reading_s < READ_DATA_S_MAX:
+                self.tell(_EXTEND, f"STATUS={self._waits_for or 'reading its data'}")
                 if ended.wait(self._extend_every_s):
                     return
+                if not self._waits_for:
+                    reading_s += self._extend_every_s
 
+        self._waits_for = ""
         thread = threading.Thread(target=extend, name="raftkv-systemd", daemon=True)
         if self._address:
             thread.start()
@@ -82,6 +87,11 @@ class Systemd:
             ended.set()
             if self._address:
                 thread.join()
+
+    def waits(self, reason: str) -> None:
+        """Show why the node waits for other members, and request more time without a limit until `starting` ends."""
+        self._waits_for = " ".join(reason.split())  # Each line would be a notification of its own.
+        self.tell(f"STATUS={self._waits_for}")
 
     async def accompany(self, node: Node, ready: asyncio.Future[None]) -> None:
         """Report the status until the node stops. Request more time until `ready` is done, then report `READY=1`."""

@@ -14,6 +14,8 @@ from pathlib import Path
 
 _PROC = Path("/proc")
 _POLL_S = 0.01
+LOCAL_CLUSTER_VARIABLE = "LAB_CLUSTER_TOKEN"
+"""The environment variable that contains a local cluster's token in each of its processes."""
 
 
 class ProcessState(Enum):

@@ -69,11 +69,12 @@ async def ask_for_roster(address: str, ours: peer_pb2.Roster, *, tls: ClientCont
 
 @asynccontextmanager
 async def without_data(
-    urls: Sequence[str], tls: Tls | None, on_call: Callable[[peer_pb2.Roster], object]
+    urls: Sequence[str], tls: Tls | None, on_call: Callable[[peer_pb2.Roster], object], *, sender: NodeId = 0
 ) -> AsyncIterator[None]:
     """Answer other nodes with an empty member table during the `with` block, because this node has no data yet.
 
-    Listens on the peer URLs `urls`, and calls `on_call` with the member table of each caller.
+    Listens on the peer URLs `urls`, and calls `on_call` with the member table of each caller. `sender` is the
+    member ID that follows from the node's flags.
 
     Raises:
         ListenError: cannot listen on a URL.
@@ -81,7 +82,7 @@ async def without_data(
 
     async def meet(theirs: peer_pb2.Roster, _call: Call) -> peer_pb2.Roster:
         on_call(theirs)
-        return peer_pb2.Roster()
+        return peer_pb2.Roster(sender=sender)
 
     rpc = peer_rpc("Meet", meet)
     listener = Listener(

@@ -107,3 +107,16 @@ def test_the_last_command_of_each_member_in_a_guide_can_find_its_cluster(name):
 
     assert last
     assert [one for one in last.values() if not re.search("--join|--tie-breaker|--initial-cluster", one)] == []
+
+
+def test_every_command_of_the_manual_that_lists_members_says_what_an_empty_disk_does():
+    commands = [
+        one
+        for page in pages()
+        for block in page.blocks
+        for one in re.findall(r"raftkv serve .*", block.text.replace("\\\n", " "))
+    ]
+    listing = [one for one in commands if "--initial-cluster " in one]
+
+    assert listing
+    assert [one for one in listing if not re.search("--initial-cluster-state (auto|existing)", one)] == []

@@ -126,6 +126,18 @@ def test_systemd_is_asked_for_more_time_while_the_event_loop_is_blocked(systemd:
             systemd.wait_for("EXTEND_TIMEOUT_USEC=")
 
 
+def test_a_node_that_waits_for_members_asks_for_more_time_beyond_the_limit_for_reading(systemd, monkeypatch):
+    monkeypatch.setattr("raftkv.startup.systemd.READ_DATA_S_MAX", 0.2)
+    notifier = Systemd(str(systemd.socket.getsockname()), extend_every_s=0.1)
+
+    with notifier.starting():
+        notifier.waits("waits for n3")
+        for _ in range(5):
+            systemd.heard.clear()
+            systemd.wait_for("EXTEND_TIMEOUT_USEC=")
+        systemd.wait_for("STATUS=waits for n3")
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="abstract sockets are Linux's")
 def test_systemds_socket_may_be_abstract_and_is_not_inherited() -> None:
     name = f"raftkv-test-{os.getpid()}"

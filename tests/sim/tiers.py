@@ -19,13 +19,14 @@ from tests.sim.tier_one.run import Run as CoreRun
 from tests.sim.tier_seven.run import Run as ApplicationRun
 from tests.sim.tier_six.run import Run as HiccupRun
 from tests.sim.tier_three.run import Run as InfrastructureRun
+from tests.sim.tier_three.run import run_of as infrastructure_run
 from tests.sim.tier_two.run import Run as NodeRun
 from tests.small_limits import SIZES, small_limits
 
 TIERS: dict[int, Callable[..., Scenario | InfrastructureRun | PlacementRun | VerdictRun]] = {
     1: CoreRun,
     2: NodeRun,
-    3: InfrastructureRun,
+    3: infrastructure_run,
     4: MinorityRun,
     5: TimeRun,
     6: HiccupRun,

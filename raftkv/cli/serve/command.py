@@ -30,7 +30,7 @@ from raftkv.config.serve_flags import CLIENT_TLS, GENERAL, NUMBERS, PEER_TLS, RE
 from raftkv.durations import parse_time
 from raftkv.errors import ConfigError
 from raftkv.net.tls_config import TlsConfig
-from raftkv.server.founding_flags import with_founded_ids
+from raftkv.server.founding_flags import with_founding_flags
 from raftkv.startup.free_ports import chooses_peer_url, free_ports_chosen
 from raftkv.startup.node_process import run, run_loop
 from raftkv.startup.reachable import with_reachable_host
@@ -46,7 +46,7 @@ Examples:
   raftkv serve --listen-client-urls https://127.0.0.1:2379 --cert-file node.pem --key-file node.key
       serve clients with TLS; add --trusted-ca-file ca.pem to accept only clients with a certificate of this CA
   raftkv serve --name n1 --initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380 \\
-      --listen-peer-urls http://10.0.0.1:2380 --listen-client-urls http://10.0.0.1:2379
+      --initial-cluster-state auto --listen-peer-urls http://10.0.0.1:2380 --listen-client-urls http://10.0.0.1:2379
       start the first of three nodes; start the other two with their own names and addresses
 """
 
@@ -236,7 +236,7 @@ def serve(ctx: click.Context, /, **flags: Any) -> None:
                 "--client-cert-file, --client-key-file have no effect here: a node needs no certificate to connect to its own client port"
             )
         with free_ports_chosen(config) as chosen:
-            reachable = with_founded_ids(with_reachable_host(chosen), join=flags["join"])
+            reachable = with_founding_flags(with_reachable_host(chosen), join=flags["join"])
             with owner_kept(config.data_dir, like=config.data_dir / LOCK_FILE):
                 run_loop(run(reachable, join=flags["join"], is_url_chosen=chooses_peer_url(config)))
     except ConfigError as error:  # The error might concern a file that a flag names, and not the flag itself.

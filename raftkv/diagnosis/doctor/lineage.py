@@ -42,6 +42,14 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
     for report in cluster.reports:
         if report.settings.founds_alone:
             yield founding_note(report.name, report.header.member_id, report.members)
+    if names := sorted(report.name for report in cluster.reports if report.settings.starts_as_new):
+        yield Finding(
+            check="flags",
+            level=Level.NOTE,
+            what=f"with empty disks, the flags of {', '.join(names)} could create a second cluster",
+            why="with --initial-cluster-state new, a majority without data does not wait for the members that have it",
+            mend="set --initial-cluster-state auto, or RAFTKV_INITIAL_CLUSTER_STATE=auto, for their next start",
+        )
 
 
 def founding_note(name: str, node: NodeId, members: Iterable[rpc_pb2.Member]) -> Finding:

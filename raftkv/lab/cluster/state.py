@@ -22,15 +22,14 @@ from typing import Any
 from raftkv.lab.cluster.ports import LOOPBACK, hold_ports, port_of
 from raftkv.lab.cluster.zone_layout import dealt
 from raftkv.lab.errors import LabError
-from raftkv.system.process import ProcessRef
+from raftkv.system.process import LOCAL_CLUSTER_VARIABLE, ProcessRef
 
 FORMAT = 1
 STATE_FILE = "cluster.json"
 LOCK_FILE = "cluster.lock"
 OWN_DIRECTORIES = ("certificates", "tie-breaker")
 """Subdirectories that belong to the cluster, and are deleted with it."""
-TOKEN_VARIABLE = "LAB_CLUSTER_TOKEN"  # noqa: S105 - a name
-"""The environment variable that contains the cluster's token in every process of the cluster."""
+TOKEN_VARIABLE = LOCAL_CLUSTER_VARIABLE
 
 
 @dataclass(kw_only=True)

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from raftkv.config import ServerConfig
+from raftkv.config import ServerConfig, member_id
 from raftkv.errors import CorruptionError, DataDirError, DataLostError, PeerError
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.startup.decision import Add, Create, Facts, Join, Rebuild, Refuse, Resume, Wait, decide
@@ -70,6 +70,46 @@ CASES = {
     "no answer yet": (EXISTING, Facts(answers=[SILENT]), Wait, ""),
     "never an answer": (EXISTING, Facts(answers=[SILENT], waited_s=11), Refuse, "connection refused"),
     "nobody to ask": (replace(ALONE, initial_cluster_state="existing"), Facts(), Refuse, "names no other member"),
+}
+
+
+AUTO = replace(NEW, initial_cluster_state="auto")
+EMPTY_2, EMPTY_3 = (peer_pb2.Roster(sender=member_id(URLS[name], NEW.initial_cluster_token)) for name in ("n2", "n3"))
+NEVER_LED = roster(serves=False, ID=NEW.member_id, name="n1")
+NEVER_LED.sender = EMPTY_2.sender
+LEADERLESS = roster(serves=False, ID=NEW.member_id, name="n1", clientURLs=["http://10.0.0.1:2379"])
+RESTORED_ALONE = roster(cluster_id=5, serves=False, ID=NEW.member_id, name="n1")
+RESTORED_ALONE.claim.has_writes = True
+ADDED_AFTER_RESTORE = roster(cluster_id=5, ID=77)
+RAN_AFTER_RESTORE = roster(cluster_id=5, ID=77, name="n1", clientURLs=AUTO.client_urls)
+OTHER_INSTALLATION = roster(cluster_id=5, ID=77, name="n1", clientURLs=["http://n1.staging:2379"])
+TWO_URLS = replace(AUTO, initial_cluster={"n1": URLS["n1"], "n2": (*URLS["n2"], "http://10.1.0.2:2380")})
+EMPTY_AT_TWO = peer_pb2.Roster(sender=member_id(TWO_URLS.initial_cluster["n2"], NEW.initial_cluster_token))
+
+CASES |= {
+    "auto, alone": (replace(ALONE, initial_cluster_state="auto"), Facts(), Create, ""),
+    "auto, data": (AUTO, Facts(owner=OWNER, has_data=True), Resume, ""),
+    "auto, all are empty": (AUTO, Facts(answers=[EMPTY_2, EMPTY_3]), Create, ""),
+    "auto, one has created it": (AUTO, Facts(answers=[NEVER_LED, EMPTY_3]), Create, ""),
+    "auto, one of two URLs answers": (TWO_URLS, Facts(answers=[SILENT, EMPTY_AT_TWO]), Create, ""),
+    "auto, one is silent": (AUTO, Facts(answers=[EMPTY_2, SILENT], waited_s=1e6), Wait, "waits for n3: "),
+    "auto, one has created it, one is silent": (AUTO, Facts(answers=[NEVER_LED, SILENT]), Wait, "waits for n3: "),
+    "auto, two names lead to one node": (AUTO, Facts(answers=[EMPTY_2, EMPTY_2]), Wait, "another node answers"),
+    "auto, record": (AUTO, Facts(answers=[EMPTY_2, EMPTY_3], record="it exists"), Wait, "it exists"),
+    "auto, set aside": (AUTO, Facts(set_aside=DataLostError("set aside")), Rebuild, "set aside"),
+    "auto, late for the first election": (AUTO, Facts(answers=[UNSTARTED, SILENT]), Create, ""),
+    "auto, empty disk": (AUTO, Facts(answers=[STARTED, SILENT]), Rebuild, "has run before"),
+    "auto, empty majority": (AUTO, Facts(answers=[LEADERLESS, EMPTY_3]), Wait, "--force-new-cluster"),
+    "auto, only one is restored": (AUTO, Facts(answers=[RESTORED_ALONE, EMPTY_3]), Wait, "waits for a quorum"),
+    "auto, removed": (AUTO, Facts(answers=[roster(), EMPTY_3]), Wait, "raftkv member add n1"),
+    "auto, added": (AUTO, Facts(answers=[ADDED, SILENT]), Join, "member_id=77"),
+    "auto, restored as a cluster of one": (AUTO, Facts(answers=[RESTORED, EMPTY_3]), Wait, "raftkv member add n1"),
+    "auto, added after a restore": (AUTO, Facts(answers=[ADDED_AFTER_RESTORE, SILENT]), Join, "cluster_id=5"),
+    "auto, empty disk after a restore": (AUTO, Facts(answers=[RAN_AFTER_RESTORE, SILENT]), Rebuild, ""),
+    "auto, another installation": (AUTO, Facts(answers=[OTHER_INSTALLATION, SILENT]), Wait, "another cluster id"),
+    "auto, an unlisted member calls": (AUTO, Facts(answers=[EMPTY_2, EMPTY_3], caller=LEADERLESS), Wait, "quorum"),
+    "auto, an unlisted leader calls": (AUTO, Facts(answers=[SILENT, SILENT], caller=STARTED), Rebuild, ""),
+    "auto, a first member calls": (AUTO, Facts(answers=[SILENT, SILENT], caller=UNSTARTED), Wait, "waits for n2, n3"),
 }
 
 

@@ -12,4 +12,6 @@ Half of the seeds are *mild*: they have only episodes after which the manual pro
 cluster heals by itself. Half of these end with a second cluster (`meetings`). In the other seeds, anything happens to any
 number of members. Writes can then be lost, but members must not mix two histories, or discard writes. At the end, an
 operator follows the manual if necessary.
+
+From `FIRST_AUTO_SEED` on, members have `--initial-cluster-state auto`, and most seeds draw `empty_disks`.
 """

@@ -34,6 +34,7 @@ class Layout:
     founders: int
     voters: int | None = None
     has_tie_breaker: bool = False
+    state: str = "new"
 
 
 LAYOUTS = (
@@ -45,6 +46,12 @@ LAYOUTS = (
     Layout(3, 1),
     Layout(4, 3, voters=3),
     Layout(4, 1, voters=3),
+)
+AUTO_LAYOUTS = (
+    *[Layout(3, 3, state="auto")] * 6,
+    *[Layout(2, 2, has_tie_breaker=True, state="auto")] * 2,
+    Layout(4, 3, voters=3, state="auto"),
+    Layout(5, 5, state="auto"),
 )
 
 
@@ -67,6 +74,7 @@ class Cluster:
         founders = {name: (f"http://{name}:2380",) for name in names[: layout.founders]}
         common = ServerConfig(
             initial_cluster_token=f"token {self.rng.getrandbits(32)}",  # It decides which member connects to which.
+            initial_cluster_state=layout.state,
             heartbeat_interval_ms=200,
             election_timeout_ms=1000,
             voters=layout.voters,

@@ -15,7 +15,8 @@ from raftkv.startup import rebuilding
 from tests.sim.checkers import Violation
 from tests.sim.scenario import Result
 from tests.sim.schedule import Schedule
-from tests.sim.tier_three.cluster import LAYOUTS, Cluster
+from tests.sim.tier_three.cluster import AUTO_LAYOUTS, LAYOUTS, Cluster
+from tests.sim.tier_three.empty_disks import EMPTY_DISKS, start_in_any_order
 from tests.sim.tier_three.episodes import MILD, Havoc, follow_the_manual, pause
 from tests.sim.tier_three.fakes import faked
 from tests.sim.tier_three.meetings import MEETINGS
@@ -27,6 +28,8 @@ from tests.support import memory_directory
 RUN_MAX = 400_000_000
 """Virtual microseconds after which a run counts as stuck."""
 SETTLE_S = 10.0
+FIRST_AUTO_SEED = 1_000_000
+"""From this seed on, members have `--initial-cluster-state auto`. Lower ones keep their meaning, as tests name them."""
 
 
 class Run:
@@ -158,3 +161,28 @@ class Run:
                 yield
         finally:
             log.setLevel(before)
+
+
+class AutoRun(Run):
+    """The members have `--initial-cluster-state auto`. Six in seven seeds empty disks while the data is away."""
+
+    layouts = AUTO_LAYOUTS
+
+    async def _start(self) -> None:
+        await start_in_any_order(self._cluster)
+        await super()._start()
+
+    async def _script(self) -> None:
+        if self.seed % 7 == 0:
+            await super()._script()
+            return
+        cluster = self._cluster
+        rng = cluster.rng = random.Random(f"episodes {self.seed}")
+        await self._start()
+        episode = rng.choice(EMPTY_DISKS)
+        await self._strike(episode.__name__, lambda: episode(cluster))
+        await cluster.heal(episode.__name__)
+
+
+def run_of(seed: int, **options: Any) -> Run:
+    return (AutoRun if seed >= FIRST_AUTO_SEED else Run)(seed, **options)

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
+from tests.sim.checkers import Violation
+from tests.sim.tier_three.cluster import AUTO_LAYOUTS
 from tests.sim.tier_three.episodes import all_volumes_are_mounted_late
-from tests.sim.tier_three.run import Run
+from tests.sim.tier_three.run import FIRST_AUTO_SEED, AutoRun, Run
 from tests.sim.tiers import Failure, run_seed
 
 pytestmark = pytest.mark.long
@@ -21,6 +25,22 @@ def test_lost_and_copied_disks_break_no_invariant_and_the_cluster_heals(block: i
     assert [f"{one.what}\nreplay: {one.replay}" for one in results if isinstance(one, Failure)] == []
     assert sum(result.acknowledged for result in results) > 100
     assert sum(result.changes for result in results) > 0, "no member was rebuilt"
+
+
+@pytest.mark.rotated
+@pytest.mark.parametrize("block", range(4))
+def test_empty_disks_create_no_second_cluster_with_auto(block):
+    first = FIRST_AUTO_SEED + block * 7
+    results = [run_seed(3, seed) for seed in range(first, first + 7)]
+
+    assert [f"{one.what}\nreplay: {one.replay}" for one in results if isinstance(one, Failure)] == []
+
+
+def test_the_same_seeds_create_a_second_cluster_with_new(monkeypatch):
+    monkeypatch.setattr(AutoRun, "layouts", [replace(one, state="new") for one in AUTO_LAYOUTS])
+
+    with pytest.raises(Violation, match=r"no second cluster is created|acknowledged writes stay"):
+        [AutoRun(seed).run() for seed in range(FIRST_AUTO_SEED, FIRST_AUTO_SEED + 7)]
 
 
 @pytest.mark.rotated
