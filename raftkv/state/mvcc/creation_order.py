@@ -7,7 +7,8 @@ Each member of the queue behind a lock asks for the last key that was created be
 
 The first such search in a long range caches the keys of this range, and later writes keep the cache current. Like
 `key_blocks`, it is computed from the index, never stored, and emptied when the state is loaded again. It can differ
-between nodes, so the result of a log entry must not depend on it.
+between nodes, and the responses that sessions store rely on it. A range must therefore have the same response with and
+without it, also after the earlier changes of its txn.
 
 A free lock needs only the number of *children* of its prefix: the keys below it without a further slash. This number is
 cached for short queues, too.

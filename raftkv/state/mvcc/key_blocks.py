@@ -12,7 +12,8 @@ blocks therefore depends on the number of keys, and not on the number of earlier
 joined with their blocks, so overlapping ranges share them.
 
 Blocks are computed from the index, never stored, and deleted when the state is loaded again. They differ between
-members, so the result of a log entry must not depend on them.
+members, and each builds the responses that sessions store from its own. A range must therefore have the same response
+with any blocks, also after the earlier changes of its txn.
 """
 
 from __future__ import annotations

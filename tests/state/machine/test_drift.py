@@ -78,8 +78,10 @@ class Member:
                 machine.upkeep.do_some()
         elif luck < 120:
             order = self.rng.choice([{}, {"sort_target": "CREATE", "sort_order": "ASCEND", "limit": 1}])
-            request = rpc.RangeRequest(key=self.rng.choice([b"k", b"k1"]), range_end=b"l", **order)
-            list(machine.range_slices(request, Caller("root", machine.records.users.revision), slice_keys=3))
+            start, end = self.rng.choice([b"k", b"k1"]), self.rng.choice([b"k2", b"l"])
+            request = rpc.RangeRequest(key=start, range_end=end, keys_only=luck % 2, **order)
+            for _ in range(self.rng.choice([1, 3])):  # Blocks keep the keys and values of a repeated read.
+                list(machine.range_slices(request, Caller("root", machine.records.users.revision), slice_keys=3))
 
     def close(self):
         self.machine.close()
@@ -121,7 +123,9 @@ class SharedLog(random_log.Log):
         commands = []
         for _ in range(6):
             wide = {"key": self.requests.key() or b"k", "range_end": self.rng.choice([b"k1", b"k2", b"l"])}
-            steps = [{"request_put": self.requests.put()}, {"request_range": self.requests.range() | wide}]
+            cached = {"sort_target": "CREATE", "sort_order": "ASCEND", "limit": 1, "key": b"k", "range_end": b"l"}
+            read = self.rng.choice([self.requests.range() | wide] * 3 + [cached, wide, wide | {"limit": 2}])
+            steps = [{"request_put": self.requests.put()}, {"request_range": read}]
             compares = [self.requests.compare() | wide] * self.rng.choice([0, 0, 1, 3])
             command = Command(txn={"compare": compares, "success": steps, "failure": steps})
             self.sent.append(command)
