@@ -55,7 +55,8 @@ def load_users(store: Store) -> UserTable:
 def lease_is_in(store: Store, lease_id: int, keys: KeySet) -> bool:
     """Return whether all keys that are attached to a lease are in a set of keys."""
     leases = store.leases
-    return keys.holds_all(partial(leases.next_short_key, lease_id)) and all(map(keys.holds, leases.long_keys(lease_id)))
+    next_key = partial(leases.next_short_key, lease_id, may_be_deleted=keys.holds)  # Such a key changes no result.
+    return keys.holds_all(next_key) and all(map(keys.holds, leases.long_keys(lease_id)))
 
 
 def load_tokens(store: Store) -> Tokens:

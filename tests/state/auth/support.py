@@ -51,3 +51,14 @@ def table_of(changes: Iterable[store_pb2.AuthChange], table: UserTable | None = 
     for one in changes:
         table = changed(table, one)
     return table
+
+
+def user_changes(name: str) -> list[dict]:
+    """Return the fields of the changes that add a user who may use the prefix NAME/."""
+    keys = {"key": f"{name}/".encode(), "range_end": f"{name}0".encode(), "permType": "READWRITE"}
+    return [
+        {"user_add": {"name": name, "options": {"no_password": True}}},
+        {"role_add": {"name": f"{name}s"}},
+        {"role_grant_permission": {"name": f"{name}s", "perm": keys}},
+        {"user_grant_role": {"user": name, "role": f"{name}s"}},
+    ]
