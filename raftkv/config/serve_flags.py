@@ -327,6 +327,14 @@ GENERAL: Final = (
     ),
     ServeFlag("--enable-drills", SWITCH, "Allow `raftkv drill` to inject faults into this member."),
     ServeFlag(
+        "--warning-apply-duration",
+        "DURATION",
+        "Log the kind, range and user of each write that takes longer than this to apply.",
+        field="warning_apply_duration_s",
+        etcd_name="--experimental-warning-apply-duration",
+        unset=ZERO,
+    ),
+    ServeFlag(
         "--watchdog-fsync",
         "MS",
         "The leader transfers its leadership if a write to its log takes longer than this; 0: never.",

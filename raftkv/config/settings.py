@@ -128,6 +128,7 @@ class ServerConfig:
     log_level: str = "info"
     log_outputs: tuple[str, ...] = ("default",)
     log_format: str = "console"
+    warning_apply_duration_s: float = 0.1
     watchdog_fsync_ms: int = 300
     watchdog_apply_ms: int = 1_000
     watchdog_loop_ms: int = 250

@@ -393,6 +393,7 @@ class Server:
                 data_dir.state_path, create=bootstrap, on_memory_index=data_dir.raise_format
             )
             opened.callback(self._machine.close, commit=False)
+            self._machine.slow_writes.limit_s = self._config.warning_apply_duration_s
             if self._machine.has_memory_index:  # It was restored, or a crash came directly after a snapshot.
                 data_dir.raise_format()
             self._wal, recovered = Wal.open(data_dir.wal_path, files=log_files(self._drill, data_dir.files))

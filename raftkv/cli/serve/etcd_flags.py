@@ -198,9 +198,7 @@ FLAGS: tuple[EtcdFlag, ...] = (
         switches={"enable-distributed-tracing": OFF, "experimental-enable-distributed-tracing": OFF},
     ),
     *_rows(
-        "slow requests are not logged",
-        "warning-apply-duration",
-        "experimental-warning-apply-duration",
+        "only slow writes are logged; see --warning-apply-duration",
         "warning-unary-request-duration",
         "experimental-warning-unary-request-duration",
     ),

@@ -131,6 +131,8 @@ class NodeCollector(Collector):
         yield _gauge("etcd_server_proposals_applied_total", raft.applied_index)
         yield _gauge("etcd_server_proposals_pending", node.proposals_pending)
         yield _counter("etcd_server_proposals_failed_total", self._sources.services.call_counts.failed_writes)
+        slow_writes = self._sources.machine.slow_writes
+        yield _counter("etcd_server_slow_apply_total", slow_writes.costly.count + slow_writes.delayed.count)
         yield _plain_counter("etcd_server_health_success", self._health.health_successes)
         yield _plain_counter("etcd_server_health_failures", self._health.health_failures)
         yield _labelled("etcd_server_id", "server_id", f"{raft.node_id:x}")
