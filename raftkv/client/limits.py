@@ -50,7 +50,7 @@ class Limits:
         flights_max: maximum number of batches in flight. More than a few batches in flight do not help, because each
             batch then contains fewer operations.
         unary_flights_max: maximum number of calls in flight that are not batches. If a server does not support batches,
-            this applies to all calls.
+            this applies to all calls. Renewals of leases may go up to twice this number.
         operations_max: maximum number of operations in one batch; at most 4096, which is the server's limit.
         bytes_max: maximum total size of the requests in one batch. A request that exceeds this size is sent alone.
             `bytes_max` must be less than 1.5 MiB, which is the server's limit.

@@ -26,6 +26,7 @@ class Kind:
         reads: whether the operation changes no data, so that the client may send it several times.
         is_idempotent: whether a write may be sent several times without a session. Its caller handles the error that
             a second copy gets.
+        renews: whether the operation renews a lease, and must therefore not wait for other operations.
         is_stream: the RPC returns several messages. The client joins these messages and parses them as one message.
         otherwise: another kind with the same effect, which is used if the server does not have this RPC.
     """
@@ -36,6 +37,7 @@ class Kind:
     parse: Callable[[bytes], Any]
     reads: bool = False
     is_idempotent: bool = False
+    renews: bool = False
     is_stream: bool = False
     otherwise: Kind | None = None
 

@@ -22,6 +22,7 @@ KEEP_ALIVE: Final = Kind(
     path=paths.LEASE_KEEP_ALIVE,
     parse=rpc_pb2.LeaseKeepAliveResponse.FromString,
     reads=True,  # A renewal can safely be sent several times.
+    renews=True,
 )
 TIME_TO_LIVE: Final = Kind(
     name="lease_time_to_live",

@@ -1,7 +1,7 @@
 """The operations of a client that have no response yet: a queue of waiting operations, and the calls in flight.
 
 The queue is limited in number and size. If the queue is full, new callers wait in order of arrival, each of them until
-its own deadline.
+its own deadline. Renewals of leases overtake all other operations, which might wait for a backlog of the servers.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from typing import Any, Final
 
 from raftkv.client.operation import Operation
@@ -30,15 +31,16 @@ class OperationQueue:
         self.earliest = NEVER
         self.bytes = 0
         self._operations: deque[Operation[Any]] = deque()
+        self._renewals: deque[Operation[Any]] = deque()
         self._operations_max = operations_max
         self._bytes_max = bytes_max
         self._for_room: deque[asyncio.Future[None]] = deque()
 
     def __len__(self) -> int:
-        return len(self._operations)
+        return len(self._renewals) + len(self._operations)
 
     def __iter__(self) -> Iterator[Operation[Any]]:
-        return iter(self._operations)
+        return chain(self._renewals, self._operations)
 
     @property
     def must_wait(self) -> bool:
@@ -58,7 +60,7 @@ class OperationQueue:
 
     def append(self, operation: Operation[Any]) -> None:
         """Add an operation. If the queue is full (`must_wait`), the caller must first wait for `room`."""
-        self._operations.append(operation)
+        (self._renewals if operation.kind.renews else self._operations).append(operation)
         self.bytes += len(operation.request)
         if operation.deadline < self.earliest:
             self.earliest = operation.deadline
@@ -66,15 +68,14 @@ class OperationQueue:
     def put_back(self, operations: Sequence[Operation[Any]]) -> None:
         """Put operations back at the front of the queue in their original order, even if the queue is full."""
         for operation in reversed(operations):
-            self._operations.appendleft(operation)
+            (self._renewals if operation.kind.renews else self._operations).appendleft(operation)
             self.bytes += len(operation.request)
             self.earliest = min(self.earliest, operation.deadline)
 
     def first(self) -> Operation[Any] | None:
         """Return the next operation. Operations are removed if their caller already has a result or no longer waits."""
-        operations = self._operations
-        while operations:
-            operation = operations[0]
+        while self._renewals or self._operations:
+            operation = (self._renewals or self._operations)[0]
             if not operation.waiter.done():
                 return operation
             self.pop()
@@ -82,7 +83,7 @@ class OperationQueue:
 
     def pop(self) -> Operation[Any]:
         """Remove the first operation."""
-        operation = self._operations.popleft()
+        operation = (self._renewals or self._operations).popleft()
         self.bytes -= len(operation.request)
         return operation
 
@@ -111,12 +112,12 @@ class OperationQueue:
         """Remove the operations whose deadline has passed, and update `earliest`."""
         if self.earliest > now:
             return []
-        expired = [operation for operation in self._operations if operation.deadline <= now]
+        expired = [operation for operation in self if operation.deadline <= now]
         if expired:
-            rest = [operation for operation in self._operations if operation.deadline > now]
-            self._operations = deque(rest)
-            self.bytes = sum(len(operation.request) for operation in rest)
-        self.earliest = min((operation.deadline for operation in self._operations), default=NEVER)
+            self._renewals = deque(operation for operation in self._renewals if operation.deadline > now)
+            self._operations = deque(operation for operation in self._operations if operation.deadline > now)
+            self.bytes = sum(len(operation.request) for operation in self)
+        self.earliest = min((operation.deadline for operation in self), default=NEVER)
         return expired
 
     def let_in(self) -> None:
@@ -130,7 +131,8 @@ class OperationQueue:
 
     def clear(self) -> list[Operation[Any]]:
         """Remove all operations from the queue, and wake all waiting callers."""
-        operations = list(self._operations)
+        operations = list(self)
+        self._renewals.clear()
         self._operations.clear()
         self.bytes = 0
         self.earliest = NEVER
