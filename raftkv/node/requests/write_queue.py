@@ -2,7 +2,8 @@
 
     connection 1   ████ ████ ████ ──┐
     connection 2   ██ ──────────────┼─► in turns, by size ─► as fast as `pacing` allows ─┬─► next batch
-    renewals, the node's own commands, a small write of a quiet connection ──────────────┘
+    the node's own commands, a small write of a quiet connection ────────────────────────┘
+    renewals ──────────────────────────────────────────────────────────────────────────────► batches of their own
 
 A write gets a *turn*: the turn of its connection's previous write, or the current turn, plus its size. The lowest turn
 is next, so each connection gets the same number of bytes, and its writes stay in order.
@@ -14,13 +15,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from heapq import heappop, heappush
 from typing import Any, Final
 
 from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
 from raftkv.node.requests.deadlines import Reply
+from raftkv.pb import rpc_pb2
 from raftkv.state.auth import NOBODY, Caller
 
 QUEUE_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -33,6 +35,20 @@ QUIET_PER_S: Final = 200
 """Number of small writes of quiet connections that may go first per second. Further ones take their turn, or a flood
 from many connections would not be paced.
 """
+
+
+@dataclass(slots=True)
+class Renewal:
+    """Marks a submission that only renews leases, so that `early_renewals` can answer it.
+
+    Attributes:
+        leases: those that have no response yet.
+        respond_early: called after each check with the responses that are certain, by lease. If no lease is left, the
+            submission gets no further result.
+    """
+
+    leases: Sequence[int]
+    respond_early: Callable[[Mapping[int, rpc_pb2.LeaseKeepAliveResponse]], None]
 
 
 @dataclass(slots=True, eq=False)
@@ -48,6 +64,7 @@ class Submission:
     """If the command is a txn, the number of its operations; for other commands 0 or 1."""
     connection: str = ""
     """Name of the client's connection. Submissions without one take their turns together."""
+    renewal: Renewal | None = None
     was_proposed: bool = False
 
     @property
@@ -68,6 +85,7 @@ class WriteQueue:
 
     Attributes:
         first: submissions that go before all others, and are not paced.
+        renewals: submissions that renew leases. They are not paced either.
         bytes: total size of all submissions.
         is_crowded: whether writes wait for longer than usual, so that their order matters.
         count: number of commands that wait for their turn.
@@ -75,6 +93,7 @@ class WriteQueue:
 
     def __init__(self) -> None:
         self.first: deque[Submission] = deque()
+        self.renewals: deque[Submission] = deque()
         self._turns: list[tuple[int, int, Submission]] = []
         """A heap of turn, number of arrival, and submission."""
         self._connections: dict[str, _Connection] = {}
@@ -87,9 +106,10 @@ class WriteQueue:
         self.is_crowded = False
 
     def __len__(self) -> int:
-        return len(self.first) + len(self._turns)
+        return len(self.renewals) + len(self.first) + len(self._turns)
 
     def __iter__(self) -> Iterator[Submission]:
+        yield from self.renewals
         yield from self.first
         yield from (submission for _, _, submission in sorted(self._turns))
 
@@ -116,7 +136,7 @@ class WriteQueue:
 
     def add_first(self, submission: Submission, *, is_quiet: bool) -> None:
         self._quiet_left -= is_quiet
-        self.first.append(submission)
+        self._line_of(submission).append(submission)
         self.bytes += len(submission.commands)
 
     def add(self, submission: Submission) -> None:
@@ -132,11 +152,20 @@ class WriteQueue:
         heappush(self._turns, (connection.turn, self._arrivals, submission))
 
     def put_back(self, submissions: Sequence[Submission]) -> None:
-        """Return submissions that have already had their turn."""
-        self.first.extendleft(reversed(submissions))
+        """Return the submissions of a batch, which have already had their turn."""
+        self._line_of(submissions[0]).extendleft(reversed(submissions))
         self.bytes += sum(len(submission.commands) for submission in submissions)
 
+    def _line_of(self, submission: Submission) -> deque[Submission]:
+        return self.first if submission.renewal is None else self.renewals
+
+    def pop_renewal(self) -> Submission:
+        submission = self.renewals.popleft()
+        self.bytes -= len(submission.commands)
+        return submission
+
     def peek(self) -> Submission | None:
+        """Return the next submission that is no renewal."""
         return self.first[0] if self.first else self._turns[0][2] if self._turns else None
 
     def pop(self) -> None:
@@ -156,6 +185,8 @@ class WriteQueue:
 
     def take_all(self) -> list[Submission]:
         taken = list(self)
-        for _ in taken:
+        while self.renewals:
+            self.pop_renewal()
+        while self.bytes:
             self.pop()
         return taken

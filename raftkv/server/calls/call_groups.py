@@ -18,7 +18,7 @@ import sys
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
 
 from google.protobuf.message import Message
 
@@ -45,8 +45,12 @@ _Key = tuple[Caller, int | None, str]
 SEVERAL: Final = "*"
 """Stands for the connection of a group whose calls can come from any connection."""
 
-Respond = Callable[[Sequence[Response | RequestError] | RequestError], None]
-"""Answers the calls of a group, in the order of their requests. A single error answers them all."""
+Answers = Sequence[Response | RequestError | None] | RequestError
+Respond = Callable[[Answers], None]
+"""Answers the calls of a group, in the order of their requests. A single error answers them all. The calls that get None
+stay in the group, for a further call of this function.
+"""
+_Complete = Sequence[Response | RequestError]
 ReadAll = Callable[[StateMachine, Sequence[Any], Caller], Sequence[bytes | RequestError]]
 """Returns the serialized responses to requests that only read; only the first ones if they are large."""
 ReadLong = Callable[[Any, Context], Awaitable[Response]]
@@ -189,13 +193,18 @@ class CallGroups(Generic[T]):
         # Calls that are answered at once never overlap, so they would always look like those of a lone caller.
         self._is_lone = count == 1 and was_idle and self._in_flight > 0
 
-    def _answer(
-        self, group: _Group[T], began: float, answers: Sequence[Response | RequestError] | RequestError
-    ) -> None:
-        self._in_flight -= 1
+    def _answer(self, group: _Group[T], began: float, answers: Answers) -> None:
+        calls = group.calls
         if isinstance(answers, RequestError):
-            answers = [answers] * len(group.calls)
-        answer_all(group.calls, answers, self._counts, self._loop.time() - began)
+            answers = [answers] * len(calls)
+        if None in answers:
+            pairs = list(zip(calls, answers, strict=True))
+            group.calls = [call for call, answer in pairs if answer is None]
+            calls = [call for call, answer in pairs if answer is not None]
+            answers = [answer for answer in answers if answer is not None]
+        else:
+            self._in_flight -= 1
+        answer_all(calls, cast(_Complete, answers), self._counts, self._loop.time() - began)
 
 
 def answer_all(

@@ -7,6 +7,9 @@
 The log entry that renews a lease is always proposed after the renewal has arrived. A renewed lease therefore lasts at
 least for its whole TTL, counted from the arrival of the renewal.
 
+Behind a backlog, the node answers most renewals of an entry before it is applied (`raftkv.node.requests.early_renewals`).
+The next entry then begins, although some renewals of this one might still wait.
+
 A fleet's renewals arrive evenly, so nearly each would still get a synced entry of its own. *Routine* renewals (`Routine`)
 are therefore held until just before the next advance of the replicated clock. A lease's deadline depends only on that
 clock, so it is the same as without the wait.
@@ -20,12 +23,13 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from raftkv.errors import RequestError, as_result
 from raftkv.node import Node
 from raftkv.node.health.waits import PATIENCE_S
+from raftkv.node.requests.write_queue import Renewal
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NO_NODE
@@ -49,8 +53,11 @@ ROUTINE_LEASES_MAX: Final = 16
 ADVANCE_MARGIN_S: Final = 0.015
 """Held renewals leave this long before the next advance, plus the time that the last entry has taken."""
 
-Respond = Callable[[list[bytes | RequestError]], None]
-"""Gets a serialized LeaseKeepAliveResponse, or an error, for each requested lease."""
+Respond = Callable[[list[bytes | RequestError | None]], None]
+"""Gets a serialized LeaseKeepAliveResponse, or an error, for each requested lease. It is called again for those that get
+None, but never with nothing else.
+"""
+Waiter = tuple[Sequence[int], Respond]
 
 
 class Routine:
@@ -92,7 +99,7 @@ class Renewals:
         self._node = node
         self._timeout_s = timeout_s
         self._loop = asyncio.get_running_loop()
-        self._waiting: dict[Caller, deque[tuple[Sequence[int], Respond]]] = {}
+        self._waiting: dict[Caller, deque[Waiter]] = {}
         """The renewals for the next entry of each caller that has one in progress. Their streams bound their number."""
         self._timers: dict[Caller, asyncio.TimerHandle] = {}
         self._held: list[tuple[int, Caller, Respond]] = []
@@ -105,8 +112,8 @@ class Renewals:
         """Like `renew_all`, for one lease. `is_held` is the result of `hold`."""
         answer: asyncio.Future[bytes | RequestError] = self._loop.create_future()
 
-        def respond(found: list[bytes | RequestError]) -> None:
-            if not answer.done():
+        def respond(found: list[bytes | RequestError | None]) -> None:
+            if found[0] is not None and not answer.done():
                 answer.set_result(found[0])
 
         if is_held:
@@ -148,27 +155,36 @@ class Renewals:
         while waiting and len(leases) + len(waiting[0][0]) <= RENEWALS_MAX:
             leases |= dict.fromkeys(waiting[0][0])
             taken.append(waiting.popleft())
-        began = self._loop.time()
+        began, is_first_result = self._loop.time(), True
+
+        def respond_to(answers: Mapping[int, Any]) -> None:
+            nonlocal taken, is_first_result
+            if is_first_result:
+                is_first_result = False
+                self._end_entry(caller, began)
+            found = dict(zip(answers, serialized(self._node, list(answers.values())), strict=True))
+            taken = _respond(taken, found)
 
         def complete(answers: Sequence[Any] | RequestError) -> None:
-            self._timers.pop(caller).cancel()
-            self._last_entry_s = self._loop.time() - began
-            if waiting:
-                self._loop.call_soon(self._submit, caller)
-            else:
-                del self._waiting[caller]
             if isinstance(answers, RequestError):
                 answers = [as_result(answers)] * len(leases)
-            found = dict(zip(leases, serialized(self._node, answers), strict=True))
-            for wanted, respond in taken:
-                respond([found[lease_id] for lease_id in wanted])
+            respond_to(dict(zip(leases, answers, strict=True)))
 
         batch = store_pb2.BatchRequest()
         for lease_id in leases:
             batch.commands.add().lease_renew.ID = lease_id
         self._timers[caller] = self._loop.call_later(POLL_INTERVAL_S, self._look, caller, began, POLL_INTERVAL_S)
-        raw = batch.SerializeToString()
-        self._node.submit_then(raw, len(leases), complete, caller=caller, timeout_s=self._timeout_s, is_urgent=True)
+        raw, renewal = batch.SerializeToString(), Renewal(list(leases), respond_to)
+        self._node.submit_then(raw, len(leases), complete, caller=caller, timeout_s=self._timeout_s, renewal=renewal)
+
+    def _end_entry(self, caller: Caller, began: float) -> None:
+        """Let the next entry of a caller begin."""
+        self._timers.pop(caller).cancel()
+        self._last_entry_s = self._loop.time() - began
+        if self._waiting[caller]:
+            self._loop.call_soon(self._submit, caller)
+        else:
+            del self._waiting[caller]
 
     def _look(self, caller: Caller, began: float, waited_s: float, leaderless_s: float = 0.0) -> None:
         """Call `on_late` if an entry takes too long. A renewal can wait behind large writes, which do not impair this
@@ -184,3 +200,15 @@ class Renewals:
         is_left_out = leaderless_s > LEFT_OUT_S if node.leader_changes else self._loop.time() - began > PATIENCE_S
         if waited_s > patience_s or is_left_out:
             self._on_late()
+
+
+def _respond(waiters: list[Waiter], found: Mapping[int, bytes | RequestError]) -> list[Waiter]:
+    """Pass on the responses that were found, and return the renewals that still wait."""
+    left: list[Waiter] = []
+    for wanted, respond in waiters:
+        missing = [lease_id for lease_id in wanted if lease_id not in found]
+        if len(missing) < len(wanted):
+            respond([found.get(lease_id) for lease_id in wanted])
+        if missing:
+            left.append((missing, respond))
+    return left

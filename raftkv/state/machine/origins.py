@@ -85,6 +85,12 @@ class Origins:
             return False
         return sequence < record.floor or sequence in record.applied
 
+    def rejects(self, origin: int, incarnation: int, sequence: int) -> bool:
+        """Return whether `admit` would reject a batch now, as outdated or as a repetition."""
+        record = self._records.get(origin)
+        is_outdated = record is not None and record.incarnation > incarnation
+        return is_outdated or self.is_applied(origin, incarnation, sequence)
+
     def take_changed(self) -> list[tuple[int, OriginRecord]]:
         """Return the records that have changed since the previous call, in the order of the members' IDs."""
         changed = sorted(self._changed)

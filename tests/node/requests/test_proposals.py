@@ -9,7 +9,7 @@ import pytest
 from raftkv.errors import Outcome, ResourceExhausted, Unavailable
 from raftkv.node.requests import proposals as limits
 from raftkv.node.requests.proposals import Batch, Proposals
-from raftkv.node.requests.write_queue import QUEUE_BYTES_MAX, Submission
+from raftkv.node.requests.write_queue import QUEUE_BYTES_MAX, Renewal, Submission
 from raftkv.pb import store_pb2
 from tests.node.support import commands
 from tests.state.machine.support import put
@@ -294,3 +294,45 @@ async def test_fail_all_distinguishes_proposed_requests() -> None:
     assert of_proposed.value.outcome is Outcome.UNKNOWN
     assert of_queued.value.outcome is Outcome.NOT_APPLIED
     assert held.is_idle
+
+
+def renewing(held: Proposals) -> Submission:
+    made = submission(b"stands for a renewal")
+    made.renewal = Renewal([7], lambda _: None)
+    held.submit(made)
+    return made
+
+
+async def test_renewals_get_a_batch_of_their_own_although_other_writes_fill_the_window() -> None:
+    held = Proposals(7, 3)
+    for _ in range(2 * limits.BATCHES_IN_FLIGHT_MAX):
+        held.submit(submission(b"k"), is_urgent=True)
+        next_batch_in_time(held)
+
+    renewals = [renewing(held), renewing(held)]
+
+    assert held.next_batch(allowance_bytes=0).submissions == renewals
+    assert next_batch_in_time(held) is None
+
+
+async def test_a_batch_of_renewals_leaves_their_window_when_it_is_found_in_the_backlog() -> None:
+    held = Proposals(7, 3)
+    batches = [renewing(held) and next_batch_in_time(held) for _ in range(limits.BATCHES_IN_FLIGHT_MAX + 1)]
+    assert all(batches[:-1])
+    assert batches[-1] is None
+
+    batches[0].checked_at = 0.0
+
+    assert next_batch_in_time(held) is not None
+
+
+async def test_renewals_that_the_core_has_refused_are_proposed_again_or_fail() -> None:
+    held = Proposals(7, 3)
+    renewal = renewing(held)
+
+    held.put_back(held.next_batch())
+    assert (list(held.queue.renewals), list(held.renewals())) == ([renewal], [])
+
+    held.fail_all("stopped")
+    assert held.is_idle
+    assert renewal.future.exception().outcome is Outcome.NOT_APPLIED

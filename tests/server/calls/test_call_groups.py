@@ -95,3 +95,18 @@ async def test_writes_are_grouped_by_connection_while_the_queue_is_crowded():
     await settled()
 
     assert [(group.connection, len(group.requests)) for group in seen] == [("a", 2), ("b", 1)]
+
+
+async def test_calls_of_a_group_can_be_answered_before_the_others():
+    responders, counts, calls = [], MethodCounts(), [FakeCall() for _ in range(3)]
+    handler = GroupHandler(prepare=lambda request: request, execute=lambda _, respond: responders.append(respond))
+    groups = CallGroups(handler, counts, timeout_s=lambda _: 1.0)
+    for call in calls:
+        groups.add(b"", 1, call, NOBODY)
+    await settled()
+
+    responders[0]([b"a", None, b"c"])
+    assert [call.result for call in calls] == [b"a", None, b"c"]
+
+    responders[0]([b"b"])
+    assert ([call.result for call in calls], counts.handled[Code.OK]) == ([b"a", b"b", b"c"], 3)

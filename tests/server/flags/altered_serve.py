@@ -1,4 +1,4 @@
-"""`raftkv serve` for tests of flags whose effect needs five minutes, or a state machine that hangs.
+"""`raftkv serve` for tests of flags whose effect needs five minutes, or a state machine that hangs or is slow.
 
 python -m tests.server.flags.altered_serve FLAGS
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sys
 import threading
+import time
 
 from raftkv.cli import main
 from raftkv.server.background.compaction import ByRevision
@@ -14,6 +15,8 @@ from raftkv.state.machine import StateMachine
 
 COMMAND = (sys.executable, "-m", "tests.server.flags.altered_serve")
 HANGING_KEY = b"this key is never applied"
+SLOW_KEY = b"this key takes a second"
+STEP_S = 0.01
 
 apply_in_steps = StateMachine.apply_in_steps
 
@@ -21,7 +24,11 @@ apply_in_steps = StateMachine.apply_in_steps
 def apply_or_hang(machine, entries, *arguments, **options):
     if any(HANGING_KEY in entry.data for entry in entries):
         threading.Event().wait()
-    return apply_in_steps(machine, entries, *arguments, **options)
+    end = time.monotonic() + sum(entry.data.count(SLOW_KEY) for entry in entries)
+    while time.monotonic() < end:
+        time.sleep(STEP_S)
+        yield
+    return (yield from apply_in_steps(machine, entries, *arguments, **options))
 
 
 if __name__ == "__main__":

@@ -1,0 +1,220 @@
+"""The rule that tells the result of a committed renewal before the entries in front of it are applied.
+
+    applied state │ costly txn │ put │ revoke B │ costly txn │ renew A, B │
+                  └──────────────── the backlog ──────────────────────────┘     A: certain, B: uncertain
+
+Applying an entry can take seconds, but reading it is fast, and shows which leases it might affect. A renewal is *certain*
+if no entry of the backlog might
+
+- end or grant its lease,
+- move the replicated clock to the lease's deadline,
+- change the permissions of its caller, or attach another user's key to the lease.
+
+A certain renewal has the same result now as in its turn, except for the revision in its header. The rule assumes that
+every command of the backlog might succeed or fail, so it also holds while one of them is half applied. It changes no
+state, and every member still applies every renewal.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict
+from collections.abc import Hashable, Iterable
+from functools import partial
+from typing import Final, Generic, TypeVar
+
+from raftkv.errors import RequestError
+from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb.txns import Txn
+from raftkv.raft.types import Entry, EntryKind
+from raftkv.state.auth import Caller, UserTable
+from raftkv.state.auth.authorization import check_lease
+from raftkv.state.auth.changes import names_in
+from raftkv.state.machine.application import callers_of, parse_batch
+from raftkv.state.machine.origins import Origins
+from raftkv.state.machine.records import Records
+from raftkv.state.machine.users import lease_is_in
+from raftkv.state.mvcc.leases import Lease, Leases
+from raftkv.state.mvcc.store import Store
+
+T = TypeVar("T", bound=Hashable)
+
+HARMLESS: Final = frozenset(
+    {
+        "alarm",
+        "compaction",
+        "delete_range",
+        "lease_renew",
+        "member_update",
+        "open_session",
+        "publish",
+        "range",
+        "settings",
+        "sign_in",
+        "tokens_used",
+    }
+)
+"""Commands that cannot make a renewal fail. One that is neither here nor in `Backlog._add_command` makes all uncertain."""
+
+
+class Backlog:
+    """What the committed entries up to `index` might do to leases, as far as they are not applied.
+
+    Args:
+        applied_index: an entry that the state machine has applied. `add` continues with the next one.
+        wanted: the (origin, incarnation) of the batches whose renewals are asked for.
+    """
+
+    def __init__(self, applied_index: int, wanted: tuple[int, int]) -> None:
+        self.index = applied_index
+        self._wanted = wanted
+        self._clock_ms = 0
+        self._unknown_index = 0
+        """The last entry that might change any renewal; 0 if there is none."""
+        self._ended = _Marks[int]()
+        self._granted = _Marks[int]()
+        self._changed_names = _Marks[str]()
+        """Users and roles."""
+        self._attached = _Attachments()
+        self._origins = Origins()
+        self._batch_indexes: OrderedDict[int, int] = OrderedDict()
+        """The entry of each wanted batch, by its sequence number."""
+
+    def add(self, entry: Entry) -> None:
+        """Read the next committed entry. Raises CorruptionError."""
+        assert entry.index == self.index + 1, f"entry {entry} after {self.index}"
+        self.index = entry.index
+        if entry.kind is not EntryKind.COMMANDS:
+            return
+        batch = parse_batch(entry)
+        if batch.origin == self._wanted[0]:
+            is_new = self._origins.admit(batch.origin, batch.incarnation, batch.sequence, batch.settled_below)
+            if is_new and batch.incarnation == self._wanted[1]:
+                self._batch_indexes[batch.sequence] = entry.index
+        for command, caller in zip(batch.commands, callers_of(batch), strict=False):
+            self._add_command(command, caller, entry)
+
+    def _add_command(self, command: store_pb2.Command, caller: Caller, entry: Entry) -> None:
+        index = entry.index
+        match command.WhichOneof("operation"):
+            case kind if kind in HARMLESS:
+                pass
+            case "put":
+                self._attached.add((command.put.lease,), caller, index)
+            case "txn":
+                self._attached.add(Txn(command.txn).leases, caller, index)
+            case "increment":
+                self._attached.add((command.increment.lease, command.increment.lease_if_new), caller, index)
+            case "claim":
+                self._attached.add((command.claim.lease,), caller, index)
+            case "lock" if command.lock.leaves:
+                self._ended.add(command.lock.lease, index)
+            case "lock":
+                self._granted.add(command.lock.lease, index)
+                self._attached.add((command.lock.lease,), caller, index)
+            case "lease_grant":
+                self._granted.add(command.lease_grant.ID, index)
+            case "lease_revoke":
+                self._ended.add(command.lease_revoke.ID, index)
+            case "clock_advance":
+                self._add_advance(command.clock_advance, entry.term)
+            case "auth" if names := names_in(command.auth):
+                for name in names:
+                    self._changed_names.add(name, index)
+            case _:
+                self._unknown_index = index
+
+    def _add_advance(self, advance: store_pb2.ClockAdvance, entry_term: int) -> None:
+        # The state machine ignores the advance of a deposed leader, and a coarse one while any lease exists.
+        if advance.term == entry_term and not advance.coarse:
+            self._clock_ms = max(self._clock_ms, advance.now_ms)
+
+    def applied(self, index: int) -> None:
+        """Drop what the entries up to `index` might do, because the state shows what they have done."""
+        if self._unknown_index <= index:
+            self._unknown_index = 0
+        for marks in (self._ended, self._granted, self._changed_names, self._attached):
+            marks.drop_through(index)
+        while self._batch_indexes and next(iter(self._batch_indexes.values())) <= index:
+            self._batch_indexes.popitem(last=False)
+
+    def will_apply(self, records: Records, sequence: int) -> bool:
+        """Return whether a wanted batch is still to be applied, and will be neither outdated nor a repetition then."""
+        is_waiting = self._batch_indexes.get(sequence, 0) > records.applied.index
+        return is_waiting and not records.origins.rejects(*self._wanted, sequence)
+
+    def response(
+        self, store: Store, records: Records, caller: Caller, lease_id: int
+    ) -> rpc_pb2.LeaseKeepAliveResponse | None:
+        """Return the response to a renewal in a batch that `will_apply`; None if it is uncertain, or an error."""
+        if self._unknown_index or lease_id in self._ended:
+            return None
+        if not self._is_permitted(store, records.users, caller, lease_id):
+            return None
+        lease = store.leases.get(lease_id)
+        is_certain = lease_id not in self._granted if lease is None else self._outlasts_clock(store.leases, lease)
+        if not is_certain:
+            return None
+        header = rpc_pb2.ResponseHeader(revision=store.revision)
+        return rpc_pb2.LeaseKeepAliveResponse(header=header, ID=lease_id, TTL=0 if lease is None else lease.ttl_s)
+
+    def _outlasts_clock(self, leases: Leases, lease: Lease) -> bool:
+        """Earlier renewals in the backlog do not count, because they might fail. They cannot shorten the lease."""
+        has_expiry_time = leases.expiries.get(lease.id) is not None
+        return lease.ttl_s > 0 and not has_expiry_time and lease.deadline_ms > max(leases.clock_ms, self._clock_ms)
+
+    def _is_permitted(self, store: Store, users: UserTable, caller: Caller, lease_id: int) -> bool:
+        """The caller must be allowed to write all keys of the lease. That is true of the keys that it attaches itself."""
+        if not users.is_on or caller.is_node:
+            return True
+        try:
+            rights = users.rights_of(caller)
+            check_lease(rights, lease_id, partial(lease_is_in, store))
+        except RequestError:
+            return False
+        if any(name in self._changed_names for name in (caller.user, *users.users[caller.user].roles)):
+            return False
+        return rights.is_root or not self._attached.has_other_user(lease_id, caller)
+
+
+class _Marks(Generic[T]):
+    """A set whose items remember the last entry that has added them."""
+
+    def __init__(self) -> None:
+        self._indexes: OrderedDict[T, int] = OrderedDict()
+        """In the order of the indexes."""
+
+    def __contains__(self, item: T) -> bool:
+        return item in self._indexes
+
+    def add(self, item: T, index: int) -> None:
+        self._indexes[item] = index
+        self._indexes.move_to_end(item)
+
+    def drop_through(self, index: int) -> list[T]:
+        """Remove and return the items that no entry after `index` has added."""
+        dropped = []
+        while self._indexes and next(iter(self._indexes.values())) <= index:
+            dropped.append(self._indexes.popitem(last=False)[0])
+        return dropped
+
+
+class _Attachments:
+    """The users who might attach keys to each lease."""
+
+    def __init__(self) -> None:
+        self._pairs = _Marks[tuple[int, str]]()
+        self._user_counts: Counter[int] = Counter()
+
+    def add(self, leases: Iterable[int], caller: Caller, index: int) -> None:
+        for lease_id in filter(None, leases):
+            self._user_counts[lease_id] += (lease_id, caller.user) not in self._pairs
+            self._pairs.add((lease_id, caller.user), index)
+
+    def has_other_user(self, lease_id: int, caller: Caller) -> bool:
+        return self._user_counts[lease_id] > ((lease_id, caller.user) in self._pairs)
+
+    def drop_through(self, index: int) -> None:
+        for lease_id, _ in self._pairs.drop_through(index):
+            self._user_counts[lease_id] -= 1
+            if not self._user_counts[lease_id]:
+                del self._user_counts[lease_id]
