@@ -59,7 +59,7 @@ coverage: compiled ## Show the lines that `make test` never runs, in any process
 SEEDS ?= 1000
 FIRST ?= 0
 TIER ?= 1
-sim: $(STAMP) ## Simulate SEEDS=1000 clusters from seed FIRST=0 on; TIER=1: Raft cores, TIER=2: whole nodes, TIER=3: lost and copied disks, TIER=4: a sick minority, TIER=5: TTLs, TIER=6: hiccups, TIER=7: an application, TIER=8: the place of the leader, TIER=9: the verdict
+sim: $(STAMP) ## Simulate SEEDS=1000 clusters from seed FIRST=0 on; TIER=1: Raft cores, TIER=2: whole nodes, TIER=3: lost and copied disks, TIER=4: a sick minority, TIER=5: TTLs, TIER=6: hiccups, TIER=7: an application, TIER=8: the place of the leader, TIER=9: the verdict, TIER=10: renewals
 	@$(BIN)/python -m tests.sim --tier $(TIER) --seeds $(SEEDS) --first $(FIRST) --jobs $(WORKERS) $(ARGS)
 
 mutants: $(STAMP) ## Plant every known bug and show which seed of the simulator catches it

@@ -26,6 +26,7 @@ without another election.
 - `tier_seven` runs an application on the Python client, with users, locks, jobs and watches.
 - `tier_eight` runs cores in zones for minutes, and checks that the leader and the voters come to rest.
 - `tier_nine` gives these cores lasting faults, and checks that they survive each loss that their verdict allows.
+- `tier_ten` gives whole nodes slow state machines, and checks what a confirmed renewal promises.
 
 `python -m tests.sim` runs any number of seeds, repeats one seed with a readable trace, and reduces a failing run to the
 faults that are needed for the failure. `known_bugs` contains patches that plant common bugs in the core and the node.

@@ -35,7 +35,7 @@ from tests.sim.tiers import TIERS, Failure, run_seed, run_with_drawn_limits
 RESULTS = Path(__file__).parent / "results"
 PROGRESS_INTERVAL_S = 5.0
 FAILURES_SHOWN_MAX = 20
-SEEDS_PER_TASK = {1: 20, 2: 2, 3: 2, 4: 2, 5: 2, 6: 2, 7: 1, 8: 10, 9: 10}
+SEEDS_PER_TASK = {1: 20, 2: 2, 3: 2, 4: 2, 5: 2, 6: 2, 7: 1, 8: 10, 9: 10, 10: 2}
 TOTALS = ("events", "terms_led", "committed", "acknowledged", "reads", "changes", "installs", "takeovers")
 
 
@@ -140,7 +140,7 @@ def main() -> int:
         type=int,
         choices=sorted(TIERS),
         default=1,
-        help="1: cores; 2: nodes; 3: their infrastructure; 4: a sick minority; 5: TTLs; 6: hiccups; 7: an application; 8: placement; 9: the verdict",
+        help="1: cores; 2: nodes; 3: their infrastructure; 4: a sick minority; 5: TTLs; 6: hiccups; 7: an application; 8: placement; 9: the verdict; 10: renewals",
     )
     parser.add_argument("--seeds", type=int, default=1000, help="how many (default: %(default)s)")
     parser.add_argument("--first", type=int, default=0, help="the first one (default: %(default)s)")

@@ -18,6 +18,7 @@ from tests.sim.tier_nine.run import Run as VerdictRun
 from tests.sim.tier_one.run import Run as CoreRun
 from tests.sim.tier_seven.run import Run as ApplicationRun
 from tests.sim.tier_six.run import Run as HiccupRun
+from tests.sim.tier_ten.run import Run as RenewalRun
 from tests.sim.tier_three.run import Run as InfrastructureRun
 from tests.sim.tier_three.run import run_of as infrastructure_run
 from tests.sim.tier_two.run import Run as NodeRun
@@ -33,6 +34,7 @@ TIERS: dict[int, Callable[..., Scenario | InfrastructureRun | PlacementRun | Ver
     7: ApplicationRun,
     8: PlacementRun,
     9: VerdictRun,
+    10: RenewalRun,
 }
 EVERYTHING = Schedule()
 SMALL = Schedule(is_small=True)

@@ -1,0 +1,103 @@
+"""What a confirmed renewal promises, however early it is answered."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from unittest.mock import patch
+
+from raftkv.node.requests.early_renewals import EarlyRenewals
+from raftkv.state.lease import commands
+from raftkv.state.machine.application import Application
+
+
+@dataclass
+class Known:
+    """What the clients and the members have shown of one lease."""
+
+    promised_until: float = 0.0
+    expired_at: float = math.inf
+    """When the first member ended it by the clock."""
+    revoked_at: float = math.inf
+    """When its revocation was acknowledged."""
+    forbidden_at: float = math.inf
+    """When a change was acknowledged after which its owner may never renew it."""
+
+
+class Promises:
+    """Attributes:
+    early_count: number of renewals that were answered before they were applied.
+    """
+
+    def __init__(self, now: Callable[[], float], fail: Callable[[str, str], None]) -> None:
+        self.leases: dict[int, Known] = {}
+        self.early_count = 0
+        self._now = now
+        self._fail = fail
+        self._early: dict[tuple[int, int, int], dict[tuple[int, int], int]] = {}
+        """For each batch, the TTLs of the early responses, by the position of their submission and their lease."""
+
+    def confirmed(self, lease_id: int, ttl_s: int, *, sent_at: float) -> None:
+        known = self.leases[lease_id]
+        if known.revoked_at < sent_at:
+            self._fail("no revoked lease is confirmed", f"{lease_id}, sent at {sent_at:.2f} s: {known}")
+        if known.forbidden_at < sent_at:
+            self._fail("no forbidden lease is confirmed", f"{lease_id}, sent at {sent_at:.2f} s: {known}")
+        known.promised_until = max(known.promised_until, sent_at + ttl_s)
+        self._check_lifetime(lease_id)
+
+    def _check_lifetime(self, lease_id: int) -> None:
+        known = self.leases[lease_id]
+        if known.expired_at < known.promised_until:
+            self._fail("a confirmed lease lasts for its TTL", f"{lease_id}: {known}")
+
+    @contextmanager
+    def observed(self) -> Iterator[None]:
+        with self._expiries_observed(), self._early_responses_observed():
+            yield
+
+    def _expiries_observed(self):
+        end_due, end = commands._end_due, commands.end
+
+        def expire(store, lease) -> int:
+            known = self.leases[lease.id]
+            known.expired_at = min(known.expired_at, self._now())
+            self._check_lifetime(lease.id)
+            return end(store, lease)
+
+        def observed(store, last_revision) -> None:
+            commands.end = expire
+            try:
+                end_due(store, last_revision)
+            finally:
+                commands.end = end
+
+        return patch.object(commands, "_end_due", observed)
+
+    @contextmanager
+    def _early_responses_observed(self) -> Iterator[None]:
+        checked, apply_batch = EarlyRenewals._checked, Application._apply_batch
+
+        def record(early: EarlyRenewals, batches, found) -> None:
+            for batch in batches:
+                name, start = (early._proposals.origin, early._proposals.incarnation, batch.sequence), 0
+                for submission, responses in zip(batch.submissions, found.get(batch.sequence, ()), strict=False):
+                    self._early.setdefault(name, {}).update({(start, one.ID): one.TTL for one in responses.values()})
+                    self.early_count += len(responses)
+                    start += submission.count
+            checked(early, batches, found)
+
+        def compare(application: Application, entry, wanted, parsed):
+            applied, batch = (yield from apply_batch(application, entry, wanted, parsed)), parsed[0]
+            if wanted == (batch.origin, batch.incarnation):
+                for (start, lease_id), ttl_s in self._early.pop((*wanted, batch.sequence), {}).items():
+                    position = [one.lease_renew.ID for one in batch.commands].index(lease_id, start)
+                    answer = applied and applied.answers[position]
+                    if getattr(answer, "TTL", None) != ttl_s:
+                        self._fail("an early response is the applied one", f"{lease_id}: {ttl_s} s, then {answer!r}")
+            return applied
+
+        with patch.object(EarlyRenewals, "_checked", record), patch.object(Application, "_apply_batch", compare):
+            yield
