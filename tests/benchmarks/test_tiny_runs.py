@@ -12,6 +12,7 @@ from tests.needs import require
 
 LIMIT_S = 600
 TINY = [
+    "backlog --keys=1000 --txns=2 --load=comparisons --repeats=1",
     "beside --seconds=5 --rate=20 --connections=2",
     "calls --call=count --call=lease-renewal --call=json-put --connections=1x1 --seconds=0.5 --repeats=1",
     "catch_up --writes=200 --writers=4",
@@ -40,7 +41,13 @@ TINY = [
 WITH_OWN_TESTS = {"disaster", "figures", "fleet", "hiccups", "http2", "local", "mixes", "zones"}
 JUDGING_SPEED = {"compare", "import_export", "soak", "steps"}
 """Their limits for rates and times do not hold at this size, or on a busy host."""
-NEEDS = {"calls": ["h2load"], "compare": ["git", "strace"], "first_write": ["ip"], "work": ["strace"]}
+NEEDS = {
+    "backlog": ["etcdctl"],
+    "calls": ["h2load"],
+    "compare": ["git", "strace"],
+    "first_write": ["ip"],
+    "work": ["strace"],
+}
 
 
 def test_every_benchmark_has_a_tiny_run():
