@@ -17,7 +17,7 @@ import raftkv
 from raftkv.build_version import RELEASE
 
 sys.path.insert(0, str(Path(__file__).parent))
-from public_api import DOCS, OTHER_SUBJECTS, aliases, api_subjects, internal_members
+from public_api import DOCS, LOW_LEVEL, OTHER_SUBJECTS, aliases, api_subjects, hidden_members
 
 FULLY_DOCUMENTED = tuple(f"raftkv.{name}" for name in (*raftkv.__all__, "testing"))
 
@@ -57,6 +57,8 @@ def api_page(subject: str) -> str:
 
 def api_directive(name: str) -> str:
     target = pkgutil.resolve_name(name)
+    if name in LOW_LEVEL:
+        return "\n\n".join([f".. automodule:: {name}", *(low_level_directive(name, one) for one in LOW_LEVEL[name])])
     if name in aliases():
         lines = [f".. py:data:: {name}", f":value: {aliases()[name].partition(' = ')[2]}"]
     elif inspect.ismodule(target):
@@ -72,9 +74,17 @@ def api_directive(name: str) -> str:
             ":members:",
             ":undoc-members:",
             ":inherited-members: BaseException,OSError,tuple,list,str,int,Mapping,Sequence",
-            f":exclude-members: {', '.join(sorted(internal_members(target)))}",
+            f":exclude-members: {', '.join(sorted({'__init__', '__new__', *hidden_members(target)}))}",
         ]
     return "\n   ".join(lines)
+
+
+def low_level_directive(module: str, name: str) -> str:
+    target = pkgutil.resolve_name(f"{module}.{name}")
+    if not (inspect.isclass(target) and target.__module__.startswith(module)):
+        return f".. py:data:: {name}"
+    hidden = ", ".join(sorted({"__new__", *hidden_members(target)}))
+    return "\n   ".join([f".. autoclass:: {name}", ":members:", ":undoc-members:", f":exclude-members: {hidden}"])
 
 
 def write_api_pages(_app: Sphinx) -> None:

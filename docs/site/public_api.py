@@ -5,7 +5,9 @@ from __future__ import annotations
 import inspect
 import pkgutil
 import re
+import tomllib
 from pathlib import Path
+from types import ModuleType
 
 import raftkv
 
@@ -22,6 +24,7 @@ OTHER_SUBJECTS = {
     "linearizability": ["raftkv.lab.linearizability"],
 }
 """The pages of the API reference that follow those of the table in api.md."""
+LOW_LEVEL = tomllib.loads(Path(__file__).with_name("low_level.toml").read_text())
 INTERNAL_MEMBERS = {"__init__", "__new__", "client", "finish", "inner", "only_user", "write", "write_done"}
 INTERNAL_BY_CLASS = {
     "Attempt": {"commit", "find"},
@@ -71,9 +74,27 @@ def aliases() -> dict[str, str]:
     }
 
 
-def internal_members(cls: type) -> set[str]:
-    """Return the members to hide. Those of an asyncio class are public only if its blocking twin has them."""
+def public_names(module: ModuleType) -> list[str]:
+    return list(LOW_LEVEL.get(module.__name__, module.__all__))
+
+
+def hidden_members(cls: type) -> set[str]:
+    """Return the members of a public class that are internal, although their names have no underscore."""
+    package = ".".join(cls.__module__.split(".")[:2])
+    if package in LOW_LEVEL:
+        members = {*dir(cls), *(name for base in cls.__mro__ for name in declared_attributes(base))}
+        return {name for name in members if name[0] != "_"} - set(LOW_LEVEL[package][cls.__name__].split())
+    if package != "raftkv.client" or cls is raftkv.Writable:
+        return set()
+    # The members of an asyncio class are public only if its blocking twin has them.
     twin = getattr(raftkv, cls.__name__.removeprefix("Async"), cls)
-    if cls is raftkv.Writable:  # Its only method has the name of an internal one.
-        return INTERNAL_MEMBERS - {"write"}
     return INTERNAL_MEMBERS | INTERNAL_BY_CLASS.get(twin.__name__, set()) | set(dir(cls)) - set(dir(twin))
+
+
+def declared_attributes(cls: type) -> list[str]:
+    return [*inspect.get_annotations(cls), *documented_attributes(cls)]
+
+
+def documented_attributes(cls: type) -> dict[str, str]:
+    section = inspect.cleandoc(cls.__doc__ or "").partition("Attributes:\n")[2].partition("\n\n")[0]
+    return {name: " ".join(text.split()) for name, text in re.findall(r"(?m)^ {4}(\w+): (.*(?:\n {8}.*)*)", section)}

@@ -12,7 +12,7 @@ from enum import Enum
 from functools import cached_property
 from typing import Any, get_overloads
 
-from public_api import aliases, api_subjects, internal_members
+from public_api import aliases, api_subjects, documented_attributes, hidden_members, public_names
 
 import raftkv.errors
 
@@ -73,11 +73,6 @@ def described(stub: str, text: str) -> str:
     return "\n".join([stub, *comment])
 
 
-def documented_attributes(cls: type) -> dict[str, str]:
-    section = inspect.cleandoc(cls.__doc__ or "").partition("Attributes:\n")[2].partition("\n\n")[0]
-    return {name: " ".join(text.split()) for name, text in re.findall(r"(?m)^ {4}(\w+): (.*(?:\n {8}.*)*)", section)}
-
-
 def own_stubs(cls: type) -> Iterator[tuple[str, str]]:
     """Return the name and the stub of each member that is not inherited. A later one replaces an earlier one."""
     texts = {name: text for base in reversed(cls.__mro__) for name, text in documented_attributes(base).items()}
@@ -99,12 +94,12 @@ def own_stubs(cls: type) -> Iterator[tuple[str, str]]:
 
 
 def class_stub(cls: type) -> str:
+    hidden = hidden_members(cls)
     if issubclass(cls, Enum):
-        return ", ".join(cls.__members__)
+        return ", ".join(name for name in cls.__members__ if name not in hidden)
     is_error = issubclass(cls, Exception)
     owners = [cls] if is_error else [base for base in reversed(cls.__mro__) if base.__module__.startswith("raftkv.")]
     stubs = {name: stub for owner in owners for name, stub in own_stubs(owner)}
-    hidden = internal_members(cls) if cls.__module__.startswith("raftkv.client") else set()
     protocols = PROTOCOLS - {"__next__", "__anext__"} if "next" in stubs else PROTOCOLS  # `next` has the exact type.
     shown = [stub for name, stub in stubs.items() if name in protocols or not (name[0] == "_" or name in hidden)]
     if is_error:
@@ -122,7 +117,7 @@ def has_public_constructor(cls: type) -> bool:
 
 def section(title: str, target: Any) -> Iterator[str]:
     if inspect.ismodule(target):
-        for name in target.__all__:
+        for name in public_names(target):
             yield from section(f"{title}.{name}", getattr(target, name))
     elif inspect.isclass(target) or inspect.isfunction(target):
         if not target.__module__.startswith("raftkv."):  # An alias, such as NodeId.

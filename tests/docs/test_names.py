@@ -10,6 +10,7 @@ import pytest
 import raftkv.aio
 import raftkv.testing
 from raftkv.errors import RaftkvError
+from raftkv.raft import Raft
 from raftkv.server.metrics.names import HELP, OUR_HELP
 from tests.docs.page import ROOT, pages
 
@@ -79,6 +80,16 @@ def test_a_type_without_a_public_import_is_found():
     page = "```python3\ndef put(key: Key = 'Some', to: Callable[[Sender], T]) -> Batch | None\n    # Store it.\n```"
 
     assert types_without_an_import(page) == {"Batch", "Sender"}
+
+
+def test_only_the_listed_members_of_the_low_level_classes_are_public(monkeypatch):
+    monkeypatch.syspath_prepend(ROOT / "docs/site")
+    monkeypatch.setattr(Raft, "tock", Raft.tick, raising=False)
+
+    stub = import_module("signatures").class_stub(Raft)
+
+    assert "def tick(" in stub
+    assert "tock" not in stub
 
 
 def test_the_signatures_of_the_blocking_client_are_complete_and_not_those_of_asyncio():
