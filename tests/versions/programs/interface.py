@@ -1,39 +1,94 @@
-"""Prints the public interface of a version as JSON: its Python API, commands and protocols.
+"""Prints the public interface of a version as JSON: its Python API, commands, exit codes, protocols and alerts.
 
-Each part has a list of facts. A fact that begins with `NEEDS` is a demand on the caller; any other one is a promise.
-The version's own manual decides what is public, so a name that leaves today's manual is still compared. Defaults and
-type annotations may change, and are left out. The frameworks define the signatures of the adapters.
+`promise.py` describes the format. The version's own manual decides what is public, so a name that leaves today's manual
+is still compared. The frameworks define the signatures of the adapters.
 """
 
 from __future__ import annotations
 
+import ast
 import dataclasses
 import inspect
 import json
 import pkgutil
+import re
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from enum import Enum
+from functools import cache
 from pathlib import Path
 
 import click
+import yaml
 
 import raftkv
 import raftkv.pb
+from raftkv.cli.exits import Exit
 from raftkv.cli.main import cli
+from raftkv.diagnosis.doctor.finding import Level
 from raftkv.pb.services import methods
 
+ROOT = Path(raftkv.__file__).parents[1]
 NEEDS = "needs "
 FURTHER_PROTOCOLS = {"__aiter__", "__await__", "__bool__", "__index__", "__lt__", "__gt__"}
 
 Parts = Iterator[tuple[str, list[str]]]
 
 
-def call_facts(function) -> list[str]:
+@cache
+def own_manual():
+    """Return the module that writes the version's page of signatures."""
+    sys.path.insert(0, str(ROOT / "docs" / "site"))
+    return pkgutil.resolve_name("signatures")
+
+
+@cache
+def aliases() -> dict[str, str]:
+    found = own_manual().aliases()
+    lines = found.values() if isinstance(found, dict) else found  # 0.11 has only the lines, and none for `Channels`.
+    return dict(line.split(" = ", 1) for line in lines if not line.startswith("Channels "))
+
+
+def alternatives(annotation: str) -> set[str]:
+    """Split a union, also within aliases and `Literal`. Modules are left out, so that a type may move."""
+    match node := ast.parse(re.sub(r"\b(?:[a-z_]+\.)+(?=[A-Z])", "", annotation), mode="eval").body:
+        case ast.BinOp(left, ast.BitOr(), right):
+            return alternatives(ast.unparse(left)) | alternatives(ast.unparse(right))
+        case ast.Name(name) if name in aliases():
+            return alternatives(aliases()[name])
+        case ast.Subscript(ast.Name("Literal"), ast.Tuple(choices)):
+            return {f"Literal[{ast.unparse(choice)}]" for choice in choices}
+        case ast.Subscript(ast.Name("Final"), inner):
+            return alternatives(ast.unparse(inner))
+    return {ast.unparse(node)}
+
+
+def type_text(annotation: str) -> str:
+    return " | ".join(sorted(alternatives(annotation)))
+
+
+def default_facts(name: str, value: object) -> list[str]:
+    """Other objects have no text that is the same in two processes."""
+    if isinstance(value, float):
+        return [f"has the default {name}={value:.15g}"]
+    if isinstance(value, int | str | bytes | tuple | None):
+        return [f"has the default {name}={value}"]
+    return [f"has the default {name}={value.name}"] if isinstance(value, Enum) else []
+
+
+def call_facts(function, hidden=frozenset()) -> list[str]:
+    """`hidden` are parameters that are internal, unless the caller must pass them."""
     facts = ["is awaited" if inspect.iscoroutinefunction(function) else "is called"]
-    parameters = [one for one in inspect.signature(function).parameters.values() if one.name not in ("self", "cls")]
+    signature = inspect.signature(function)
+    if isinstance(signature.return_annotation, str):
+        facts.append(f"returns {type_text(signature.return_annotation)}")
+    parameters = [one for one in signature.parameters.values() if one.name not in ("self", "cls")]
     for position, one in enumerate(parameters, start=1):
+        if one.name in hidden and one.default is not one.empty:
+            continue
+        if isinstance(one.annotation, str):
+            facts += [f"accepts {kind} for {one.name}" for kind in sorted(alternatives(one.annotation))]
         if one.kind in (one.VAR_POSITIONAL, one.VAR_KEYWORD):
             facts.append("takes any keyword" if one.kind is one.VAR_KEYWORD else f"takes any from position {position}")
             continue
@@ -43,43 +98,55 @@ def call_facts(function) -> list[str]:
             facts.append(f"takes {one.name} at position {position}")
         if one.default is one.empty:
             facts.append(NEEDS + one.name)
+        else:
+            facts += default_facts(one.name, one.default)
     return facts
 
 
+def attribute_facts(stub: str) -> list[str]:
+    annotation = stub.partition("\n")[0].partition(" = ")[0].partition(": ")[2]
+    return ["is an attribute", *([f"has the type {type_text(annotation)}"] if annotation else [])]
+
+
+def hidden_members(cls: type, manual) -> set[str]:
+    if hasattr(manual, "hidden_members"):
+        return manual.hidden_members(cls)
+    return manual.internal_members(cls) if cls.__module__.startswith("raftkv.client") else set()  # 0.11
+
+
 def class_parts(name: str, cls: type, manual) -> Parts:
+    hidden = hidden_members(cls, manual)
     if issubclass(cls, Enum):
-        yield name, [f"has {member} = {one.value!r}" for member, one in cls.__members__.items()]
+        yield name, [f"has {one.name} = {one.value!r}" for one in cls if one.name not in hidden]
         return
     is_error = issubclass(cls, BaseException)
     facts = [f"is caught as {base.__name__}" for base in cls.__mro__ if is_error]
     if hasattr(cls, "_fields"):
         facts.append(f"unpacks as {', '.join(cls._fields)}")
     if (dataclasses.is_dataclass(cls) or manual.has_public_constructor(cls)) and inspect.isfunction(cls.__init__):
-        facts += call_facts(cls.__init__)
+        facts += call_facts(cls.__init__, hidden)
     yield name, facts
-    hidden = manual.internal_members(cls) if cls.__module__.startswith("raftkv.client") else set()
-    owners = [base for base in cls.__mro__ if base.__module__.startswith("raftkv.")]
-    for member in {member for owner in owners for member, _ in manual.own_stubs(owner)}:
+    owners = [base for base in reversed(cls.__mro__) if base.__module__.startswith("raftkv.")]
+    for member, stub in {member: stub for owner in owners for member, stub in manual.own_stubs(owner)}.items():
         if member in manual.PROTOCOLS | FURTHER_PROTOCOLS:
             yield f"{name}.{member}", []
         elif not member.startswith("_") and member not in hidden:
             found = getattr(cls, member, None)
-            yield f"{name}.{member}", call_facts(found) if callable(found) else ["is an attribute"]
+            yield f"{name}.{member}", call_facts(found) if callable(found) else attribute_facts(stub)
 
 
 def named_parts(name: str, target, manual) -> Parts:
     if inspect.ismodule(target):
-        for member in target.__all__:
+        for member in manual.public_names(target) if hasattr(manual, "public_names") else target.__all__:  # 0.11
             yield from named_parts(f"{name}.{member}", getattr(target, member), manual)
-    elif inspect.isclass(target):
+    elif inspect.isclass(target) and target.__module__.startswith("raftkv."):
         yield from class_parts(name, target, manual)
     else:
         yield name, call_facts(target) if inspect.isfunction(target) else []
 
 
 def python_parts() -> Parts:
-    sys.path.insert(0, str(Path(raftkv.__file__).parents[1] / "docs" / "site"))
-    manual = pkgutil.resolve_name("signatures")
+    manual = own_manual()
     for module in (raftkv, raftkv.aio):
         yield f"import {module.__name__}", [f"gives {name}" for name in module.__all__ if hasattr(module, name)]
     fixtures = vars(pkgutil.resolve_name("raftkv.testing.fixtures"))
@@ -104,6 +171,14 @@ def flag_facts(flag: click.Option) -> Iterator[str]:
         yield f"reads ${flag.envvar}"
     if flag.required:
         yield NEEDS + flag.opts[0]
+    if (
+        isinstance(flag.show_default, str) and flag.show_default[0].isdigit()
+    ):  # The command applies this default itself.
+        yield from default_facts(flag.opts[0], flag.show_default)
+    elif flag.default and not isinstance(flag.default, Enum):  # click's marker for no default is a member of an enum.
+        yield from default_facts(flag.opts[0], flag.default)
+    else:
+        yield f"leaves {flag.opts[0]} unset or off by default"
 
 
 def argument_facts(argument: click.Argument, position: int) -> Iterator[str]:
@@ -160,5 +235,20 @@ def protocol_parts() -> Parts:
             yield from message_parts(file.message_types_by_name.values(), file.enum_types_by_name.values())
 
 
+def exit_parts() -> Parts:
+    for name, codes in (("the set of exit codes", Exit), ("the set of the doctor's exit codes", Level)):
+        yield name, [f"has {code.name} = {code.value}" for code in codes]
+
+
+def alert_parts() -> Parts:
+    """Alertmanager routes and silences by names and labels."""
+    for group in yaml.safe_load((ROOT / "cluster/monitoring/rules.yml").read_text())["groups"]:
+        for name in {rule["alert"] for rule in group["rules"] if "alert" in rule}:
+            rules = [rule for rule in group["rules"] if rule.get("alert") == name]
+            labels = {label for rule in rules for label in rule.get("labels", {}).items()}
+            yield f"the alert {name}", [f'has {label}="{value}"' for label, value in labels]
+
+
 if __name__ == "__main__":
-    json.dump(dict([*python_parts(), *command_parts(cli, "raftkv"), *protocol_parts()]), sys.stdout)
+    parts = [*python_parts(), *command_parts(cli, "raftkv"), *exit_parts(), *protocol_parts(), *alert_parts()]
+    json.dump(dict(parts), sys.stdout)
