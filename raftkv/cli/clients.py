@@ -92,9 +92,11 @@ def _show_cluster_warnings() -> None:
     """Print what the Python client logs about endpoints of other clusters."""
     import logging
 
+    from raftkv.client.transport.own_cluster import is_about_another_cluster
+
     class Warnings(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
-            if record.module == "own_cluster":
+            if is_about_another_cluster(record):
                 _warn(record.getMessage())
 
     logging.getLogger("raftkv.client").addHandler(Warnings())

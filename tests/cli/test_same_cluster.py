@@ -1,5 +1,6 @@
 """A long command stays with its cluster. Relays decide where its endpoints lead."""
 
+import logging
 from contextlib import closing
 
 import pytest
@@ -9,6 +10,7 @@ from raftkv.cli.clients import client_of, lasting_caller_of
 from raftkv.cli.etcdctl.lease import renewed
 from raftkv.cli.etcdctl.watch_stream import Following
 from raftkv.cli.options import Settings
+from raftkv.client.transport.own_cluster import OwnCluster, is_about_another_cluster
 from raftkv.errors import Unavailable
 from raftkv.net import same_cluster
 from raftkv.pb import paths, rpc_pb2
@@ -87,6 +89,17 @@ def test_a_neighbour_is_followed_only_if_all_endpoints_lead_to_it(monkeypatch):
             cluster.require("b:1", 2)
 
     cluster.require("a:1", 2)
+
+
+def test_the_warnings_about_other_clusters_are_told_from_others_of_the_same_module(caplog):
+    own = OwnCluster()
+    own.adopt(1, ())
+
+    own.warn_of("b:1", 2)
+    own.adopt(2, ())
+    other = logging.makeLogRecord({"name": "raftkv.client", "module": caplog.records[0].module, "msg": "lost a:1"})
+
+    assert [is_about_another_cluster(record) for record in (*caplog.records, other)] == [True, True, False]
 
 
 def test_a_command_prints_the_warning_of_its_python_client(clusters, capsys):

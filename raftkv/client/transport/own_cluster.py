@@ -21,6 +21,8 @@ LINEARIZABLE: Final = rpc_pb2.MemberListRequest(linearizable=True).SerializeToSt
 HIDDEN: Final = -1
 """Stands for the cluster of a server that shows its ID only after a login, and rejects that of the client."""
 ENDPOINTS_MAX: Final = 1000
+_MARK: Final = "is_about_another_cluster"
+"""An attribute of log records."""
 
 _last_ids: dict[str, int] = {}
 """The cluster that a client of this process last used, by endpoint. It is cleared when it has `ENDPOINTS_MAX`."""
@@ -52,7 +54,7 @@ class OwnCluster:
         if self.is_hidden:
             return
         if self.id:
-            log.warning(RESTORED.format(self.id, cluster_id))
+            log.warning(RESTORED.format(self.id, cluster_id), extra={_MARK: True})
         self.id = cluster_id
         if len(_last_ids) >= ENDPOINTS_MAX:
             _last_ids.clear()
@@ -67,7 +69,12 @@ class OwnCluster:
     def warn_of(self, address: str, cluster_id: int) -> None:
         if self._reported.get(address) != cluster_id:
             self._reported[address] = cluster_id
-            log.warning("%s is not used: %s", address, refusal_of(cluster_id, self.id))
+            log.warning("%s is not used: %s", address, refusal_of(cluster_id, self.id), extra={_MARK: True})
+
+
+def is_about_another_cluster(record: logging.LogRecord) -> bool:
+    """A filter for the client's warnings that it has refused another cluster, or has followed one."""
+    return hasattr(record, _MARK)
 
 
 def strangers(endpoints: Sequence[str], client_urls: Iterable[str]) -> list[str]:
