@@ -18,6 +18,7 @@
     │   ├── DataLoss
     │   ├── Unavailable           no leader, the server stops, or the connection was lost
     │   ├── DeadlineExceeded      no response in time; also a TimeoutError
+    │   │   ├── StillTaken        another caller still holds the lock, or still leads
     │   │   └── Unserved          no server could handle it in time; also an Unavailable
     │   │       └── Unreachable   no server could be connected to
     │   └── Cancelled
@@ -201,6 +202,10 @@ class DeadlineExceeded(RequestError, TimeoutError):
 
     code = Code.DEADLINE_EXCEEDED
     default_outcome = Outcome.UNKNOWN
+
+
+class StillTaken(DeadlineExceeded):
+    """The wait for a lock, a semaphore or an election has timed out while another caller was the owner."""
 
 
 class Unserved(DeadlineExceeded, Unavailable):

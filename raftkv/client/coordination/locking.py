@@ -15,12 +15,12 @@ from raftkv.client.coordination.leasing_sync import Lease, in_a_thread
 from raftkv.client.coordination.local_turn import Caller, this_task
 from raftkv.client.coordination.loop_tasks import EngineProvider, attempt_s
 from raftkv.client.coordination.ownership import Ownership
-from raftkv.client.coordination.queue_member import AsyncQueueMember, Block, StillTaken
+from raftkv.client.coordination.queue_member import AsyncQueueMember, Block
 from raftkv.client.coordination.queue_member_sync import QueueMember
 from raftkv.client.threads.forwarding import described_by, finished, forwarded
 from raftkv.client.threads.runner import Runner
 from raftkv.durations import Duration, in_seconds
-from raftkv.errors import ConfigError, DeadlineExceeded, Outcome
+from raftkv.errors import ConfigError, DeadlineExceeded, Outcome, StillTaken
 
 NO_ANSWER: Final = "no server answered the request for the lock"
 

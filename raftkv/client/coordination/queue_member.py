@@ -38,16 +38,13 @@ from raftkv.errors import (
     NotFound,
     Outcome,
     RequestError,
+    StillTaken,
     Unavailable,
     Unreachable,
 )
 from raftkv.system.shield import shielded
 
 NO_ANSWER: Final = "no server answered"
-
-
-class StillTaken(DeadlineExceeded):
-    """The time has run out while another caller was the owner."""
 
 
 @dataclass(eq=False, slots=True)
