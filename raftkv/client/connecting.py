@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from raftkv.client.asynchronous import AsyncClient
@@ -10,7 +10,8 @@ from raftkv.client.limits import DEFAULT_TIMEOUT_S, Limits
 from raftkv.client.synchronous import Client
 from raftkv.client.threads.check_monkeypatching import check_threads
 from raftkv.client.transport.access import Access
-from raftkv.client.transport.login import login_of
+from raftkv.client.transport.login import login_of, login_with_function
+from raftkv.client.transport.password import PasswordFunction
 from raftkv.durations import Duration
 from raftkv.errors import ConfigError
 from raftkv.net.client_tls import Pem, tls_of
@@ -35,7 +36,7 @@ def connect(
     cert: Pem | None = None,
     key: Pem | None = None,
     user: str | None = None,
-    password: str | None = None,
+    password: str | Callable[[], str] | None = None,
     channels: Channels | None = None,
     prefer_leader: bool = True,
     namespace: str | bytes | None = None,
@@ -66,7 +67,8 @@ def connect(
         cert: the client's certificate, in the same form.
         key: the private key of `cert`, without a password, in the same form.
         user: name of the user.
-        password: password of the user.
+        password: password of the user, or a function that returns it. The client calls the function on another thread
+            at each login, so the password can change while the client runs.
         channels: grpcio channels to use instead of `endpoints` and certificates, for interceptors, proxies or call
             credentials. Pass one channel, or one per member as a list or as a dict by name. The names take the place of
             endpoints; those of a list are "channel 1", "channel 2" and so on. The caller closes the channels, after the
@@ -103,13 +105,13 @@ def connect_async(
     cert: Pem | None = None,
     key: Pem | None = None,
     user: str | None = None,
-    password: str | None = None,
+    password: str | Callable[[], str | Awaitable[str]] | None = None,
     channels: Channels | None = None,
     prefer_leader: bool = True,
     namespace: str | bytes | None = None,
 ) -> AsyncClient:
     """Create a client for asyncio. Arguments and errors are those of `raftkv.connect`; `channels` can also be
-    channels of `grpc.aio`.
+    channels of `grpc.aio`, and `password` a coroutine function.
 
     The client belongs to the event loop that uses it first. After the event loop is closed, another event loop may use
     the client.
@@ -139,14 +141,18 @@ def _access(
     cert: Pem | None,
     key: Pem | None,
     user: str | None,
-    password: str | None,
+    password: str | PasswordFunction | None,
     channels: object,
     *,
     for_asyncio: bool,
 ) -> Access:
     """Check the arguments. Without endpoints and channels, environment variables replace all missing arguments."""
     check_threads()
-    login = login_of(user, password, with_environment=endpoints is None and channels is None)
+    login = (
+        login_with_function(user, password, for_asyncio=for_asyncio)
+        if callable(password)
+        else login_of(user, password, with_environment=endpoints is None and channels is None)
+    )
     if channels is None:
         tls = tls_of(ca_cert, cert, key, with_environment=endpoints is None)
         parsed = parse_endpoints(

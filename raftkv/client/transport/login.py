@@ -4,11 +4,13 @@ tokens also expire when the server restarts.
 
 from __future__ import annotations
 
+import inspect
 import os
 from dataclasses import dataclass, field
 from typing import Final
 
 from raftkv.client.operation import Kind
+from raftkv.client.transport.password import PasswordFunction, PasswordSource
 from raftkv.errors import (
     AUTH_FAILED,
     AUTH_NOT_ENABLED,
@@ -35,18 +37,20 @@ class Login:
     Attributes:
         token: last token that a server has returned; None if there is none. All nodes of raftkv accept the same tokens,
             so new connections use this token.
+        source: if there is one, it provides the password instead of `password`.
     """
 
     user: str
     password: str = field(repr=False)
     token: str | None = field(default=None, repr=False, compare=False)
+    source: PasswordSource | None = field(default=None, repr=False)
 
-    def request(self) -> bytes:
+    def request(self, password: str) -> bytes:
         """Return the encoded request for a token."""
-        return rpc_pb2.AuthenticateRequest(name=self.user, password=self.password).SerializeToString()
+        return rpc_pb2.AuthenticateRequest(name=self.user, password=password).SerializeToString()
 
 
-def login_of(user: str | None, password: str | None, *, with_environment: bool) -> Login | None:
+def login_of(user: str | None, password: str | PasswordFunction | None, *, with_environment: bool) -> Login | None:
     """Return the login from the arguments, or from the environment variables `$RAFTKV_USER` and `$RAFTKV_PASSWORD`.
     Return None if no user is given.
 
@@ -60,7 +64,18 @@ def login_of(user: str | None, password: str | None, *, with_environment: bool) 
         return None
     if not user or password is None:
         raise ConfigError("user and password must be given together")
+    if callable(password):
+        raise ConfigError("password is a function, which only raftkv.connect and raftkv.aio.connect allow; pass a str")
     return Login(user, password)
+
+
+def login_with_function(user: str | None, function: PasswordFunction, *, for_asyncio: bool) -> Login:
+    """Return a login that calls `function` for its password. Raises ConfigError if an argument is invalid."""
+    if not user:
+        raise ConfigError("user and password must be given together")
+    if inspect.iscoroutinefunction(function) and not for_asyncio:
+        raise ConfigError("the password function is asynchronous, and needs a client from raftkv.aio.connect")
+    return Login(user, "", source=PasswordSource(function))
 
 
 def needs_none(code: Code, message: str) -> bool:

@@ -74,6 +74,7 @@ class Failure:
         message: the error text.
         outcome: whether a write in this call might have been applied.
         is_by_proxy: whether a proxy has ended the call, not the server.
+        lacks_password: whether the call was not sent because the password function has given no usable password.
         limit: the limit that the request exceeds; 0 unless the server has sent it.
     """
 
@@ -82,6 +83,7 @@ class Failure:
     outcome: Outcome
     is_by_proxy: bool = field(default=False, compare=False)
     limit: int = 0
+    lacks_password: bool = False
 
     @property
     def is_transient(self) -> bool:
@@ -167,6 +169,11 @@ def is_unserved(answer: object) -> bool:
 def unreadable(address: str, error: DecodeError) -> Failure:
     """Interpret an invalid response."""
     return Failure(Code.INTERNAL, f"{address} sent a malformed response: {error}", Outcome.UNKNOWN)
+
+
+def without_password(why: str) -> CallFailed:
+    """Return the error of a login that can succeed later, with another result of the password function."""
+    return CallFailed(Failure(Code.UNAVAILABLE, why, Outcome.NOT_APPLIED, lacks_password=True))
 
 
 def too_late(

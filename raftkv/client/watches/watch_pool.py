@@ -97,7 +97,8 @@ class WatchPool:
                     if failed.failure.code in FINAL:
                         raise failed.failure.error_of(Outcome.NOT_APPLIED) from None
                     self._trouble = f"{connection.address}: {failed.failure.message}"
-                    self._pool.reject(connection)
+                    if not failed.failure.lacks_password:
+                        self._pool.reject(connection)
                     await asyncio.sleep(RETRY_S)
                 else:
                     self._trouble = ""
@@ -120,7 +121,7 @@ class WatchPool:
         except TimeoutError:
             raise CallFailed(Failure(Code.UNAVAILABLE, "the server does not answer", Outcome.UNKNOWN)) from None
         except CallFailed as failed:
-            if failed.failure.is_transient and not self.is_closed:
+            if failed.failure.is_transient and not (self.is_closed or failed.failure.lacks_password):
                 self._pool.reject(connection)
             raise
         finally:
@@ -186,7 +187,8 @@ class WatchPool:
                     compacted = position
                     continue
                 if failed.failure.is_silence:
-                    self._pool.reject(connection)
+                    if not failed.failure.lacks_password:
+                        self._pool.reject(connection)
                     await asyncio.sleep(RETRY_S)
                     continue
             break

@@ -1,0 +1,242 @@
+"""`password=` as a function, on a node with users."""
+
+import asyncio
+import multiprocessing
+import pickle
+import threading
+from contextlib import closing
+
+import pytest
+
+import raftkv
+from raftkv.client.transport import password
+from tests.needs import needs
+from tests.server.grpc_api import Failed
+from tests.server.process import servers_in
+from tests.state.auth.signing_in import Side, etcd_for_users
+from tests.support import WAIT_S, eventually, wait_for
+
+pytestmark = pytest.mark.long
+
+
+class Vault:
+    """A password function, and the administrator of its user."""
+
+    def __init__(self, side, endpoint, user):
+        self.side, self.endpoint, self.user = side, endpoint, user
+        self.secret = f"{user}s-password"
+        self.call_count = 0
+        self.is_open = threading.Event()
+        self.is_open.set()
+
+    def __call__(self):
+        self.call_count += 1
+        self.is_open.wait(3 * WAIT_S)
+        if isinstance(self.secret, Exception):
+            raise self.secret
+        return self.secret
+
+    def change_in_store(self, new):
+        """This also ends the user's logins."""
+        self.side.sign_in("root")
+        assert not isinstance(self.side.auth("UserChangePassword", "root", name=self.user, password=new), Failed)
+
+    def connect(self, connect=raftkv.connect, **options):
+        return connect(self.endpoint, **{"user": self.user, "password": self, "timeout": WAIT_S, **options})
+
+
+@pytest.fixture(scope="module")
+def node_with_users(tmp_path_factory):
+    with servers_in(tmp_path_factory.mktemp("node")) as servers:
+        endpoint = servers.start().ready().endpoint
+        with closing(Side(endpoint)) as side:
+            side.switch_on()
+            yield side, endpoint
+
+
+@pytest.fixture
+def etcd_with_users(tmp_path):
+    with etcd_for_users(tmp_path) as endpoint, closing(Side(endpoint)) as side:
+        side.switch_on()
+        yield side, endpoint
+
+
+@pytest.fixture
+def vault(request):
+    side, endpoint = request.getfixturevalue(f"{getattr(request, 'param', 'node')}_with_users")
+    user = f"user{abs(hash(request.node.name))}"
+    side.add_user(user, "root", by="root")
+    vault = Vault(side, endpoint, user)
+    yield vault
+    vault.is_open.set()
+
+
+def outlast_renewals(lease, count=2):
+    for _ in range(count):
+        wait_for(lambda: lease.remaining() < 0.8 * lease.ttl, "time to pass")
+        wait_for(lambda: lease.remaining() > 0.8 * lease.ttl, "a renewal", timeout_s=WAIT_S)
+
+
+def test_the_function_is_called_for_a_login_and_not_for_each_request(vault):
+    with vault.connect() as kv:
+        assert vault.call_count == 0
+        for _ in range(30):
+            kv.put("k", "v")
+
+    assert vault.call_count == 1
+
+
+@pytest.mark.parametrize("vault", ["node", pytest.param("etcd", marks=needs("etcd"))], indirect=True)
+@pytest.mark.parametrize("is_late", [False, True], ids=["function first", "store first"])
+def test_locks_waiters_watches_and_mirrors_survive_a_changed_password(vault, is_late):
+    name = vault.user
+    with vault.connect() as kv, kv.lease(3) as lease, kv.watch(f"{name}-key") as watch:
+        lock, waiter = kv.lock(name, lease=lease), kv.lock(name, timeout=WAIT_S)
+        lock.acquire()
+        mirror = kv.mirror(f"{name}-")
+        waiting = threading.Thread(target=waiter.acquire)
+        waiting.start()
+        wait_for(lambda: kv.count(prefix=f"{name}/") == 2)
+
+        vault.secret = vault.secret if is_late else "new"
+        calls = vault.call_count
+        vault.change_in_store("new")
+        if is_late:
+            wait_for(lambda: vault.call_count >= calls + 3, "rejected logins")
+        vault.secret = "new"
+        kv.put(f"{name}-key", "after")
+        outlast_renewals(lease, 1)
+
+        assert [event.text for event in watch.next(timeout=WAIT_S)] == ["after"]
+        wait_for(lambda: mirror.get("key") == "after")
+        assert lock.is_held
+        lock.release()
+        waiting.join()
+        assert waiter.is_held
+
+
+@pytest.mark.parametrize("fault", ["blocks", "raises"])
+def test_a_failing_function_stalls_no_renewal_while_its_last_password_is_valid(vault, fault):
+    with vault.connect() as kv, kv.lease(2) as lease:
+        old = vault.secret
+        if fault == "blocks":
+            vault.is_open.clear()
+        else:
+            vault.secret = OSError("sealed")
+        vault.change_in_store(old)
+
+        outlast_renewals(lease)
+
+        assert vault.call_count > 1
+        assert not lease.lost.is_set()
+
+
+@pytest.mark.parametrize(
+    ("secret", "reason"),
+    [(OSError("hunter2"), "has raised OSError"), (b"hunter2", "has raised TypeError"), (None, "has not returned")],
+)
+def test_without_a_password_a_write_is_not_applied_and_names_the_reason(vault, secret, reason):
+    right, vault.secret = vault.secret, secret or vault.secret
+    if secret is None:
+        vault.is_open.clear()
+
+    with vault.connect() as kv:
+        with pytest.raises(raftkv.DeadlineExceeded, match=f"the password function {reason}") as raised:
+            kv.put(vault.user, "v", timeout=1)
+        vault.secret = right
+        vault.is_open.set()
+
+        assert kv.get(vault.user) is None
+    assert raised.value.outcome is raftkv.Outcome.NOT_APPLIED
+    assert "hunter2" not in str(raised.value)
+    assert vault.call_count < 10
+
+
+def test_a_wrong_first_password_is_an_error_at_once(vault):
+    vault.secret = "wrong"
+
+    with vault.connect() as kv, pytest.raises(raftkv.InvalidArgument, match="authentication failed"):
+        kv.get("k")
+
+
+def test_a_password_that_stays_wrong_fails_calls_and_is_logged_once(vault, caplog):
+    with vault.connect() as kv:
+        kv.get("k")
+        vault.change_in_store("other")
+
+        with pytest.raises(raftkv.DeadlineExceeded, match="rejects the password"):
+            kv.get("k", timeout=1.2)
+
+    assert vault.call_count < 10
+    assert caplog.messages.count("the server rejects the password from the password function") == 1
+
+
+def test_a_call_that_hangs_is_replaced_by_another(vault, monkeypatch):
+    monkeypatch.setattr(password, "HUNG_S", 0.3)
+    functions = iter([vault, lambda: vault.secret])
+    vault.is_open.clear()
+
+    with vault.connect(password=lambda: next(functions)()) as kv:
+        assert kv.get("none") is None
+
+
+async def test_a_blocking_function_does_not_block_the_event_loop(vault):
+    vault.is_open.clear()
+    async with vault.connect(raftkv.aio.connect) as kv:
+        reading = asyncio.create_task(kv.get("none"))
+        await eventually(lambda: vault.call_count)
+        vault.is_open.set()
+
+        assert await reading is None
+
+
+async def test_a_coroutine_function_runs_on_the_event_loop_of_the_client(vault):
+    loops = []
+
+    async def secret():
+        loops.append(asyncio.get_running_loop())
+        return vault.secret
+
+    async with vault.connect(raftkv.aio.connect, password=secret) as kv:
+        await kv.get("none")
+
+    assert loops == [asyncio.get_running_loop()]
+    with pytest.raises(raftkv.ConfigError, match=r"needs a client from raftkv\.aio\.connect"):
+        vault.connect(password=secret)
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_a_forked_child_does_not_wait_for_a_call_in_its_parent(vault):
+    def child():
+        vault.is_open = threading.Event()
+        vault.is_open.set()
+        kv.put(vault.user, "child", timeout=password.HUNG_S / 2)
+
+    vault.is_open.clear()
+    with vault.connect() as kv:
+        with pytest.raises(raftkv.DeadlineExceeded):
+            kv.get("k", timeout=0.3)
+        process = multiprocessing.get_context("fork").Process(target=child)
+        process.start()
+        process.join()
+
+    assert process.exitcode == 0
+
+
+def test_a_pickled_client_calls_the_function(vault, tmp_path):
+    (tmp_path / "secret").write_text(vault.secret)
+
+    with vault.connect(password=(tmp_path / "secret").read_text) as kv:
+        kv.get("k")
+        with pickle.loads(pickle.dumps(kv)) as copy:
+            (tmp_path / "secret").write_text("new")
+            vault.change_in_store("new")
+
+            assert copy.get("none") is None
+
+
+def test_a_function_needs_a_user_and_is_no_password_of_a_member(tmp_path):
+    with pytest.raises(raftkv.ConfigError, match="must be given together"):
+        raftkv.connect("127.0.0.1:1", password=str)
+    with pytest.raises(raftkv.ConfigError, match="pass a str"):
+        raftkv.member(tmp_path, user="app", password=str)
