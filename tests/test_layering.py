@@ -13,6 +13,7 @@ import pytest
 PACKAGE = Path(__file__).parent.parent / "raftkv"
 
 ROWS: dict[int, set[str]] = {
+    13: {"otel"},
     12: {"adapters", "testing", "embedded"},
     11: {"cli", "lab"},
     10: {"startup"},

@@ -13,12 +13,13 @@ import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 from raftkv.client import Client, KeyValue
-from raftkv.client.counters import Write, increment_of
+from raftkv.client.counters import Change, Write, increment_of
 from raftkv.client.threads.forwarding import finished
 from raftkv.client.ttl_leases import EARLY
+from raftkv.pb import store_pb2
 
 NEVER: Final = 99_999_999_999.0
 """The latest time of expiry that can be stored."""
@@ -77,7 +78,7 @@ def update(
             return Write(bytes(new))
         return Write(bytes(new), lease=0, ttl=new.ttl)
 
-    finished(kv.sender.change(key.encode(), write_of, None, lease=lease or 0, reads_first=True))
+    _change(kv, key, write_of, lease or 0)
     return new
 
 
@@ -100,6 +101,16 @@ def add(
     if not kv.sender.can_add(by, most or 0):
         return None
     low, high = (bytes(head if isinstance(head, Entry) else Entry(head, at)) for at in (time.time(), NEVER))
-    request = increment_of(key=key.encode(), by=by, most=most, head_min=low, head_max=high, tail=tail)
-    done = finished(kv.sender.send(request, None))
+    done = _increment(kv, key, by=by, most=most, head_min=low, head_max=high, tail=tail)
     return KeyValue(key.encode(), done.value, 0, 0, done.version) if done.result == done.ADDED else None
+
+
+# No public method of the client makes these two calls, so `raftkv.otel` traces them here.
+
+
+def _change(kv: Client, key: str, change: Change, lease: int) -> None:
+    finished(kv.sender.change(key.encode(), change, None, lease=lease, reads_first=True))
+
+
+def _increment(kv: Client, key: str, **fields: Any) -> store_pb2.IncrementResponse:
+    return finished(kv.sender.send(increment_of(key=key.encode(), **fields), None))

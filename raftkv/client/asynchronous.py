@@ -19,6 +19,7 @@ from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.locking import AsyncLock
 from raftkv.client.coordination.registering import AsyncRegistration, Presence
 from raftkv.client.limits import Limits
+from raftkv.client.operation import Operation
 from raftkv.client.pages import Pages
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, PAUSES_S, AttemptRules
 from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule, OnCrash
@@ -31,7 +32,7 @@ from raftkv.client.transacting import AsyncAttempt, commit, transact
 from raftkv.client.transaction import OPERATIONS, KeyReference, Operations, TxnBuilder
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.login import Login
-from raftkv.client.values import DeleteResult, KeyValue, PutResult, TxnResult
+from raftkv.client.values import DeleteResult, KeyValue, PutResult, RangeResult, TxnResult
 from raftkv.client.watches.following import AsyncFollow, followed
 from raftkv.client.watches.mirroring import AsyncMirror, Codec, MirrorTask, OnChange, OnError
 from raftkv.client.watches.watch_cursor import Only, WatchCursor, watch_request
@@ -928,7 +929,10 @@ class AsyncRange(AsyncIterator[KeyValue]):
             page = self._pages.next_page()
             if page is None:
                 raise StopAsyncIteration
-            self._items = iter(self._pages.got(await self._client.sender.send(page, self._timeout)))
+            self._items = iter(self._pages.got(await self._read(page)))
+
+    async def _read(self, page: Operation[RangeResult]) -> RangeResult:
+        return await self._client.sender.send(page, self._timeout)
 
 
 class AsyncTxn(TxnBuilder):

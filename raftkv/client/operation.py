@@ -182,6 +182,7 @@ class Operation(Generic[T]):
         was_sent: whether the operation was ever sent to a server.
         in_doubt: whether an earlier attempt to send the operation has an unknown outcome.
         trouble: why the last attempt to send the operation has failed; empty if no attempt has failed.
+        trace: the traced call to which the operation belongs; set only by `raftkv.otel`.
     """
 
     __slots__ = (
@@ -195,6 +196,7 @@ class Operation(Generic[T]):
         "request",
         "sequence",
         "session",
+        "trace",
         "trouble",
         "waiter",
         "was_sent",
@@ -207,6 +209,7 @@ class Operation(Generic[T]):
         self.alone = alone or not kind.is_batched
         self.deadline = 0.0
         self.waiter: Waiter
+        self.trace: object
         self.session: Numbering | None = None
         self.sequence = 0
         self.moves = self.left_attempts = 0

@@ -60,6 +60,11 @@ class Pages:
         # key of the previous page.
         self._paged = request.sort_order == rpc_pb2.RangeRequest.NONE
 
+    @property
+    def is_done(self) -> bool:
+        """Whether the last page was read."""
+        return self._done
+
     def next_page(self) -> Operation[RangeResult] | None:
         """Return the request for the next page; None after the last page."""
         if self._done:

@@ -35,11 +35,12 @@ TINY = [
     "throughput --callers=2 --seconds=1 --warm-up=0 --repeats=1",
     "tie_breaker --rounds=2",
     "timeline --requests=5",
+    "tracing --calls=100 --rounds=1",
     "watch --watchers=2 --puts=5 --repeats=1",
     "work --kind=get --requests=2",
 ]
 WITH_OWN_TESTS = {"disaster", "figures", "fleet", "hiccups", "http2", "local", "mixes", "zones"}
-JUDGING_SPEED = {"compare", "import_export", "soak", "steps"}
+JUDGING_SPEED = {"compare", "import_export", "soak", "steps", "tracing"}
 """Their limits for rates and times do not hold at this size, or on a busy host."""
 NEEDS = {
     "backlog": ["etcdctl"],

@@ -15,6 +15,7 @@ from raftkv.client import calls
 from raftkv.client.bulk import CHUNK_BYTES, CHUNK_ROWS, Chunk, store_chunks
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.coordination.leasing import checked_ttl, checked_wait, not_in_time
+from raftkv.client.pages import Pages
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, DURATION_MAX_S, PAUSES_S, AttemptRules, seconds_of
 from raftkv.client.scheduling.claims import Ticket
 from raftkv.client.scheduling.dispatcher import Dispatcher
@@ -127,6 +128,10 @@ class Jobs:
             while (jobs := await reader.page(*area)) is not None:
                 count += sum(job.state == "waiting" and job.id not in without for job in jobs)
         return count
+
+    async def _read_page(self, reader: JobReader, area: bytes, pages: Pages) -> list[JobInfo]:
+        """Read a page for the program. Unlike the pages that the queue reads for itself, `raftkv.otel` traces it."""
+        return await reader.page(area, pages) or []
 
     async def _add(self, request: rpc_pb2.TxnRequest, timeout: Duration | None) -> bool:
         return await _add(self._client.sender, self._store, request, self._client.sender.seconds(timeout))
@@ -254,9 +259,9 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         a job that changes its state meanwhile might be missed or returned twice.
         """
         reader = self._reader(timeout)
-        for area in reader.areas(state):
-            while (jobs := await reader.page(*area)) is not None:
-                for job in jobs:
+        for area, pages in reader.areas(state):
+            while not pages.is_done:
+                for job in await self._read_page(reader, area, pages):
                     if state in (None, job.state):
                         yield job
 
@@ -312,8 +317,9 @@ class JobQueue(Jobs, Iterator[Job]):
     @described_by(AsyncJobQueue.jobs)
     def jobs(self, state: JobState | None = None, *, timeout: Duration | None = None) -> Iterator[JobInfo]:
         reader = self._reader(timeout)
-        for area in reader.areas(state):
-            while (jobs := finished(reader.page(*area))) is not None:
+        for area, pages in reader.areas(state):
+            while not pages.is_done:
+                jobs = finished(self._read_page(reader, area, pages))
                 yield from (job for job in jobs if state in (None, job.state))
 
     @described_by(AsyncJobQueue.failed)

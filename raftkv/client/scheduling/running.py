@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import inspect
 import os
 import sys
@@ -11,6 +12,7 @@ import time
 import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, Final
 
 from raftkv.client import calls
@@ -47,7 +49,7 @@ class JobThreads:
 
     def call(self, job: Callable[[], None], limit_s: float) -> None:
         """Call `job`, and raise what it raises, or TimeLimitExceeded."""
-        call = DaemonCall(job, name=self._name)
+        call = DaemonCall[None](partial(contextvars.copy_context().run, job), name=self._name)
         self._threads = [*self.running(), call.thread]
         outcome = call.start()
         call.thread.join(limit_s)
