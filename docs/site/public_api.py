@@ -14,6 +14,7 @@ import raftkv
 DOCS = Path(__file__).parents[1]
 OTHER_SUBJECTS = {
     "fixtures": ["raftkv.testing"],
+    "tracing": ["raftkv.otel"],
     "adapters": [
         "raftkv.adapters.django.cache.RaftkvCache",
         "raftkv.adapters.django.tasks.RaftkvBackend",

@@ -279,7 +279,7 @@ async def test_the_wait_for_a_lock_is_a_span_but_no_duration_of_the_store(record
     _, refused, failed = recorded.named("lock.acquire")
     assert (refused.attributes["raftkv.acquired"], refused.status.status_code) == (False, StatusCode.UNSET)
     assert refused.end_time - refused.start_time > 0.25e9
-    assert failed.attributes["error.type"] == "raftkv.DeadlineExceeded"
+    assert failed.attributes["error.type"] == "raftkv.StillTaken"
     assert {point.attributes["db.operation.name"] for point in recorded.durations.data.data_points} == {"lock.release"}
 
 
