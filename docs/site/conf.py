@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import inspect
 import pkgutil
 import re
@@ -10,6 +11,7 @@ import sys
 from pathlib import Path
 
 from django.conf import settings
+from docutils import nodes
 from sphinx.application import Sphinx
 from sphinx.util.logging import getLogger
 
@@ -20,6 +22,8 @@ sys.path.insert(0, str(Path(__file__).parent))
 from public_api import DOCS, LOW_LEVEL, OTHER_SUBJECTS, aliases, api_subjects, hidden_members
 
 FULLY_DOCUMENTED = tuple(f"raftkv.{name}" for name in (*raftkv.__all__, "testing"))
+WIDE_COLUMNS = 90
+"""A longer line does not fit into the page's column at the normal font size."""
 
 project = "raftkv"
 release = RELEASE
@@ -116,6 +120,24 @@ def read_docstring(_app: Sphinx, kind: str, name: str, _object: object, _options
     lines[:] = re.sub(r"(?m)^(\S.*\n\n)(?= {4,}\S)", r"\1::\n\n", "\n".join(lines)).split("\n")
 
 
+def mark_blocks(_app: Sphinx, document: nodes.document) -> None:
+    """Tell the examples of docstrings from their diagrams, and mark wide diagrams for the style sheet."""
+    for block in document.findall(nodes.literal_block):
+        text = block.astext()
+        if "language" not in block:
+            block["language"] = "python3" if is_python(text) else "text"
+        if block["language"] == "text" and any(len(line) > WIDE_COLUMNS for line in text.splitlines()):
+            block["classes"].append("wide")
+
+
+def is_python(text: str) -> bool:
+    try:
+        ast.parse(text)
+    except SyntaxError:
+        return False
+    return True
+
+
 def add_index_page(app: Sphinx, error: Exception | None) -> None:
     if error is None:
         shutil.copy(Path(app.outdir, "README.html"), Path(app.outdir, "index.html"))
@@ -125,4 +147,5 @@ def setup(app: Sphinx) -> None:
     app.connect("builder-inited", write_api_pages)
     app.connect("source-read", add_directives)
     app.connect("autodoc-process-docstring", read_docstring, priority=100)  # Before napoleon, which adds indentation.
+    app.connect("doctree-read", mark_blocks)
     app.connect("build-finished", add_index_page)
