@@ -8,7 +8,7 @@ import textwrap
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from tempfile import NamedTemporaryFile
+from tempfile import TemporaryDirectory
 from typing import Final
 
 _INVISIBLE: Final = re.compile(rb"\xef\xbb\xbf|\xff\xfe|\xfe\xff|\0")
@@ -46,8 +46,23 @@ def clean_pem_file(path: str | os.PathLike[str]) -> Iterator[str]:
 @contextmanager
 def as_file(content: bytes) -> Iterator[str]:
     """Yield the path of a temporary file, because `ssl` loads a key only from a file. On Linux, it stays in memory."""
-    is_in_memory = hasattr(os, "memfd_create")
-    with open(os.memfd_create("raftkv-tls"), "wb") if is_in_memory else NamedTemporaryFile() as file:
+    descriptor = _in_memory("raftkv-tls")
+    if descriptor is None:
+        with TemporaryDirectory(prefix="raftkv-") as private:
+            path = Path(private, "tls.pem")
+            path.write_bytes(content)  # On Windows, OpenSSL cannot open a NamedTemporaryFile that is still open.
+            yield str(path)
+        return
+    with open(descriptor, "wb") as file:
         file.write(content)
         file.flush()
-        yield f"/proc/self/fd/{file.fileno()}" if is_in_memory else file.name
+        yield f"/proc/self/fd/{descriptor}"
+
+
+def _in_memory(name: str) -> int | None:
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create(name)
+
+    from raftkv.system.memory_file import memory_file  # It imports ctypes, which is slow.
+
+    return memory_file(name)

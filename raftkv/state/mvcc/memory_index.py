@@ -25,12 +25,12 @@ from raftkv.state.mvcc.long_keys import KeyOrder, digest_of
 from raftkv.state.mvcc.memory_maps import (
     address_space_bytes,
     exclude_from_core_dumps,
-    memory_file,
     round_up,
     spare_bytes,
 )
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, LONG_INDEX_SALT, REVISION, SWEPT_KEY, seal
 from raftkv.system.disk import disk_errors
+from raftkv.system.memory_file import memory_file
 
 MAP_FACTOR: Final = 8
 """The map is this many times as large as the data. The index of empty values is three times as large as they are, and

@@ -1,6 +1,6 @@
 """Sizes LMDB's memory maps. On Linux, also finds them, which LMDB does not reveal, and gives the kernel advice.
 
-Advice changes no data, so its result is not checked. Source: proc_pid_maps(5), madvise(2), core(5), memfd_create(2).
+Advice changes no data, so its result is not checked. Source: proc_pid_maps(5), madvise(2), core(5).
 """
 
 from __future__ import annotations
@@ -13,25 +13,10 @@ from contextlib import suppress
 from pathlib import Path
 
 MAP_STEP_BYTES = 1 << 20
-_MFD_CLOEXEC = 1
 
 # Unlike CDLL, PyDLL keeps the interpreter's lock. Taking it back would cost much more than this system call.
 madvise = ctypes.PyDLL(None).madvise
 madvise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
-
-
-def memory_file(name: str) -> int | None:
-    """Create a file in memory that /proc/self/fd can open, and return its descriptor; None if the system has none.
-
-    Portable builds of Python, such as those of conda-forge, lack `os.memfd_create` although the C library has it.
-    """
-    create = getattr(ctypes.CDLL(None, use_errno=True), "memfd_create", None)
-    if create is None or not Path("/proc/self/fd").is_dir():
-        return None
-    descriptor: int = create(name.encode(), _MFD_CLOEXEC)
-    if descriptor < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return descriptor
 
 
 def address_space_bytes() -> int:
