@@ -15,9 +15,11 @@ from typing import NoReturn
 import pytest
 
 PACKAGES = {
+    "catatonit": "Debian: catatonit",
     "chromedriver": "Debian: chromium-driver",
     "chromium": "Debian: chromium",
     "curl": "Debian: curl",
+    "debootstrap": "Debian: debootstrap",
     "etcd": "Debian: etcd-server",
     "etcdctl": "Debian: etcd-client",
     "git": "Debian: git",
@@ -25,6 +27,7 @@ PACKAGES = {
     "h2load": "Debian: nghttp2-client",
     "haproxy": "Debian: haproxy",
     "ip": "Debian: iproute2",
+    "iptables": "Debian: iptables",
     "nft": "Debian: nftables",
     "minio": "conda-forge: minio-server",
     "mkfs.ext4": "Debian: e2fsprogs",
@@ -34,12 +37,15 @@ PACKAGES = {
     "nsenter": "Debian: util-linux",
     "openssl": "Debian: openssl",
     "pg_config": "Debian: postgresql",
+    "podman": "Debian: podman netavark aardvark-dns",
     "prometheus": "Debian: prometheus",
     "promtool": "Debian: prometheus",
     "ps": "Debian: procps",
+    "runc": "Debian: runc",
     "strace": "Debian: strace",
     "systemd-analyze": "Debian: systemd",
     "unshare": "Debian: util-linux",
+    "wine": "Debian: wine wine64",
 }
 """The source of each program."""
 

@@ -31,12 +31,14 @@ from collections.abc import Sequence
 
 from raftkv.extras import EXTRA_BY_COMMAND, how_to_install
 from raftkv.system.first_process import end_on_sigterm
+from raftkv.system.platforms import IS_WINDOWS, not_on_windows, use_utf8_streams
 
 
 def main(argv: Sequence[str] | None = None) -> None:
     """Run the command in `argv`, by default this process's arguments, and exit with its exit code."""
     if argv is None:
         end_on_sigterm()  # Before the slow imports.
+        use_utf8_streams()
     arguments = sys.argv[1:] if argv is None else list(argv)
     # The process receives SIGBUS if the disk cannot read a page of the memory-mapped database. With `faulthandler`, the
     # process prints the name of a fatal signal before it ends.
@@ -52,7 +54,8 @@ def main(argv: Sequence[str] | None = None) -> None:
         command = next((word for word in arguments if not word.startswith("-")), "")
         extra = EXTRA_BY_COMMAND.get(command, "cli")
         name = f"raftkv {command}" if command in EXTRA_BY_COMMAND else "raftkv"
-        sys.stderr.write(f"Error: {name} needs the {extra} extra: {how_to_install(extra)}\n")
+        advice = f"{name} needs the {extra} extra: {how_to_install(extra)}"
+        sys.stderr.write(f"Error: {not_on_windows(name) if IS_WINDOWS and extra == 'server' else advice}\n")
         sys.exit(1)
     except KeyboardInterrupt:
         sys.exit(130)

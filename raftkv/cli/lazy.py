@@ -22,6 +22,7 @@ from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.namespaces import check_namespace
 from raftkv.cli.options import GLOBAL_OPTIONS, Flag, settings_of
 from raftkv.extras import how_to_install
+from raftkv.system.platforms import IS_WINDOWS, not_on_windows
 
 _TRUE = frozenset({"1", "t", "T", "TRUE", "true", "True"})
 _FALSE = frozenset({"0", "f", "F", "FALSE", "false", "False"})
@@ -39,6 +40,7 @@ class Lazy:
         is_hidden: whether --help of the parent command leaves out the subcommand. An abbreviation can stand for a
             hidden subcommand only if it matches no visible subcommand.
         shortest: the shortest abbreviation, if shorter ones belong to an older subcommand.
+        needs_posix: whether the subcommand cannot work on Windows. The extra `server` implies this.
     """
 
     module: str
@@ -47,6 +49,7 @@ class Lazy:
     extra: str = "cli"
     is_hidden: bool = False
     shortest: str = ""
+    needs_posix: bool = False
 
 
 class _Shared(click.Command):
@@ -233,8 +236,10 @@ def load(entry: Lazy, path: str) -> click.Command:
     """Import a subcommand.
 
     Raises:
-        Failure: an optional dependency or the module of the subcommand is missing.
+        Failure: an optional dependency or the module of the subcommand is missing, or it cannot work on this system.
     """
+    if IS_WINDOWS and (entry.needs_posix or entry.extra == "server"):
+        raise Failure(not_on_windows(path))
     name = f"raftkv.cli.{entry.module}"
     try:
         module = importlib.import_module(name)

@@ -16,6 +16,7 @@ from raftkv.cli.options import GLOBAL_OPTIONS
 from raftkv.cli.version import show_version
 from raftkv.errors import ConfigError, RaftkvError, Unreachable
 from raftkv.extras import EXTRA_BY_COMMAND, how_to_install
+from raftkv.system.platforms import IS_WINDOWS, POSIX_MODULES, is_broken_pipe, not_on_windows
 
 COMMANDS = {
     "put": Lazy("etcdctl.kv", "put", "Store a value under a key."),
@@ -29,7 +30,7 @@ COMMANDS = {
     "txn": Lazy("etcdctl.txn", "txn", "Read a transaction from stdin, and apply it atomically."),
     "compaction": Lazy("etcdctl.kv", "compaction", "Delete old versions of all keys before a revision."),
     "lease": Lazy("etcdctl.lease", "lease", "Manage leases. When a lease expires, its keys are deleted."),
-    "lock": Lazy("etcdctl.lock", "lock", "Hold a distributed lock while a command runs."),
+    "lock": Lazy("etcdctl.lock", "lock", "Hold a distributed lock while a command runs.", needs_posix=True),
     "locks": Lazy("locks", "locks", "List locks, semaphores and elections, or free a holder.", shortest="locks"),
     "elect": Lazy("etcdctl.elect", "elect", "Take part in an election among clients, or show its leaders."),
     "watch": Lazy("etcdctl.watch", "watch", "Show changes of keys as they happen."),
@@ -54,7 +55,13 @@ COMMANDS = {
     "data": Lazy("data", "data", "Show the data of a stopped member, set it aside, or put it back."),
     "defrag": Lazy("etcdctl.maintenance", "defrag", "Defragment databases: return free pages to the file system."),
     "alarm": Lazy("etcdctl.maintenance", "alarm", "List and clear alarms."),
-    "bench": Lazy("bench", "bench", "Measure the rate and latency of a running cluster, also of etcd.", shortest="be"),
+    "bench": Lazy(
+        "bench",
+        "bench",
+        "Measure the rate and latency of a running cluster, also of etcd.",
+        shortest="be",
+        needs_posix=True,
+    ),
     "check": Lazy("etcdctl.check", "check", "Test the performance of the cluster."),
     "downgrade": Lazy(
         "etcdctl.downgrade",
@@ -78,7 +85,7 @@ COMMANDS = {
         "lab.demo", "demo", "Kill the leader of a test cluster, and count lost writes.", extra=EXTRA_BY_COMMAND["demo"]
     ),
     "cluster": Lazy("lab.cluster", "local", "Run a test cluster on this machine.", extra=EXTRA_BY_COMMAND["cluster"]),
-    "drill": Lazy("lab.drill", "drill", "Test a failover on a running cluster."),
+    "drill": Lazy("lab.drill", "drill", "Test a failover on a running cluster.", needs_posix=True),
     "version": Lazy("version", "version", "Show the versions of raftkv and of etcd's API."),
     "completion": Lazy("completion", "completion", "Print a completion script for a shell."),
 }
@@ -152,13 +159,12 @@ def run(arguments: Sequence[str], obj: object = None) -> int:
     try:
         code = _invoke(words, obj)
         sys.stdout.flush()
-    except BrokenPipeError:
-        _drop_output()
-        return Exit.BROKEN_PIPE
     except (click.Abort, KeyboardInterrupt):
         return Exit.INTERRUPTED
     except ModuleNotFoundError as error:
         module = (error.name or "").partition(".")[0]
+        if IS_WINDOWS and (module in POSIX_MODULES or EXTRA_BY_MODULE.get(module) == "server"):
+            return report(not_on_windows("this use of the command"), Exit.FAILED)
         if module not in EXTRA_BY_MODULE:
             raise
         extra = EXTRA_BY_MODULE[module]
@@ -182,6 +188,9 @@ def run(arguments: Sequence[str], obj: object = None) -> int:
     except UnicodeEncodeError as error:  # A command-line argument is not valid UTF-8.
         return report(f"{quote(os.fsencode(error.object)).decode()} is not UTF-8", Exit.USAGE)
     except OSError as error:  # Usually, the output could not be written: other failures have their own exceptions.
+        if is_broken_pipe(error):
+            _drop_output()
+            return Exit.BROKEN_PIPE
         _drop_output_if_broken()
         what = f"{error.filename}: " if error.filename else ""
         return report(what + (error.strerror or str(error)).lower(), Exit.FAILED)

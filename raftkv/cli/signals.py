@@ -9,6 +9,8 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from raftkv.system.platforms import OTHER_ENDING_SIGNALS
+
 SIGNALS = (signal.SIGINT, signal.SIGTERM)
 DEFAULT_TTL_S = 60
 """TTL of the lease, in seconds, if the user gives no positive TTL. etcd's client has the same default."""
@@ -24,8 +26,8 @@ class Interrupted(BaseException):
 
 
 def ending_signals() -> list[int]:
-    """Return `SIGNALS`, and SIGHUP and SIGQUIT if they would end this process. `nohup` has them ignored."""
-    others = [number for number in (signal.SIGHUP, signal.SIGQUIT) if signal.getsignal(number) is signal.SIG_DFL]
+    """Return `SIGNALS`, and those such as SIGHUP if they would end this process. `nohup` has them ignored."""
+    others = [number for number in OTHER_ENDING_SIGNALS if signal.getsignal(number) is signal.SIG_DFL]
     return [*SIGNALS, *others]
 
 

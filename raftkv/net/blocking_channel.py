@@ -7,7 +7,6 @@ Reading from one call also processes the data of the others. Only one thread at 
 
 from __future__ import annotations
 
-import select
 import socket
 import time
 from collections import deque
@@ -31,6 +30,7 @@ from raftkv.net.grpc_status import (
 from raftkv.net.http2 import Connection, ErrorCode, Http2Error, Limits, NotHttp2, Stream, StreamError
 from raftkv.net.http2.hpack import Fields
 from raftkv.net.lookup import Addresses, known_addresses
+from raftkv.system.platforms import wait_for_socket
 
 if TYPE_CHECKING:
     from raftkv.net.client_tls import ClientTls
@@ -325,7 +325,9 @@ class Channel:
                 self._carrier.ping()
                 has_pinged, ping_at = True, now + self._ping_timeout_s
                 continue
-            self._wait((ping_at if deadline is None else min(deadline, ping_at)) - now, wake)
+            wait_s = (ping_at if deadline is None else min(deadline, ping_at)) - now
+            if wait_for_socket(self._socket, wait_s, has_output=bool(self._outgoing), wake=wake):
+                raise InterruptedError
         return False
 
     def _send(self) -> None:
@@ -355,15 +357,6 @@ class Channel:
                 self._send()  # Send the GOAWAY frame, which tells the server the reason.
             trouble = str(error) if isinstance(error, NotHttp2) else f"the server broke HTTP/2: {error}"
             self._lose(trouble, NotConnected(trouble))
-
-    def _wait(self, timeout_s: float, wake: socket.socket | None) -> None:
-        poll = select.poll()
-        poll.register(self._socket, select.POLLIN | (select.POLLOUT if self._outgoing else 0))
-        if wake is not None:
-            poll.register(wake, select.POLLIN)
-        ready = poll.poll(timeout_s * 1000)
-        if wake is not None and any(number == wake.fileno() for number, _ in ready):
-            raise InterruptedError
 
     def _lose(self, trouble: str, error: Exception | None = None) -> None:
         self.trouble, self._error, self._is_open = trouble, error, False
@@ -414,7 +407,7 @@ def _plain_socket(addresses: Addresses, deadline: float) -> tuple[socket.socket,
             if at == len(addresses) - 1:
                 raise
         else:
-            if family != socket.AF_UNIX:
+            if family in (socket.AF_INET, socket.AF_INET6):
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             return connection, deadline + ROUND_TRIPS_A_GREETING * (time.monotonic() - began)
     raise OSError("the host has no address")

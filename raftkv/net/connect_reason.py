@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import re
 import ssl
 from typing import Final
+
+from raftkv.system.platforms import socket_error_text
 
 _UNTRUSTED: Final = ("issuer certificate", "self signed", "self-signed", "unable to verify the first certificate")
 _OTHER_NAME: Final = "the server's certificate is for another name or address than this one"
@@ -39,7 +40,7 @@ def reason_of(error: Exception, *, tls: bool = False) -> str:
         # asyncio's exception text has an error number for each address that was tried. Report only the first.
         found = _ERRNO.search(str(error))
         number = int(found[1]) if found is not None else error.errno or 0
-        return (os.strerror(number) if number > 0 else error.strerror or str(error)).lower()
+        return (socket_error_text(error, number) if number > 0 else error.strerror or str(error)).lower()
     return str(error)
 
 

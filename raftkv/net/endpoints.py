@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftkv.errors import ConfigError
+from raftkv.system.platforms import IS_WINDOWS, not_on_windows
 
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 ENVIRONMENT: Final = "RAFTKV_ENDPOINTS"
@@ -163,6 +164,8 @@ def _parse_endpoint(text: str) -> tuple[str | None, str]:
         return None, _parse_address(text, text.rstrip("/"))
     scheme = scheme.lower()
     if scheme in _SOCKETS:
+        if IS_WINDOWS:
+            raise ConfigError(not_on_windows(f"the Unix socket {text!r}"))
         if not rest:
             raise ConfigError(f"endpoint {text!r} lacks the path of a socket; {_ALLOWED}")
         return f"{scheme}://", rest

@@ -11,7 +11,9 @@
     watched_files.py  reads files again after a change, without waiting for a file system that hangs
     disk.py           durable files, and exceptions for disk errors
     host.py           the IDs of the host and its disks, and the usage of this process
+    memory_file.py    files that stay in memory
     memory_limit.py   the limits of cgroups
+    platforms.py      what differs on Windows
     allocator.py      the memory allocator of the C library
 
 The client imports this package, so it uses only the standard library.

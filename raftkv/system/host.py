@@ -8,11 +8,14 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-import resource
+import sys
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+if sys.platform != "win32":  # `raftkv top` imports this module there, but asks the nodes for these values.
+    import resource
 
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 """The ID of the running kernel, which is the same in all containers of a host. Some sandboxes hide it."""

@@ -24,6 +24,7 @@ from raftkv.extras import how_to_install, import_server
 from raftkv.lab.errors import LabError
 from raftkv.net.endpoints import parse_endpoints
 from raftkv.net.namespace import namespace_of
+from raftkv.system.platforms import IS_WINDOWS, not_on_windows
 
 if TYPE_CHECKING:
     from raftkv.lab.cluster import LocalCluster
@@ -50,8 +51,10 @@ def cluster(
 
     Raises:
         ModuleNotFoundError: the `server` extra is not installed.
-        LabError: a node did not start; the message has its last log lines.
+        LabError: a node did not start; the message has its last log lines. On Windows, none can.
     """
+    if IS_WINDOWS:
+        raise LabError(not_on_windows("raftkv.testing, which starts real nodes,"))
     try:
         import_server()
     except ModuleNotFoundError as error:

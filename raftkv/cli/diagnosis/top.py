@@ -15,6 +15,7 @@ import click
 from raftkv.cli.exits import Failure
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Duration, Settings, flag
+from raftkv.system.platforms import IS_WINDOWS
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
     from raftkv.cli.diagnosis.top_view import Screen
 
 EXAMPLES = """
-raftkv top                                      press q or Ctrl-C to exit
+raftkv top                                      press Ctrl-C to exit, or q except on Windows
 raftkv --endpoints 10.0.0.1:2379,10.0.0.2:2379 top --interval 5s
 raftkv top --once                               print the state once, for a log or an e-mail
 """
@@ -68,7 +69,7 @@ def _no_key_within(seconds: float) -> bytes:
 @contextlib.contextmanager
 def _keys() -> Iterator[Callable[[float], bytes]]:
     """Yield a function that waits some seconds for a key, and returns it. Meanwhile, typed text is not shown."""
-    if not sys.stdin.isatty():
+    if IS_WINDOWS or not sys.stdin.isatty():
         yield _no_key_within
         return
 

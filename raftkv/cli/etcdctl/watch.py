@@ -72,7 +72,7 @@ def watch(ctx: click.Context, /, arguments: tuple[str, ...], interactive: bool, 
     """
     settings = settings_of(ctx)
     if os.environ.get("ETCDCTL_WATCH_RANGE_END") and not os.environ.get("ETCDCTL_WATCH_KEY"):
-        end = goformat.quote(os.environb[b"ETCDCTL_WATCH_RANGE_END"]).decode()
+        end = goformat.quote(os.fsencode(os.environ["ETCDCTL_WATCH_RANGE_END"])).decode()
         raise bad_arguments(f"ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END={end}")
     if interactive:
         _interactive(settings)
@@ -136,14 +136,14 @@ def _print_all(following: Following, show: Show, command: Sequence[str]) -> None
 def _run(command: Sequence[str], revision: int, event: Any) -> None:
     """Run a command for one event. If the command fails, `raftkv watch` exits."""
     variables = {
-        b"ETCD_WATCH_REVISION": str(revision).encode(),
-        b"ETCD_WATCH_EVENT_TYPE": b'"DELETE"' if event.type else b'"PUT"',
-        b"ETCD_WATCH_KEY": goformat.quote(event.kv.key),
-        b"ETCD_WATCH_VALUE": goformat.quote(event.kv.value),
+        "ETCD_WATCH_REVISION": str(revision),
+        "ETCD_WATCH_EVENT_TYPE": '"DELETE"' if event.type else '"PUT"',
+        "ETCD_WATCH_KEY": os.fsdecode(goformat.quote(event.kv.key)),
+        "ETCD_WATCH_VALUE": os.fsdecode(goformat.quote(event.kv.value)),
     }
     sys.stdout.flush()
     try:
-        done = subprocess.run(list(command), env=dict(os.environb) | variables, check=False)  # noqa: S603 - asked for
+        done = subprocess.run(list(command), env=os.environ | variables, check=False)  # noqa: S603 - asked for
         error = f"exit status {done.returncode}" if done.returncode > 0 else f"signal: {-done.returncode}"
         is_failed = done.returncode != 0
     except FileNotFoundError:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import select
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -23,6 +22,7 @@ from raftkv.cli.signals import Interrupted, ending_signals, interruptible
 from raftkv.errors import Compacted, RaftkvError
 from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.pb.key_ranges import prefix_end
+from raftkv.system.platforms import PIPE_BYTES
 
 if TYPE_CHECKING:
     from raftkv.cli.keys.stored import Stored
@@ -86,7 +86,7 @@ class _Output:
     def write(self, lines: bytes) -> None:
         self._unwritten = memoryview(bytes(self._unwritten) + lines)
         while len(self._unwritten) > len(_LINE_END):
-            piece = bytes(self._unwritten[: select.PIPE_BUF])  # A pipe takes this much whole, or not at all.
+            piece = bytes(self._unwritten[:PIPE_BYTES])
             piece = piece.removesuffix(b"\n").removesuffix(b"}")
             self._unwritten = self._unwritten[len(piece) :]
             self._send(piece)

@@ -71,6 +71,7 @@ class Spool(Generic[Item]):
         step = max(1, len(run) * BLOCK_BYTES // size)
         blocks = (marshal.dumps(run[at : at + step]) for at in range(0, len(run), step))
         try:
+            self._file.seek(0, os.SEEK_END)
             self._runs.append([(self._file.tell(), self._file.write(block)) for block in blocks])
             self._file.flush()
         except OSError as error:
@@ -80,5 +81,6 @@ class Spool(Generic[Item]):
 
     def _block(self, place: tuple[int, int]) -> list[Item]:
         offset, size = place
-        block: list[Item] = marshal.loads(os.pread(self._file.fileno(), size, offset))  # noqa: S302  # Our own file.
+        self._file.seek(offset)
+        block: list[Item] = marshal.loads(self._file.read(size))  # noqa: S302  # Our own file.
         return block

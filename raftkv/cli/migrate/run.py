@@ -24,6 +24,7 @@ from raftkv.cli.signals import SIGNALS
 from raftkv.client import AsyncClient
 from raftkv.errors import FailedPrecondition, Outcome, PermissionDenied, RequestError
 from raftkv.pb import paths, rpc_pb2
+from raftkv.system.platforms import add_signal_handler
 
 FROM_FLAGS = ("--from-cacert", "--from-cert", "--from-key")
 KEY_SHOWN_MAX = 80
@@ -68,7 +69,7 @@ class Migration:
                 task.cancel()
 
         for number in SIGNALS:
-            loop.add_signal_handler(number, signalled)
+            add_signal_handler(loop, number, signalled)
         async with (
             async_client_of(replace(self._source, command_timeout=CALL_S), FROM_FLAGS) as source,
             async_client_of(replace(self._destination, command_timeout=CALL_S)) as destination,
