@@ -36,7 +36,7 @@ def connect(
     cert: Pem | None = None,
     key: Pem | None = None,
     user: str | None = None,
-    password: str | Callable[[], str] | None = None,
+    password: str | Callable[[], str | Awaitable[str]] | None = None,
     channels: Channels | None = None,
     prefer_leader: bool = True,
     namespace: str | bytes | None = None,

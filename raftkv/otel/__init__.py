@@ -31,10 +31,10 @@ except ModuleNotFoundError as error:
 
     raise ModuleNotFoundError(f"raftkv.otel needs OpenTelemetry: {how_to_install('otel')}", name=error.name) from error
 
-from raftkv import __version__
 from raftkv.errors import ConfigError
 from raftkv.otel.calls import Telemetry
 from raftkv.otel.methods import wrap_all
+from raftkv.version import __version__
 
 __all__ = ["RaftkvInstrumentor", "instrument", "uninstrument"]
 

@@ -66,7 +66,7 @@ def types_without_an_import(page: str) -> set[str]:
     named = set(re.findall(r"\b[A-Z][a-z]\w*", code))  # Type variables and members of enums have no lower case there.
     ours = {*raftkv.__all__, *raftkv.aio.__all__, *raftkv.testing.__all__, *dir(raftkv.errors)}
     standard = {name for module in STANDARD_MODULES for name in dir(import_module(module))}
-    return named - ours - standard - {"Channel"}  # It is grpcio's.
+    return named - ours - standard - {"Channel", "MeterProvider", "TracerProvider"}  # Of grpcio and OpenTelemetry.
 
 
 def test_every_type_in_the_signatures_of_the_client_has_a_public_import():
