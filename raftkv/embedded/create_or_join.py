@@ -51,20 +51,23 @@ def own_url(urls: Sequence[str]) -> str:
     return own[0] if own else ""
 
 
-def address_towards(url: str) -> str:
-    """Return the IP address that this host uses for connections to the host of a URL. No packet is sent.
+def address_towards(*urls: str) -> str:
+    """Return the IP address that this host uses for connections to the first host that has a route. No packet is sent.
 
     Raises:
-        ConfigError: there is no route to the host, or the host does not exist.
+        ConfigError: none of the hosts exists and has a route.
     """
-    try:
-        (family, address), *_ = addresses_at_start(host_of(url), 9)
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.connect(address)
-            found: str = probe.getsockname()[0]
-            return found
-    except (OSError, UnicodeError) as error:
-        raise ConfigError(f"join: {url} cannot be reached: {reason_of(error)}") from None
+    reasons = []
+    for url in urls:
+        try:
+            (family, address), *_ = addresses_at_start(host_of(url), 9)
+            with socket.socket(family, socket.SOCK_DGRAM) as probe:
+                probe.connect(address)
+                found: str = probe.getsockname()[0]
+                return found
+        except (OSError, UnicodeError) as error:
+            reasons.append(f"{url} cannot be reached: {reason_of(error)}")
+    raise ConfigError(f"join: {'; '.join(reasons)}")
 
 
 async def cluster_to_join(

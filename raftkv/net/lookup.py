@@ -1,4 +1,4 @@
-"""Looks up host names, and remembers the answers, because a name server can burn together with a zone.
+"""Looks up host names, and remembers the answers, because a name server can fail together with a zone.
 
     new connection ─► lookup ─answers in time──────────► its addresses, which are remembered
                          ├────is silent, or fails──────► the remembered addresses; without any, wait or fail
@@ -24,6 +24,7 @@ import re
 import socket
 import time
 from collections.abc import Callable, Iterable, Mapping
+from sys import platform
 from typing import TYPE_CHECKING, Any, Final
 
 from raftkv.system.daemon_call import DaemonCall
@@ -65,7 +66,6 @@ class Name:
         answer: the remembered addresses, without a port.
         call: the last lookup, which might be in progress.
         took_s: the duration of the last successful lookup.
-        is_doubtful: whether the answer was stored before this host moved, so that it might name the host's old address.
         recalled_at: when a caller last got an answer that no lookup had recently confirmed.
     """
 
@@ -74,11 +74,12 @@ class Name:
         self.known_since = time.monotonic()
         self.answer: Addresses = []
         self.call: DaemonCall[Addresses] | None = None
-        self.is_doubtful = False
         self.asked_at = self.recalled_at = -math.inf
         self._valid_until = -math.inf
         self.took_s = 0.0
         self._has_failed = False
+        self._ended_at = -math.inf
+        self._unanswered_since = math.inf
 
     @property
     def is_asking(self) -> bool:
@@ -89,6 +90,13 @@ class Name:
         """Whether the name server fails, or is silent for `SILENT_S`."""
         waited_s = time.monotonic() - self.asked_at if self.is_asking else 0.0
         return self._has_failed or max(self.took_s, waited_s) >= SILENT_S
+
+    @property
+    def unanswered_s(self) -> float:
+        """The time over which all lookups have failed or been late."""
+        if self.is_asking:
+            return time.monotonic() - min(self._unanswered_since, self.asked_at)
+        return max(0.0, self._ended_at - self._unanswered_since)
 
     def look_up(self) -> Future[Addresses]:
         """Return the future result of `addresses_of`, which other callers might share. It cannot be cancelled."""
@@ -121,6 +129,7 @@ class Name:
 
     def _ask(self) -> Addresses:
         began = time.monotonic()
+        self._unanswered_since = min(self._unanswered_since, began)
         try:
             found = addresses_of(self.host, 0)
         except OSError as error:
@@ -130,8 +139,10 @@ class Name:
                 self.answer = []
             raise
         finally:
-            self.is_doubtful = False
-        self.took_s = time.monotonic() - began
+            self._ended_at = time.monotonic()
+        self.took_s = self._ended_at - began
+        if self.took_s < SILENT_S:
+            self._unanswered_since = math.inf
         self._valid_until = began + 2 * self.took_s
         self._has_failed = False
         self.answer = found
@@ -142,8 +153,11 @@ def _is_deleted(host: str) -> bool:
     """Return whether a name server confirms that a name does not exist.
 
     glibc reports only the result of the last source in nsswitch.conf. With `files dns myhostname`, as on Red Hat's
-    systems, a failure of the name servers therefore looks like a deleted name.
+    systems, a failure of the name servers therefore looks like a deleted name. macOS reports every failure so,
+    and offers no second opinion.
     """
+    if platform == "darwin":
+        return False
     import ctypes  # Slow to import, and rarely needed.
 
     try:
@@ -224,8 +238,6 @@ def known_addresses(
 
 def addresses_at_start(host: str, port: int) -> Addresses:
     """Like `known_addresses`, for a starting member that looks for its own address, and does not ask again."""
-    if host in _names and _names[host].is_doubtful:
-        _names[host].look_up().exception()
     return known_addresses(host, port, patience_s=SILENT_S)
 
 
@@ -263,10 +275,11 @@ def was_recalled(host: str, since: float) -> bool:
     return host in _names and _names[host].recalled_at >= since
 
 
-def remembered_names() -> list[str]:
-    """Return the names in use for which this process depends on remembered addresses."""
+def remembered_names(*, for_s: float = 0.0) -> list[str]:
+    """Return the names in use for which this process has depended on remembered addresses for at least `for_s`."""
     in_use = (name for name in _all_names() if time.monotonic() - name.asked_at < IN_USE_S)
-    return sorted(name.host for name in in_use if name.answer and name.is_unanswered and can_move(name.host))
+    failing = (name for name in in_use if name.is_unanswered and name.unanswered_s >= for_s)
+    return sorted(name.host for name in failing if name.answer and can_move(name.host))
 
 
 def answers() -> dict[str, Addresses]:
@@ -274,12 +287,11 @@ def answers() -> dict[str, Addresses]:
     return {name.host: name.answer for name in _all_names() if name.answer and can_move(name.host)}
 
 
-def recall(stored: Mapping[str, Addresses], *, has_moved: bool) -> None:
-    """Remember the `answers` of an earlier process, which ran at another address if this host `has_moved`."""
+def recall(stored: Mapping[str, Addresses]) -> None:
+    """Remember the `answers` of an earlier process."""
     for host, found in stored.items():
         if host not in _names:
-            name = name_of(host)
-            name.answer, name.is_doubtful = found, has_moved
+            name_of(host).answer = found
 
 
 def lookup_threads() -> dict[threading.Thread, float]:

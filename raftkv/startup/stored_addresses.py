@@ -28,15 +28,22 @@ CHECK_S: Final = 1.0
 
 
 def recall_addresses(data_dir: Path) -> None:
-    """Load the addresses of the last run, and begin to look up all their names at once."""
+    """Load the addresses of the last run, and begin to look up all their names at once.
+
+    An address that this host has left or taken over since is outdated, and would mislead it about its own name.
+    """
     try:
         stored = json.loads(read_file(OS_FILES, data_dir / FILE, bytes_max=BYTES_MAX))
-        names = {host: list(map(_socket_address, found)) for host, found in stored["names"].items()}
-        has_moved = stored["own"] != _place(stored["names"])
+        moved = set(stored["own"]).symmetric_difference(_place(stored["names"]))
+        names = {
+            host: list(map(_socket_address, found))
+            for host, found in stored["names"].items()
+            if moved.isdisjoint(found)
+        }
     except (OSError, ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return  # A missing or damaged file costs only the lookups.
-    recall(names, has_moved=has_moved)
-    look_ahead(names)
+    recall(names)
+    look_ahead(stored["names"])
 
 
 def _place(names: dict[str, list[str]]) -> list[str]:

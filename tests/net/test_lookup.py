@@ -170,7 +170,7 @@ def test_a_lookup_without_a_thread_counts_as_failed(monkeypatch):
         raise RuntimeError("can't start new thread")
 
     monkeypatch.setattr(lookup, "_names", {})
-    lookup.recall({"known.test": [(socket.AF_INET, ("127.0.0.2", 0))]}, has_moved=False)
+    lookup.recall({"known.test": [(socket.AF_INET, ("127.0.0.2", 0))]})
     monkeypatch.setattr(threading.Thread, "start", refuse)
 
     look_ahead(["known.test", "new.test"])
@@ -199,7 +199,7 @@ def test_the_number_of_remembered_names_is_limited(monkeypatch):
     monkeypatch.setattr(lookup, "_names", {})
     found = [(socket.AF_INET, ("127.0.0.1", 0))]
 
-    lookup.recall({f"{number}.test": found for number in range(lookup.NAMES_MAX + 5)}, has_moved=False)
+    lookup.recall({f"{number}.test": found for number in range(lookup.NAMES_MAX + 5)})
 
     assert len(lookup.answers()) == lookup.NAMES_MAX
 
@@ -255,3 +255,15 @@ def test_members_and_clients_look_up_names_only_through_the_lookup_module():
 )
 def test_another_way_to_look_up_a_name_is_found(source):
     assert resolving_calls(source)
+
+
+@with_resolver()
+def test_macos_keeps_the_last_answer_because_every_failure_looks_like_a_deleted_name(resolver):
+    lookup.platform = "darwin"
+    resolver.records["a.test"] = "127.0.0.2"
+    address("a.test")
+
+    resolver.set("nxdomain")
+    wait_for(lambda: name_of("a.test").look_up().exception())
+
+    assert address("a.test") == ("127.0.0.2", 7)

@@ -8,6 +8,7 @@ import pytest
 
 import raftkv
 from raftkv.config import ServerConfig
+from raftkv.embedded.create_or_join import address_towards, own_url
 from raftkv.net import lookup
 from raftkv.startup import stored_addresses
 from raftkv.startup.own_address import listened_urls
@@ -62,13 +63,28 @@ def test_an_embedded_member_restarts_without_name_servers(resolver, tmp_path):
 
 @with_resolver()
 def test_a_moved_host_waits_for_a_slow_name_server(resolver, tmp_path):
-    (tmp_path / FILE).write_text(json.dumps({"own": ["127.0.0.2"], "names": {"a.test": ["127.0.0.2"]}}))
+    (tmp_path / FILE).write_text(json.dumps({"own": ["192.0.2.77"], "names": {"a.test": ["192.0.2.77"]}}))
     resolver.records["a.test"] = "127.0.0.3"
     resolver.set("healthy", delay_s=1.5 * lookup.SILENT_S)
 
     recall_addresses(tmp_path)
 
     assert lookup.addresses_at_start("a.test", 1)[0][1] == ("127.0.0.3", 1)
+
+
+@with_resolver()
+def test_a_host_at_the_former_address_of_a_stopped_one_finds_its_own_name_and_its_other_peers(resolver, tmp_path):
+    """This host is b. Every loopback address is its own, so the others are in a network for documentation."""
+    names = {"a.test": ["127.0.0.2"], "b.test": ["192.0.2.2"], "c.test": ["192.0.2.3"]}
+    (tmp_path / FILE).write_text(json.dumps({"own": ["192.0.2.2"], "names": names}))
+    resolver.records["b.test"] = "127.0.0.2"
+    resolver.set("servfail", "a.test", "c.test")
+
+    recall_addresses(tmp_path)
+
+    assert own_url([f"http://{name}:2380" for name in names]) == "http://b.test:2380"
+    assert address_towards("http://a.test:2380", "http://b.test:2380").startswith("127.")
+    assert lookup.addresses_at_start("c.test", 1)[0][1] == ("192.0.2.3", 1)
 
 
 @with_resolver()
@@ -90,7 +106,8 @@ def test_a_host_has_moved_if_only_the_address_of_its_name_has_changed(resolver, 
 
 @with_resolver()
 def test_only_the_name_server_proves_that_a_node_listens_at_its_peer_url(resolver, tmp_path):
-    (tmp_path / FILE).write_text(json.dumps({"own": own_addresses()[:1], "names": {"a.test": ["127.0.0.2"]}}))
+    own = [*own_addresses()[:1], "127.0.0.2"]
+    (tmp_path / FILE).write_text(json.dumps({"own": own, "names": {"a.test": ["127.0.0.2"]}}))
     resolver.records["a.test"] = "127.0.0.2"
     resolver.set("servfail")
     recall_addresses(tmp_path)

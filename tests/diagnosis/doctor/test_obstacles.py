@@ -84,7 +84,10 @@ def test_a_record_that_refuses_writes_is_no_reason_to_force_a_new_cluster():
     ("trouble", "beginning"),
     [
         (TOO_EARLY, "first check the certificates and the clock of n2"),
-        ("temporary failure in name resolution", "first repair the lookup of the host name of n2"),
+        (
+            "temporary failure in name resolution",
+            "start n2 or n3 again, or if they run, repair the lookup of the host name of n2",
+        ),
         ("connection refused", "start n2 or n3 again"),
         (reason_of(ConnectionResetError(), tls=True), "start n2 or n3 again"),
     ],
