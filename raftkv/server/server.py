@@ -45,7 +45,7 @@ from raftkv.server.background.tasks import background_tasks, publish_member
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.certificates import open_peer_tls, open_tls
-from raftkv.server.drill_faults import DrillFaults, free_space, from_peers, log_files, to_peers
+from raftkv.server.drill_faults import DrillFaults, free_space, from_peers, is_cut_off, log_files, to_peers
 from raftkv.server.handover import FEW_CONNECTIONS, HANDOVER_MAX_S, hand_over_clients
 from raftkv.server.last_drill import LastDrill
 from raftkv.server.lineage_guard import LineageGuard
@@ -203,6 +203,7 @@ class Server:
             is_ready=self._has_settings,
             wanted=config.tie_breaker,
             credentials=Credentials.of(config),
+            is_cut_off=lambda: is_cut_off(self._drill),
         )
         self._opened.push_async_callback(self._tie_breaker.close)
         self.node = Node(

@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import math
 import shutil
-from collections.abc import Callable, Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import ClassVar, Protocol
 
 from raftkv.errors import RequestError, Unimplemented
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.access import CALL_TIMEOUT_S, call, call_all, connections, reason
 from raftkv.lab.drill.options import FAULTS, DrillError
-from raftkv.lab.drill.target import Target
+from raftkv.lab.drill.target import POLL_S, Target
 from raftkv.lab.errors import LabError
 from raftkv.pb import drill_pb2, paths, rpc_pb2
 from raftkv.pb.drill_pb2 import Fault
@@ -28,6 +30,8 @@ HANG_MAX_S = 10.0
 the allowed outage by a second. After a longer one, systemd's watchdog could kill the node.
 """
 TRANSFER_DEADLINE_S = 10.0
+HEAD_START_S = 5.0
+"""Maximum time for which a member of a local pair is paused, so that the other one gets to the tie-breaker first."""
 
 
 class Breaker(Protocol):
@@ -229,16 +233,42 @@ class LocalBreaker:
 
     def _partition(self, *names: str) -> str:
         # Each is alone. Together, they could win the tie-breaker, and the round would test the loss of the other zone.
-        self._cluster.partition([[name] for name in names])
+        with self._behind_in_a_pair(names):
+            self._cluster.partition([[name] for name in names])
         return f"cut {', '.join(names)} off from {'its' if len(names) == 1 else 'their'} peers"
 
     def _one_way(self, leader: str, number: int) -> str:
         others = [name for name in self._cluster.names if name != leader]
-        if number % 2 == 0:
-            self._cluster.cut_one_way([leader], others)
-            return f"cut the messages from {leader}"
-        self._cluster.cut_one_way(others, [leader])
-        return f"cut the messages to {leader}"
+        with self._behind_in_a_pair([leader]):
+            if number % 2 == 0:
+                self._cluster.cut_one_way([leader], others)
+                return f"cut the messages from {leader}"
+            self._cluster.cut_one_way(others, [leader])
+            return f"cut the messages to {leader}"
+
+    @contextmanager
+    def _behind_in_a_pair(self, names: Sequence[str]) -> Iterator[None]:
+        """Pause these nodes until the other voter of a pair has taken over. The proxy cannot cut off the tie-breaker."""
+        if self._target.voters != 2:
+            yield
+            return
+        term = max((status.raftTerm for status in self._statuses_except(names)), default=0)
+        self._cluster.pause(*names)
+        yield  # After an exception, `restore` resumes them.
+        end = time.monotonic() + HEAD_START_S
+        while time.monotonic() < end:
+            statuses = self._statuses_except(names)
+            if any(one.leader == one.header.member_id and one.raftTerm > term for one in statuses):
+                break
+            time.sleep(POLL_S)
+        self._cluster.resume(*names)
+
+    def _statuses_except(self, names: Sequence[str]) -> list[rpc_pb2.StatusResponse]:
+        others = {name: endpoint for name, endpoint in self._target.endpoints.items() if name not in names}
+        answers = call_all(
+            others, paths.STATUS, rpc_pb2.StatusRequest(), tls=self._target.tls, timeout_s=CALL_TIMEOUT_S
+        )
+        return [answer for answer in answers.values() if not isinstance(answer, str)]
 
     def _disk(self, leader: str, fault: Fault, words: str) -> str:
         self._services.make([leader], fault, SERVICE_FAULT_S)

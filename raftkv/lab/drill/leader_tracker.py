@@ -46,6 +46,11 @@ class LeaderTracker:
         """Return the leaders that were first seen after the time ``moment``."""
         return [report for report in self.reports if report.at >= moment]
 
+    def leader_at(self, moment: float) -> str:
+        """Return the leader of the highest term until `moment`, allowing for a late status; empty if none was seen."""
+        seen = [report for report in self.reports if report.at <= moment + self._period_s + DEADLINE_S]
+        return max(seen, key=lambda report: report.term).leader if seen else ""
+
     async def close(self) -> None:
         for task in self._work:
             task.cancel()

@@ -273,6 +273,9 @@ class Drill:
             found.watch_silence_s = await watch.silence_s()
             found.has_lease_survived = await holder.has_survived(fault.began)
             await self._check_takeover(found, canary, fault)
+            hit = victims if found.zone else [found.leader_before]
+            if found.has_taken_over and found.fault.startswith("partition") and tracker.leader_at(fault.ended) in hit:
+                found.has_taken_over = False  # It has won the tie-breaker, and acknowledged those writes itself.
             self._say(found, "comparing the nodes and checking the history")
             await canary.read_everything()
             found.lost = await canary.lost_writes()

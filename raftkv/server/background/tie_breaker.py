@@ -42,6 +42,7 @@ class TieBreakerKeeper:
         table: returns the member table, which names the record.
         is_ready: whether the cluster version and the number of voters are decided, so that a record can be set up.
         wanted: address in `--tie-breaker`, for the first record of a cluster that never had one.
+        is_cut_off: whether a drill has cut this node off. It must then leave the record to the other members.
     """
 
     def __init__(
@@ -52,7 +53,9 @@ class TieBreakerKeeper:
         is_ready: Callable[[], bool],
         wanted: str = "",
         credentials: Credentials = Credentials(),  # noqa: B008 - it is frozen
+        is_cut_off: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_cut_off = is_cut_off
         self._cluster_id = cluster_id
         self._table = table
         self._is_ready = is_ready
@@ -70,6 +73,8 @@ class TieBreakerKeeper:
         if named is not self._named and named != self._named:
             self._close_record()
             self._named, self._record = named, self._try_open(named)
+            if self._record is not None:
+                self._record.is_cut_off = self._is_cut_off
         return self._record
 
     @contextmanager

@@ -132,6 +132,8 @@ class Record:
         self._ids = {"cluster": f"{cluster_id:x}", "id": f"{record_id:x}"}
         self._known: tuple[TieBreakerRecord, str] | None = None
         """The last known content of the record and its version, so that a compare-and-swap needs only one request."""
+        self.is_cut_off: Callable[[], bool] = lambda: False
+        """Whether a drill keeps this node from taking over."""
         self._worker = _Worker(place)
         self._prober = _Worker(place.twin())
         """A probe can hang, and a refusal closes its connection. Neither may delay a takeover."""
@@ -140,6 +142,8 @@ class Record:
         return await self._worker.run(self._read)
 
     async def swap(self, expected: TieBreakerRecord, new: TieBreakerRecord) -> bool:
+        if self.is_cut_off():
+            raise Unavailable("cut off by a drill", outcome=Outcome.NOT_APPLIED)
         return await self._worker.run(lambda: self._swap(expected, new))
 
     async def check_writable(self) -> None:

@@ -2,19 +2,21 @@
 
 import asyncio
 from contextlib import ExitStack
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
 from raftkv.diagnosis.doctor.absence import broken_links
+from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.demo import Reviver
-from raftkv.lab.drill.faults import RemoteBreaker
-from raftkv.lab.drill.options import DrillError, Options
+from raftkv.lab.drill.faults import LocalBreaker, RemoteBreaker
+from raftkv.lab.drill.options import IDLE, DrillError, Options
 from raftkv.lab.drill.run import Drill
 from raftkv.lab.drill.takeover import FaultTimes, has_taken_over
 from raftkv.lab.drill.target import discover, require_state, wait_until_healthy
 from tests.lab.drill.rounds import TARGET
-from tests.lab.drill.test_drill import Bystander
+from tests.lab.drill.test_drill import Bystander, has_tie_breaker
 from tests.support import WAIT_S, wait_for
 
 
@@ -56,6 +58,48 @@ def test_a_round_fails_if_writes_return_only_with_the_broken_members(cluster, fa
         asyncio.run(drill.run())
 
     assert drill.rounds[0].problems[0].startswith("the others did not take over")
+
+
+@pytest.fixture
+def pair():
+    with LocalCluster.temporary(nodes=2, tie_breaker="", flags=["--enable-drills"]) as pair:
+        pair.up()
+        wait_for(lambda: has_tie_breaker(pair), "the tie-breaker")
+        yield pair
+
+
+def drilled(pair, breaker_of, fault, rounds=1):
+    target = discover(list(pair.endpoints.values()))
+    options = Options(faults=(fault,), rounds=rounds, max_outage_s=60, load=IDLE)
+    drill = Drill(options, target, breaker_of(target), Bystander())
+    asyncio.run(drill.run())
+    return drill.rounds
+
+
+@pytest.mark.long
+@pytest.mark.rotated
+@pytest.mark.parametrize("is_local", [True, False], ids=["local", "remote"])
+@pytest.mark.parametrize(
+    ("fault", "rounds"), [("partition", 1), pytest.param("partition-oneway", 2, marks=pytest.mark.before_release)]
+)
+def test_the_other_member_of_a_pair_takes_over_from_a_leader_that_is_cut_off(pair, is_local, fault, rounds):
+    found = drilled(pair, partial(LocalBreaker, pair) if is_local else RemoteBreaker, fault, rounds)
+
+    assert [(one.problems, one.has_taken_over) for one in found] == [([], True)] * rounds
+    assert all(one.leader_after != one.leader_before for one in found)
+
+
+@pytest.mark.long
+def test_a_round_fails_if_the_leader_of_a_pair_continues_alone(pair):
+    class WrongSide(RemoteBreaker):
+        """Keeps the follower from the record, so that the leader wins it."""
+
+        def make(self, fault, leader, _number):
+            return self.make_in_zone(fault, [name for name in pair.names if name != leader])
+
+    (found,) = drilled(pair, WrongSide, "partition")
+
+    assert found.problems[0].startswith("the others did not take over")
 
 
 @pytest.mark.long
