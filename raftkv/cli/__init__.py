@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import faulthandler
 import gc
+import os
 import sys
 from collections.abc import Sequence
 
@@ -46,6 +47,7 @@ def main(argv: Sequence[str] | None = None) -> None:
         faulthandler.enable(sys.__stderr__, all_threads=False)
     if argv is None and arguments[:1] == ["serve"]:
         gc.disable()  # Until `run_loop`. Collections during a node's imports would take a tenth of its start.
+        _open_standard_descriptors()
     try:
         from raftkv.cli.main import run
     except ModuleNotFoundError as error:
@@ -60,3 +62,10 @@ def main(argv: Sequence[str] | None = None) -> None:
     except KeyboardInterrupt:
         sys.exit(130)
     sys.exit(run(arguments))
+
+
+def _open_standard_descriptors() -> None:
+    """Otherwise, the event loop could get the number of a closed one, and libuv aborts when it closes that."""
+    while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
+        os.set_inheritable(descriptor, True)
+    os.close(descriptor)

@@ -158,7 +158,8 @@ def run(arguments: Sequence[str], obj: object = None) -> int:
         words = ["--help"]
     try:
         code = _invoke(words, obj)
-        sys.stdout.flush()
+        if sys.stdout is not None:  # It is None if the process was started with a closed stdout.
+            sys.stdout.flush()
     except (click.Abort, KeyboardInterrupt):
         return Exit.INTERRUPTED
     except ModuleNotFoundError as error:

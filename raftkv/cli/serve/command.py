@@ -21,7 +21,7 @@ from raftkv.cli.options import Duration, Flag
 from raftkv.cli.serve import etcd_flags
 from raftkv.cli.serve.etcd_flags import EtcdFlag
 from raftkv.cli.serve.flag_sources import gather, words_for
-from raftkv.cli.serve.log_format import set_up_logging
+from raftkv.cli.serve.log_format import end_logged_in_files, set_up_logging
 from raftkv.cli.serve.node_config import config_from
 from raftkv.cli.units import parse_size
 from raftkv.cli.version import show_version
@@ -235,7 +235,7 @@ def serve(ctx: click.Context, /, **flags: Any) -> None:
             log.warning(
                 "--client-cert-file, --client-key-file have no effect here: a node needs no certificate to connect to its own client port"
             )
-        with free_ports_chosen(config) as chosen:
+        with end_logged_in_files(config), free_ports_chosen(config) as chosen:
             reachable = with_founding_flags(with_reachable_host(chosen), join=flags["join"])
             with owner_kept(config.data_dir, like=config.data_dir / LOCK_FILE):
                 run_loop(run(reachable, join=flags["join"], is_url_chosen=chooses_peer_url(config)))

@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import PurePath
 from typing import Final, TextIO
 
 from raftkv.config import ServerConfig
 from raftkv.config.serve_flags import LOG_LEVELS
-from raftkv.errors import ConfigError
+from raftkv.errors import ConfigError, RaftkvError
 from raftkv.system.log_output import LogFile, LogOutput, log_handler, unblock_stream
 
 LOG_STREAMS = {"default": "stderr", "stderr": "stderr", "stdout": "stdout", "systemd/journal": "stderr"}
@@ -55,8 +56,24 @@ class JsonFormatter(logging.Formatter):
 def set_up_logging(config: ServerConfig) -> None:
     """Send the log to the configured outputs. Raises ConfigError if a file cannot be written."""
     unblock_stream("stderr")
-    names = dict.fromkeys(LOG_STREAMS.get(one, one) for one in config.log_outputs)
-    log_to(map(_opened, names), config)
+    log_to(map(_opened, _output_names(config)), config)
+
+
+@contextmanager
+def end_logged_in_files(config: ServerConfig) -> Iterator[None]:
+    """Write the error that ends the node to the outputs of `set_up_logging`. The command itself prints it to stderr."""
+    try:
+        yield
+    except RaftkvError as error:
+        record = logging.LogRecord("raftkv", logging.CRITICAL, __file__, 0, str(error), None, None)
+        for name, handler in zip(_output_names(config), logging.getLogger("raftkv").handlers, strict=True):
+            if name != "stderr":
+                handler.handle(record)
+        raise
+
+
+def _output_names(config: ServerConfig) -> list[str]:
+    return list(dict.fromkeys(LOG_STREAMS.get(one, one) for one in config.log_outputs))
 
 
 def log_to(outputs: Iterable[TextIO | LogOutput], config: ServerConfig) -> None:
