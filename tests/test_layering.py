@@ -20,7 +20,7 @@ ROWS: dict[int, set[str]] = {
     9: {"server.gateway", "server.metrics", "server.page"},
     8: {"backup", "server"},
     7: {"client", "aio", "offline"},
-    6: {"node"},
+    6: {"node", "net.caller_check"},
     5: {"transport", "net.caller"},
     4: {"diagnosis.doctor", "config", "net.blocking_channel", "net.listeners", "storage", "state.machine"},
     3: {"wire", "zones", "electorate", "lineage", "state.watch", "net.grpc_status"},

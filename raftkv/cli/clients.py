@@ -75,10 +75,10 @@ def caller_of(settings: Settings, endpoints: Sequence[str] = ()) -> Caller:
 
 def lasting_caller_of(settings: Settings) -> Caller:
     """Like `caller_of`, for a command that runs long enough to fail over to a mistyped endpoint."""
-    from raftkv.net.same_cluster import SameCluster
+    from raftkv.net.caller_check import CallerCheck
 
     caller = caller_of(settings)
-    caller.cluster = SameCluster(caller.endpoints, _warn)
+    caller.cluster = CallerCheck(caller.endpoints, lambda: caller_of(settings), _warn)
     return caller
 
 

@@ -20,11 +20,12 @@ from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.interface import GrpcCall
 from raftkv.client.transport.outcomes import CallFailed, failure_of
-from raftkv.client.transport.own_cluster import HIDDEN, refusal_of
+from raftkv.client.transport.own_cluster import refusal_of
 from raftkv.client.transport.pool import cannot_connect
 from raftkv.durations import Duration
 from raftkv.errors import DeadlineExceeded, Outcome, RequestError, Unavailable
 from raftkv.net.grpc_status import CallEnded
+from raftkv.net.same_cluster import HIDDEN
 from raftkv.pb import paths, rpc_pb2
 from raftkv.system.daemon_call import DaemonCall
 

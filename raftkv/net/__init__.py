@@ -10,7 +10,7 @@
 | `grpc_messages.py` | encodes and decodes gRPC messages, timeouts and statuses |
 | `grpc_status.py` | builds the headers of a call, and determines how it ended |
 | `blocking_channel.py`, `caller.py` | call servers without an event loop: one connection, and several endpoints |
-| `same_cluster.py` | keeps a long command with its cluster |
+| `same_cluster.py`, `caller_check.py` | decide whether another cluster is a restore, and keep a long command with its own |
 | `namespace.py` | adds a client's namespace to the keys of requests, and removes it from responses |
 | `endpoints.py` | parses the endpoints that users enter |
 | `lookup.py`, `connecting.py` | look up a host name, and connect to the first of its addresses that answers |

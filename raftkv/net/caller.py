@@ -39,9 +39,9 @@ from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.services import method_at
 
 if TYPE_CHECKING:
+    from raftkv.net.caller_check import CallerCheck
     from raftkv.net.client_tls import ClientTls
     from raftkv.net.namespace import Namespace
-    from raftkv.net.same_cluster import SameCluster
 
 Asked = TypeVar("Asked")
 Answer = TypeVar("Answer")
@@ -127,7 +127,7 @@ class Caller:
         self.login = login
         self.token = token
         self.order = order or EndpointOrder()
-        self.cluster: SameCluster | None = None
+        self.cluster: CallerCheck | None = None
         self._hosts = hosts_of(endpoints)
         self._tls = tls
         self._is_tls_default = is_tls_default
@@ -209,6 +209,8 @@ class Caller:
                 self.cluster.require(endpoint, response.header.cluster_id)
             except Unavailable:
                 self.order.put_last(endpoint)
+                if endpoint in self._channels:
+                    self._channels.pop(endpoint).close()  # The endpoint might have other servers, too.
                 raise
         return response
 

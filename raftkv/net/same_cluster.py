@@ -1,63 +1,136 @@
-"""Keeps a long command, such as `raftkv watch`, with the cluster that has answered it first.
+"""Decides whether another cluster at an endpoint is a restore of the own one, or a typo or a reused address.
 
-The Python client asks each new connection for its cluster (`raftkv.client.transport.cluster_check`). The requests of
-these commands are repeatable, so the header of the response suffices, and a failover costs no further call.
+The Python client (`client/transport/cluster_check.py`) and long commands (`caller_check.py`) collect observations, and
+this rule judges them without I/O. The first answer names the own cluster. After an answer of another one:
+
+    the own cluster answers, and has a leader ──► refuse; the other one is a *neighbour*, and no restore
+    the own cluster answers without a leader ───► refuse; this might be the last member of a lost cluster
+    only the other one answers for `GONE_S` ────► follow it, as after a restore, unless it is a neighbour
+    all endpoints keep leading to it ───────────► follow it, even if it was a neighbour
+
+An address that is only remembered (`raftkv.net.lookup`) is no evidence of a restore, because it might have a new owner.
 """
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterable
-from typing import Final
-
-from raftkv.errors import Outcome, Unavailable
+from collections import Counter
+from collections.abc import Collection
+from enum import Enum, auto
+from typing import Final, NamedTuple
 
 GONE_S: Final = 3.0
 """Another cluster counts as a restore if it alone answers for this long. That is longer than a short disturbance, and
 shorter than the default timeout of a call.
 """
+ROUNDS: Final = 10
+"""While another cluster might be a restore, the caller asks all endpoints this often in `GONE_S`."""
+ANSWERS_MIN: Final = 3
+"""The wait between two answers counts for at most this part of `GONE_S`, because the caller might have been paused."""
+DIALS_FOUND: Final = 3
+"""An endpoint leads to another cluster after so many dials. Its name or its load balancer can have several servers."""
+HIDDEN: Final = -1
+"""Stands for the cluster of a server that shows its ID only after a login, and rejects that of the client."""
 OTHER_CLUSTER: Final = "it belongs to another cluster ({:x} instead of {:x})"
 RESTORED: Final = "cluster {:x} does not answer; continuing with cluster {:x}, as after a restore"
 
 
+class Observation(NamedTuple):
+    """An answer of a server.
+
+    Attributes:
+        at: its monotonic time, in seconds.
+        endpoint: the endpoint that has led to the server.
+        cluster_id: 0 if the server reports none, as some proxies do.
+        has_leader: whether the answer shows that the server has a leader.
+        is_recalled: whether the endpoint's address was only remembered.
+        is_first: whether this is the first answer on its connection.
+    """
+
+    at: float
+    endpoint: str
+    cluster_id: int
+    has_leader: bool = False
+    is_recalled: bool = False
+    is_first: bool = True
+
+
+class Verdict(Enum):
+    USE = auto()
+    REFUSE = auto()
+    FOLLOW = auto()
+    """The caller must `adopt` the cluster, and warn its user."""
+
+
 class SameCluster:
-    """The cluster of one caller. `warn` receives a line for the user."""
+    """The cluster of one caller, and what it has seen of others.
 
-    def __init__(self, endpoints: Iterable[str], warn: Callable[[str], None]) -> None:
-        self._warn = warn
-        self._id = 0
-        self._last_ids = dict.fromkeys(endpoints, 0)
-        """The cluster that has answered last, by endpoint."""
-        self._found_at: dict[int, float] = {}
-        """When each other cluster has first answered since the last response of the own one."""
-        self._neighbours: set[int] = set()
-        """The clusters that have answered between two responses of the own one. They are no restore, unless all
-        endpoints lead there.
+    Attributes:
+        id: the own cluster; 0 until `adopt` is called.
+        neighbours: the IDs of other clusters that have answered while the own one had a leader.
+    """
+
+    def __init__(self) -> None:
+        self.id = 0
+        self.neighbours: set[int] = set()
+        self._seen: set[int] = set()
+        """The other clusters that have answered since the own one last had a leader."""
+        self._alone: dict[int, tuple[float, float]] = {}
+        """For each other cluster since the last answer of the own: for how long it has answered, and when last."""
+        self._dials: Counter[tuple[str, int]] = Counter()
+        """Dials that have reached another cluster since the last answer of the own, by endpoint and cluster ID."""
+
+    def adopt(self, cluster_id: int) -> None:
+        self.id = cluster_id
+        self._seen.clear()
+        self._own_has_answered(has_leader=False)
+
+    def observe(self, seen: Observation, endpoints: Collection[str], *, is_connected: bool = False) -> Verdict:
+        """Record an answer, and judge its server.
+
+        Args:
+            seen: the answer.
+            endpoints: all endpoints of the caller.
+            is_connected: whether a connection to the own cluster is open, which no endpoint might lead to any more.
         """
+        other = seen.cluster_id
+        if not (self.id and other):
+            return Verdict.USE
+        if other == self.id:
+            self._own_has_answered(has_leader=seen.has_leader)
+            return Verdict.USE
+        if seen.is_recalled:
+            return Verdict.REFUSE
+        self._seen.add(other)
+        self._dials[seen.endpoint, other] += seen.is_first
+        alone_s = self._extend(other, seen.at)
+        if self._is_everywhere(other, endpoints) and not is_connected:
+            return Verdict.FOLLOW
+        return Verdict.FOLLOW if alone_s >= GONE_S and self.might_be_restore(other, endpoints) else Verdict.REFUSE
 
-    def require(self, endpoint: str, cluster_id: int) -> None:
-        """Check the cluster ID in a response; a proxy can report 0.
+    def might_be_restore(self, cluster_id: int, endpoints: Collection[str]) -> bool:
+        """Whether further answers could lead to this other cluster. The caller must then keep asking all endpoints."""
+        is_other = cluster_id in self._seen
+        return is_other and (cluster_id not in self.neighbours or self._is_everywhere(cluster_id, endpoints))
 
-        Raises:
-            Unavailable: the response must be dropped, and the request sent elsewhere.
-        """
-        if not cluster_id:
-            return
-        self._last_ids[endpoint] = cluster_id
-        if self._id in (0, cluster_id):
-            self._neighbours.update(self._found_at)
-        else:
-            if set(self._last_ids.values()) != {cluster_id}:
-                self._require_restore(endpoint, cluster_id)
-            self._warn(RESTORED.format(self._id, cluster_id))
-        self._id = cluster_id
-        self._found_at.clear()
+    def _own_has_answered(self, *, has_leader: bool) -> None:
+        self._alone.clear()
+        self._dials.clear()
+        if has_leader:
+            self.neighbours.update(self._seen - {HIDDEN})
+            self._seen.clear()
 
-    def _require_restore(self, endpoint: str, cluster_id: int) -> None:
-        refusal = f"{endpoint} is not used: {OTHER_CLUSTER.format(cluster_id, self._id)}"
-        is_neighbour = cluster_id in self._neighbours
-        if not is_neighbour and cluster_id not in self._found_at:
-            self._warn(refusal)
-        found_at = self._found_at.setdefault(cluster_id, time.monotonic())
-        if is_neighbour or time.monotonic() - found_at < GONE_S:
-            raise Unavailable(refusal, outcome=Outcome.NOT_APPLIED)
+    def _extend(self, other: int, now: float) -> float:
+        """Return for how long only this cluster has answered. After a long gap, the time begins anew."""
+        alone_s, last_at = self._alone.get(other, (0.0, now))
+        gap_s = now - last_at
+        alone_s = 0.0 if gap_s > GONE_S else alone_s + min(gap_s, GONE_S / ANSWERS_MIN)
+        self._alone[other] = (alone_s, now)
+        return alone_s
+
+    def _is_everywhere(self, other: int, endpoints: Collection[str]) -> bool:
+        return all(self._dials[endpoint, other] >= DIALS_FOUND for endpoint in endpoints)
+
+
+def round_s() -> float:
+    """Return the time between two rounds of questions to all endpoints."""
+    return GONE_S / ROUNDS

@@ -1,7 +1,8 @@
 """A long command stays with its cluster. Relays decide where its endpoints lead."""
 
 import logging
-from contextlib import closing
+from contextlib import closing, contextmanager
+from dataclasses import replace
 
 import pytest
 
@@ -11,12 +12,15 @@ from raftkv.cli.etcdctl.lease import renewed
 from raftkv.cli.etcdctl.watch_stream import Following
 from raftkv.cli.options import Settings
 from raftkv.client.transport.own_cluster import OwnCluster, is_about_another_cluster
-from raftkv.errors import Unavailable
+from raftkv.errors import RequestError
+from raftkv.lab.cluster import LocalCluster
 from raftkv.net import same_cluster
 from raftkv.pb import paths, rpc_pb2
 from tests.client.bad_network import network_to
+from tests.client.in_namespace import restrict
 from tests.client.test_own_cluster import nowhere, reroute
 from tests.server.process import servers_in
+from tests.state.auth.signing_in import etcd_for_users
 from tests.support import WAIT_S, wait_for
 
 pytestmark = pytest.mark.long
@@ -79,16 +83,111 @@ def test_a_restore_is_followed_with_a_warning(clusters, capsys, monkeypatch):
     assert "as after a restore" in capsys.readouterr().err
 
 
-def test_a_neighbour_is_followed_only_if_all_endpoints_lead_to_it(monkeypatch):
-    cluster = same_cluster.SameCluster(["a:1", "b:1"], print)
-    for gone_s in (WAIT_S, 0.0):
-        monkeypatch.setattr(same_cluster, "GONE_S", gone_s)
-        cluster.require("a:1", 1)
+@contextmanager
+def python_client(network):
+    with connect(network.endpoints, timeout=WAIT_S, prefer_leader=False) as kv:
+        yield lambda timeout_s: kv.put("asked", "", timeout=timeout_s) and kv.status().cluster_id
 
-        with pytest.raises(Unavailable, match="b:1 is not used"):
-            cluster.require("b:1", 2)
 
-    cluster.require("a:1", 2)
+def asking_command(ask):
+    """A command whose requests `ask` sends. It returns the cluster that has answered."""
+
+    @contextmanager
+    def command(network):
+        with lasting_caller_of(settings_for(network)) as caller:
+
+            def cluster_id(timeout_s):
+                caller.timeouts = replace(caller.timeouts, call_s=timeout_s, dial_s=timeout_s)
+                return ask(caller).header.cluster_id
+
+            yield cluster_id
+
+    return command
+
+
+def first_of_a_watch(caller):
+    with closing(
+        Following(caller, rpc_pb2.WatchCreateRequest(key=b"where", start_revision=1)).responses()
+    ) as responses:
+        return next(responses)
+
+
+CALLERS = {
+    "python": python_client,
+    "watch": asking_command(first_of_a_watch),
+    "keep-alive": asking_command(lambda caller: renewed(caller, 1, 0)),
+}
+GONE_S = 0.6
+CASES = {
+    "a typo": [("- other own", "own")],
+    "a restore at one endpoint": [("- other -", "other")],
+    "a restore at all endpoints": [("other other other", "other")],
+    "a neighbour during an outage": [("other other own", "own"), ("- other -", None), ("own other -", "own")],
+    "a neighbour at all endpoints": [("other other own", "own"), ("other other other", "other")],
+}
+"""Steps: where the three endpoints lead, and the cluster that serves then."""
+
+
+@pytest.fixture(params=CALLERS)
+def caller_at(request, monkeypatch):
+    monkeypatch.setattr(same_cluster, "GONE_S", GONE_S)
+    return CALLERS[request.param]
+
+
+def fails(cluster_id, timeout_s):
+    try:
+        cluster_id(timeout_s)
+    except RequestError:
+        return True
+    return False
+
+
+def id_at(endpoint):
+    with connect(endpoint, timeout=WAIT_S) as kv:
+        return kv.status().cluster_id
+
+
+@pytest.mark.parametrize("steps", CASES.values(), ids=CASES)
+def test_the_client_and_both_commands_follow_the_same_rule(clusters, caller_at, steps, capsys, caplog):
+    servers = dict(zip(("own", "other"), clusters, strict=True))
+    with network_to([servers["own"]] * 3) as network, caller_at(network) as cluster_id:
+        cluster_id(WAIT_S)
+        for places, expected in steps:
+            reroute(network, *(servers.get(place) or nowhere() for place in places.split()))
+            if expected is None:
+                assert fails(cluster_id, 2 * GONE_S)
+            else:
+                assert cluster_id(WAIT_S) == id_at(servers[expected]), places
+            if places == "other other own":
+                wait_for(lambda: "is not used" in capsys.readouterr().err + caplog.text, "the warning")
+
+
+def test_a_cluster_that_has_only_lost_its_quorum_is_not_left(clusters, caller_at):
+    with LocalCluster.temporary(nodes=2, proxy=False) as own:
+        own.up()
+        with connect(own.endpoint("n1"), timeout=WAIT_S) as kv:
+            kv.put("where", "own")
+        with network_to([own.endpoint("n1")] * 2) as network, caller_at(network) as cluster_id:
+            own_id = cluster_id(WAIT_S)
+            own.kill("n2")
+            wait_for(lambda: fails(cluster_id, GONE_S), "the end of the quorum")
+            reroute(network, own.endpoint("n1"), clusters[1])
+
+            assert fails(cluster_id, 3 * GONE_S)
+
+            own.start(["n2"])
+            assert cluster_id(WAIT_S) == own_id
+
+
+def test_a_command_finds_its_etcd_without_a_login(clusters, monkeypatch, tmp_path):
+    """A login needs a quorum, so a member without one must be recognized without it."""
+    monkeypatch.setattr(same_cluster, "GONE_S", GONE_S)
+    with etcd_for_users(tmp_path) as own, lasting_caller_of(Settings(endpoints=(own, clusters[1]))) as caller:
+        caller.cluster.require(own, id_at(own))
+        restrict(own)
+
+        with pytest.raises(RequestError, match="belongs to another cluster"):
+            caller.cluster.require(clusters[1], id_at(clusters[1]))
 
 
 def test_the_warnings_about_other_clusters_are_told_from_others_of_the_same_module(caplog):

@@ -13,6 +13,7 @@ from raftkv.client.threads.direct_line import CALLS_BEFORE
 from raftkv.client.transport import cluster_check, own_cluster
 from raftkv.client.transport.channel import Channel
 from raftkv.lab.cluster import LocalCluster
+from raftkv.net import same_cluster
 from raftkv.pb import paths
 from tests.client.bad_network import network_to, no_name_server
 from tests.client.in_namespace import PASSWORD, USER, restrict
@@ -47,7 +48,7 @@ def key(other):
 
 @pytest.fixture
 def short_surveys(monkeypatch):
-    monkeypatch.setattr(cluster_check, "GONE_S", GONE_S)
+    monkeypatch.setattr(same_cluster, "GONE_S", GONE_S)
 
 
 def nowhere():
@@ -95,7 +96,7 @@ def test_calls_watches_and_leases_pass_over_another_cluster_with_one_warning(own
 def test_a_neighbour_is_no_restore(own, other, key, caplog, monkeypatch):
     with client_of(own, key) as (network, kv):
         meet_neighbour(network, kv, key, own, other, caplog)
-        monkeypatch.setattr(cluster_check, "GONE_S", GONE_S)
+        monkeypatch.setattr(same_cluster, "GONE_S", GONE_S)
         reroute(network, nowhere(), other, nowhere())
 
         with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
@@ -109,7 +110,7 @@ def test_a_user_who_may_not_read_the_status_of_etcd_stays_with_it(restricted_etc
     own = restricted_etcd.removeprefix("http://")
     with client_of(own, key, user=USER, password=PASSWORD.format(name=USER)) as (network, kv):
         meet_neighbour(network, kv, key, own, other, caplog)
-        monkeypatch.setattr(cluster_check, "GONE_S", GONE_S)
+        monkeypatch.setattr(same_cluster, "GONE_S", GONE_S)
         reroute(network, nowhere(), other, nowhere())
 
         with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
@@ -249,7 +250,7 @@ def test_one_backend_of_the_only_endpoint_is_no_restore(node, other, key):
 
 
 def test_a_restore_is_followed_only_after_the_last_old_member_has_stopped(other, key, monkeypatch, caplog):
-    monkeypatch.setattr(cluster_check, "GONE_S", 1.0)
+    monkeypatch.setattr(same_cluster, "GONE_S", 1.0)
     with LocalCluster.temporary(nodes=2, proxy=False) as old:
         old.up()
         with client_of(old.endpoint("n1"), key, 2) as (network, kv):

@@ -66,7 +66,7 @@ def end_logged_in_files(config: ServerConfig) -> Iterator[None]:
         yield
     except RaftkvError as error:
         record = logging.LogRecord("raftkv", logging.CRITICAL, __file__, 0, str(error), None, None)
-        for name, handler in zip(_output_names(config), logging.getLogger("raftkv").handlers, strict=True):
+        for name, handler in zip(_output_names(config), logging.getLogger("raftkv").handlers, strict=False):
             if name != "stderr":
                 handler.handle(record)
         raise

@@ -1,4 +1,4 @@
-"""What a client knows about the identity of its cluster. `cluster_check.py` has the rules."""
+"""What a client knows about the identity of its cluster. `raftkv.net.same_cluster` has the rule."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from raftkv.client.operation import STATUS, Kind
 from raftkv.errors import ConfigError
 from raftkv.net.endpoints import parse_endpoint, target_of, without_login
 from raftkv.net.lookup import answers
-from raftkv.net.same_cluster import OTHER_CLUSTER, RESTORED
+from raftkv.net.same_cluster import HIDDEN, OTHER_CLUSTER, RESTORED, SameCluster
 from raftkv.pb import paths, rpc_pb2
 
 log = logging.getLogger("raftkv.client")
@@ -18,8 +18,6 @@ log = logging.getLogger("raftkv.client")
 IDENTIFY: Final = Kind(name="identify", path=paths.IDENTIFY, parse=STATUS.parse, reads=True, otherwise=STATUS)
 LINEARIZABLE: Final = rpc_pb2.MemberListRequest(linearizable=True).SerializeToString()
 """A request for `MEMBERS`. It is a linearizable read that needs no right to a key."""
-HIDDEN: Final = -1
-"""Stands for the cluster of a server that shows its ID only after a login, and rejects that of the client."""
 ENDPOINTS_MAX: Final = 1000
 _MARK: Final = "is_about_another_cluster"
 """An attribute of log records."""
@@ -32,19 +30,22 @@ class OwnCluster:
     """The cluster that has answered a client first, or the one that has replaced it. This outlasts forks.
 
     Attributes:
-        id: 0 before the first response, and if the servers report none.
+        rule: judges the servers of other clusters.
         question: the call that asks a server for its cluster. Unlike `STATUS`, `IDENTIFY` waits for no login or disk.
             It is `MEMBERS` if the user may not read the status, which newer versions of etcd show only to root.
         is_hidden: whether the only servers that answer are `HIDDEN`. They are used, so that callers see their errors.
-        neighbours: the IDs of other clusters that have answered while this one had a leader.
     """
 
     def __init__(self) -> None:
-        self.id = 0
+        self.rule = SameCluster()
         self.question = STATUS
         self.is_hidden = False
-        self.neighbours: set[int] = set()
         self._reported: dict[str, int] = {}
+
+    @property
+    def id(self) -> int:
+        """0 before the first response, and if the servers report none."""
+        return self.rule.id
 
     def matches(self, cluster_id: int) -> bool:
         return self.is_hidden if cluster_id == HIDDEN else cluster_id in (0, self.id)
@@ -55,7 +56,7 @@ class OwnCluster:
             return
         if self.id:
             log.warning(RESTORED.format(self.id, cluster_id), extra={_MARK: True})
-        self.id = cluster_id
+        self.rule.adopt(cluster_id)
         if len(_last_ids) >= ENDPOINTS_MAX:
             _last_ids.clear()
         _last_ids.update(dict.fromkeys(endpoints, cluster_id))
@@ -63,7 +64,7 @@ class OwnCluster:
     def note_neighbour(self, address: str, cluster_id: int) -> None:
         """Record that an endpoint has led to another cluster while this one had a leader, and warn once."""
         if cluster_id != HIDDEN:
-            self.neighbours.add(cluster_id)
+            self.rule.neighbours.add(cluster_id)
         self.warn_of(address, cluster_id)
 
     def warn_of(self, address: str, cluster_id: int) -> None:

@@ -1,0 +1,126 @@
+"""Collects the observations by which `same_cluster` keeps a long command, such as `raftkv watch`, with its cluster.
+
+The requests of these commands are repeatable, so the header of a response suffices, and a failover costs no further
+call. Only a response of another cluster starts a *survey* of all endpoints: a member without a leader refuses the
+command's own requests, but still reports its status.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from raftkv.errors import DeadlineExceeded, Outcome, RequestError, Unavailable
+from raftkv.net.caller import Caller, ask_all
+from raftkv.net.endpoints import hosts_of
+from raftkv.net.lookup import was_recalled
+from raftkv.net.same_cluster import (
+    ANSWERS_MIN,
+    DIALS_FOUND,
+    GONE_S,
+    OTHER_CLUSTER,
+    RESTORED,
+    ROUNDS,
+    Observation,
+    SameCluster,
+    Verdict,
+    round_s,
+)
+from raftkv.pb import paths, rpc_pb2
+
+ANSWER_S: Final = GONE_S / ANSWERS_MIN
+"""Time for a server to connect, and to answer. With more, a silent endpoint would delay following a restore."""
+
+
+class CallerCheck:
+    """The checks of one caller.
+
+    Args:
+        endpoints: those of the caller.
+        new_caller: returns a caller with the same settings, and without connections.
+        warn: receives a line for the user.
+    """
+
+    def __init__(self, endpoints: Sequence[str], new_caller: Callable[[], Caller], warn: Callable[[str], None]) -> None:
+        self._endpoints = endpoints
+        self._new_caller = new_caller
+        self._warn = warn
+        self._rule = SameCluster()
+        self._refusals: dict[str, str] = {}
+        self._checked_at = self._surveyed_at = -math.inf
+
+    def require(self, endpoint: str, cluster_id: int) -> None:
+        """Check the cluster ID in a response that has needed a leader. This can take a few seconds.
+
+        Raises:
+            Unavailable: the response must be dropped, its connection closed, and the request sent elsewhere.
+        """
+        rule = self._rule
+        if not rule.id:
+            rule.adopt(cluster_id)
+        is_recalled = _was_recalled(endpoint, since=self._checked_at)
+        self._checked_at = time.monotonic()
+        seen = Observation(self._checked_at, endpoint, cluster_id, has_leader=True, is_recalled=is_recalled)
+        verdict = rule.observe(seen, self._endpoints)
+        if verdict is Verdict.USE:
+            return
+        refusal = f"{endpoint} is not used: {OTHER_CLUSTER.format(cluster_id, rule.id)}"
+        if verdict is Verdict.FOLLOW or (not is_recalled and self._proves_restore(cluster_id)):
+            self._warn(RESTORED.format(rule.id, cluster_id))
+            rule.adopt(cluster_id)
+            return
+        if self._refusals.get(endpoint) != refusal:
+            self._refusals[endpoint] = refusal
+            self._warn(refusal)
+        raise Unavailable(refusal, outcome=Outcome.NOT_APPLIED)
+
+    def _proves_restore(self, other_id: int) -> bool:
+        """Ask all endpoints until the rule follows the other cluster, the own one answers, or the other one does not."""
+        rule, endpoints = self._rule, self._endpoints
+        if time.monotonic() < self._surveyed_at + round_s() or not rule.might_be_restore(other_id, endpoints):
+            return False
+        for count in range(2 * ROUNDS):
+            began = time.monotonic()
+            answers = [one for one in ask_all(endpoints, self._ask) if isinstance(one, Observation)]
+            self._surveyed_at = time.monotonic()
+            own = [one for one in answers if one.cluster_id == rule.id]
+            others = [one for one in answers if one.cluster_id == other_id]
+            verdicts = [rule.observe(one._replace(at=self._surveyed_at), endpoints) for one in own or others]
+            if Verdict.FOLLOW in verdicts:
+                return True
+            if own or not others:
+                break
+            if count + 1 >= DIALS_FOUND:  # The first rounds can already show that all endpoints lead there.
+                time.sleep(max(0.0, began + round_s() - time.monotonic()))
+        return False
+
+    def _ask(self, endpoint: str) -> Observation:
+        """Ask a server for its cluster, on a new connection. Raises RequestError if it does not tell."""
+        began = time.monotonic()
+        with self._new_caller() as caller:
+            caller.connect(endpoint, ANSWER_S)
+            cluster_id, has_leader = _identify(caller, endpoint)
+        return Observation(time.monotonic(), endpoint, cluster_id, has_leader, _was_recalled(endpoint, since=began))
+
+
+def _identify(caller: Caller, endpoint: str) -> tuple[int, bool]:
+    """Return a server's cluster ID, and whether it has a leader. Nothing here logs in, because that needs a quorum."""
+    for path in (paths.IDENTIFY, paths.STATUS):
+        try:
+            status = caller.call_at(endpoint, path, rpc_pb2.StatusRequest(), ANSWER_S)
+        except (Unavailable, DeadlineExceeded):
+            raise
+        except RequestError:
+            continue  # An older release, or etcd, which can require a login.
+        return status.header.cluster_id, bool(status.leader)
+    caller.login = None
+    with caller.stream(endpoint, paths.WATCH) as call:  # etcd names its cluster even when it denies a watch.
+        call.send(rpc_pb2.WatchRequest(create_request={"key": b"\0"}).SerializeToString())
+        response = call.read(time.monotonic() + ANSWER_S) or b""
+    return rpc_pb2.WatchResponse.FromString(response).header.cluster_id, False
+
+
+def _was_recalled(endpoint: str, *, since: float) -> bool:
+    return any(was_recalled(host, since) for host in hosts_of([endpoint]))
