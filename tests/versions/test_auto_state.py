@@ -1,0 +1,97 @@
+"""A cluster with mutual TLS, users and a tie-breaker changes from `--initial-cluster-state new` to `auto`."""
+
+import shutil
+import subprocess
+from contextlib import ExitStack
+
+import pytest
+
+import raftkv
+from tests.server.process import READY, WAIT_S, Servers, Serving
+from tests.support import wait_for
+from tests.versions.releases import RELEASES
+
+pytestmark = pytest.mark.before_release
+NAMES = ("n1", "n2", "n3")
+NOTE = "could create a second cluster"
+
+
+class Installation:
+    def __init__(self, directory, stack, today):
+        self._directory, self._stack, self._today = directory, stack, today
+        ports = iter(Servers(directory, stack).ports(2 * len(NAMES)))
+        self._urls = {name: [f"https://127.0.0.1:{next(ports)}" for _ in ("clients", "peers")] for name in NAMES}
+        self._endpoints = ",".join(clients for clients, _ in self._urls.values())
+        (directory / "ties").mkdir()
+        create = [*today.raftkv, "cert", "create", "member=127.0.0.1", "--client", "root"]
+        subprocess.run(create, cwd=directory, check=True)
+        self.nodes = {}
+
+    def start(self, version, name, state):
+        (clients, peers), certs = self._urls[name], "certs/member"
+        flags = [
+            *(f"--name={name}", f"--data-dir={name}", f"--listen-client-urls={clients}", f"--listen-peer-urls={peers}"),
+            "--initial-cluster=" + ",".join(f"{one}={urls[1]}" for one, urls in self._urls.items()),
+            *(f"--initial-cluster-state={state}", f"--tie-breaker=file://{self._directory}/ties"),
+            *(f"--cert-file={certs}/node.pem", f"--key-file={certs}/node.key", f"--trusted-ca-file={certs}/ca.pem"),
+            *(f"--peer-cert-file={certs}/peer.pem", f"--peer-key-file={certs}/peer.key"),
+            *(f"--peer-trusted-ca-file={certs}/peer-ca.pem", "--client-cert-auth"),
+        ]
+        process = subprocess.Popen([*version.serve, *flags], cwd=self._directory, stderr=subprocess.PIPE, text=True)
+        node = self.nodes[name] = Serving(process, 0, self._directory / name)
+        self._stack.callback(node.report_log)
+        self._stack.callback(node.kill)
+        return node
+
+    def run(self, *words):
+        login = ["--cacert=certs/root/ca.pem", "--cert=certs/root/client.pem", "--key=certs/root/client.key"]
+        command = [*self._today.raftkv, f"--endpoints={self._endpoints}", *login, "--command-timeout=60s", *words]
+        return subprocess.run(command, cwd=self._directory, capture_output=True, text=True).stdout
+
+    def connect(self, name):
+        root = self._directory / "certs/root"
+        files = {"ca_cert": root / "ca.pem", "cert": root / "client.pem", "key": root / "client.key"}
+        return raftkv.connect(self._urls[name][0], timeout=WAIT_S, **files)
+
+
+@pytest.fixture
+def installation(tmp_path, today):
+    with ExitStack() as stack:
+        yield Installation(tmp_path, stack, today)
+
+
+def test_a_released_cluster_keeps_its_id_with_auto_and_fills_an_empty_disk(installation, code_of, today, tmp_path):
+    for node in [installation.start(code_of(RELEASES[-1]), name, "new") for name in NAMES]:
+        node.wait_for(READY)
+    installation.run("user", "add", "root", "--no-password")
+    assert "Enabled" in installation.run("auth", "enable")
+    with installation.connect("n1") as kv:
+        kv.put("k", "v")
+        cluster_id = kv.status().cluster_id
+
+    for name, state, is_noted in (("n1", "new", True), ("n1", "auto", False)):
+        installation.nodes[name].stop()
+        installation.start(today, name, state).wait_for(READY)
+        assert (NOTE in installation.run("doctor")) == is_noted
+    installation.nodes["n2"].stop()
+    shutil.rmtree(tmp_path / "n2")
+    installation.start(today, "n2", "auto")
+
+    with installation.connect("n2") as kv:
+        assert (kv.get("k").text, kv.status().cluster_id) == ("v", cluster_id)
+
+
+def test_the_first_start_waits_for_all_members_and_the_record_stops_a_second_one(installation, today, tmp_path):
+    for node in [installation.start(today, name, "auto") for name in ("n3", "n1")]:
+        node.wait_for("waits for n2:")
+    installation.start(today, "n2", "auto")
+    for node in installation.nodes.values():
+        node.wait_for(READY)
+    wait_for(lambda: any((tmp_path / "ties").iterdir()), "the record")
+
+    for name, node in installation.nodes.items():
+        node.stop()
+        shutil.rmtree(tmp_path / name)
+
+    for node in [installation.start(today, name, "auto") for name in NAMES]:
+        node.wait_for("its cluster exists already")
