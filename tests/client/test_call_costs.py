@@ -14,8 +14,8 @@ from raftkv.adapters.rate_limits import RaftkvStorage
 from raftkv.client.threads.direct_line import CALLS_BEFORE
 from raftkv.lab.cluster import LocalCluster
 from raftkv.version import CLUSTER_VERSION
-from tests.rigs.costs import counting
-from tests.support import WAIT_S
+from tests.rigs.costs import counting, without_lease_clock
+from tests.support import WAIT_S, wait_for
 from tests.versions.clusters import wait_for_cluster_version
 
 pytestmark = pytest.mark.long
@@ -54,9 +54,9 @@ CALLS: dict[str, tuple[Callable[[raftkv.Client], object], int, int]] = {
 
 @pytest.mark.parametrize("name", CALLS)
 def test_requests_and_log_entries_of_a_call_after_that_of_another_client(cluster: LocalCluster, name: str) -> None:
-    """The cheapest of several calls counts, because the leader also writes its clock to the log."""
+    """The cheapest of several calls counts, because a client also opens sessions and looks for a better member."""
     call, *expected = CALLS[name]
-    costs = []
+    samples = []
     with ExitStack() as stack:
         kv, other = (stack.enter_context(raftkv.connect(cluster.endpoint("n1"), timeout=WAIT_S)) for _ in range(2))
         stack.enter_context(other.semaphore("slots", 2, ttl=600))
@@ -65,6 +65,23 @@ def test_requests_and_log_entries_of_a_call_after_that_of_another_client(cluster
             call(other)
             with counting(cluster) as spent:
                 call(kv)
-            costs.append([spent.requests, spent.entries])
+            samples.append(spent)
 
-    assert min(costs) == expected
+    entries = without_lease_clock(cluster.endpoint("n1"), samples)
+    costs = [[spent.requests, count] for spent, count in zip(samples, entries, strict=True)]
+    assert min(costs) == expected, costs
+
+
+@pytest.mark.parametrize("puts", [0, 2])
+def test_the_lease_clock_does_not_add_to_the_entries_of_a_slow_sample(cluster: LocalCluster, puts: int) -> None:
+    """On a slow host, every sample of a call lasts longer than the interval of the clock."""
+    with raftkv.connect(cluster.endpoint("n1"), timeout=WAIT_S) as kv, kv.lease(600):
+        kv.put("opens the session", "")
+        with counting(cluster) as spent:
+            for _ in range(puts):
+                kv.put("a", "1")
+            index = kv.status().raft_index
+            wait_for(lambda: kv.status().raft_index >= index + 2)
+
+    assert spent.entries >= puts + 2
+    assert without_lease_clock(cluster.endpoint("n1"), [spent]) == [puts]
