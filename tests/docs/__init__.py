@@ -3,7 +3,7 @@ exist.
 
 | in a page | how it is tested |
 |---|---|
-| ```python | all blocks of a page run in order, in one namespace; `await` is allowed outside of functions |
+| ```python | all blocks of a page run in order, in one namespace; `await` is allowed outside of functions; they pass mypy |
 | ```console | lines that begin with `$ ` run in order, in one shell with raftkv, etcdctl, python and curl |
 | ```sh, ```text and others | these blocks do not run, but the commands of raftkv in them must exist |
 | tables of flags, commands in `code` | these are compared with the program |
