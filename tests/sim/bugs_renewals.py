@@ -53,6 +53,17 @@ def backlog_forgets_entries_that_are_not_applied(plant: Planter) -> None:
     plant(Backlog, "applied", lambda self, _index: applied(self, self.index))
 
 
+@bug(0, tier=10, seed=531, is_rare=True)
+def early_renewal_ignores_a_snapshot_that_waits(plant: Planter) -> None:
+    will_apply = Backlog.will_apply
+
+    def without_snapshots(self: Backlog, records, sequence: int) -> bool:
+        self._applied_index = 0
+        return will_apply(self, records, sequence)
+
+    plant(Backlog, "will_apply", without_snapshots)
+
+
 @bug(0, tier=10, seed=0)
 def renewals_wait_for_the_backlog(plant: Planter) -> None:
     plant(EarlyRenewals, "tick", nothing)

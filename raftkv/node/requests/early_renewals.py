@@ -67,8 +67,6 @@ class EarlyRenewals:
         if not is_late:
             self._late_index = given_index
         backlog = self._backlog or Backlog(applied_index, (self._proposals.origin, self._proposals.incarnation))
-        if backlog.index + 1 < self._raft.first_index:
-            return  # A snapshot is being installed, and nothing tells what it contains.
         self._backlog, self._is_checking = backlog, True
         asked = {batch.sequence: [(one.caller, _renewal_of(one).leases) for one in batch.submissions] for batch in due}
         check = partial(_check, backlog, self._entries_after(backlog.index), applied_index, asked)
@@ -116,7 +114,7 @@ def _renewal_of(submission: Submission) -> Renewal:
 
 
 def _check(backlog: Backlog, entries: list[Entry], applied_index: int, asked: Asked, machine: StateMachine) -> Found:
-    """Runs on the apply thread. The state can be ahead of `applied_index`, but a full map can set it back to there."""
+    """Runs on the apply thread. The state can be ahead of `applied_index`, but a full map can set it back."""
     backlog.applied(applied_index)
     for entry in entries:
         backlog.add(entry)

@@ -60,12 +60,12 @@ class Backlog:
     """What the committed entries up to `index` might do to leases, as far as they are not applied.
 
     Args:
-        applied_index: an entry that the state machine has applied. `add` continues with the next one.
+        applied_index: see `applied`. `add` continues with the next entry.
         wanted: the (origin, incarnation) of the batches whose renewals are asked for.
     """
 
     def __init__(self, applied_index: int, wanted: tuple[int, int]) -> None:
-        self.index = applied_index
+        self.index = self._applied_index = applied_index
         self._wanted = wanted
         self._clock_ms = 0
         self._unknown_index = 0
@@ -129,7 +129,8 @@ class Backlog:
             self._clock_ms = max(self._clock_ms, advance.now_ms)
 
     def applied(self, index: int) -> None:
-        """Drop what the entries up to `index` might do, because the state shows what they have done."""
+        """Drop what the entries up to `index` might do, because they are applied, or replaced by a snapshot."""
+        self._applied_index = index
         if self._unknown_index <= index:
             self._unknown_index = 0
         for marks in (self._ended, self._granted, self._changed_names, self._attached):
@@ -138,8 +139,11 @@ class Backlog:
             self._batch_indexes.popitem(last=False)
 
     def will_apply(self, records: Records, sequence: int) -> bool:
-        """Return whether a wanted batch is still to be applied, and will be neither outdated nor a repetition then."""
-        is_waiting = self._batch_indexes.get(sequence, 0) > records.applied.index
+        """Return whether a wanted batch is still to be applied, and will be neither outdated nor a repetition then.
+
+        The result is False while a snapshot waits to be installed, because nothing tells what its entries have done.
+        """
+        is_waiting = self._applied_index <= records.applied.index < self._batch_indexes.get(sequence, 0)
         return is_waiting and not records.origins.rejects(*self._wanted, sequence)
 
     def response(

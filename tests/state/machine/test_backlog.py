@@ -157,6 +157,15 @@ def test_a_repetition_of_an_applied_batch_gets_no_response(machine):
     assert not backlog_of(machine, batch(4, RENEWAL, sequence=10, caller=APP)).will_apply(machine.records, 10)
 
 
+def test_a_renewal_behind_a_snapshot_that_is_not_installed_gets_no_response(machine):
+    snapshot_index = machine.applied_index + 1
+    backlog = Backlog(snapshot_index, US)
+
+    backlog.add(batch(snapshot_index + 1, RENEWAL, sequence=10, caller=APP))
+
+    assert not backlog.will_apply(machine.records, 10)
+
+
 def test_only_existing_commands_are_listed_as_harmless():
     assert set(COMMANDS) > rule.HARMLESS
 
