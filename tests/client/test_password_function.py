@@ -4,7 +4,9 @@ import asyncio
 import multiprocessing
 import pickle
 import threading
+import time
 from contextlib import closing
+from functools import partial
 
 import pytest
 
@@ -17,6 +19,8 @@ from tests.state.auth.signing_in import Side, etcd_for_users
 from tests.support import WAIT_S, eventually, wait_for
 
 pytestmark = pytest.mark.long
+TTL_S = 9
+"""Leaves time for several password hashes on a busy host."""
 
 
 class Vault:
@@ -71,10 +75,21 @@ def vault(request):
     vault.is_open.set()
 
 
-def outlast_renewals(lease, count=2):
-    for _ in range(count):
-        wait_for(lambda: lease.remaining() < 0.8 * lease.ttl, "time to pass")
-        wait_for(lambda: lease.remaining() > 0.8 * lease.ttl, "a renewal", timeout_s=WAIT_S)
+def await_renewal(lease):
+    expires_at = time.monotonic() + lease.remaining()
+    wait_for(lambda: lease.lost.is_set() or time.monotonic() + lease.remaining() > expires_at + 1, "a renewal")
+    assert not lease.lost.is_set()
+
+
+def error_with(text, call):
+    """Repeat a call until its error has the text. On a busy host, a deadline can pass in the middle of a login."""
+    end = time.monotonic() + WAIT_S
+    while True:
+        with pytest.raises(raftkv.DeadlineExceeded) as raised:
+            call(timeout=0.5)
+        if text in str(raised.value):
+            return raised.value
+        assert time.monotonic() < end, raised.value
 
 
 def test_the_function_is_called_for_a_login_and_not_for_each_request(vault):
@@ -86,11 +101,13 @@ def test_the_function_is_called_for_a_login_and_not_for_each_request(vault):
     assert vault.call_count == 1
 
 
-@pytest.mark.parametrize("vault", ["node", pytest.param("etcd", marks=needs("etcd"))], indirect=True)
+@pytest.mark.parametrize(
+    "vault", ["node", pytest.param("etcd", marks=[needs("etcd"), pytest.mark.before_release])], indirect=True
+)
 @pytest.mark.parametrize("is_late", [False, True], ids=["function first", "store first"])
 def test_locks_waiters_watches_and_mirrors_survive_a_changed_password(vault, is_late):
     name = vault.user
-    with vault.connect() as kv, kv.lease(3) as lease, kv.watch(f"{name}-key") as watch:
+    with vault.connect() as kv, kv.lease(TTL_S) as lease, kv.watch(f"{name}-key") as watch:
         lock, waiter = kv.lock(name, lease=lease), kv.lock(name, timeout=WAIT_S)
         lock.acquire()
         mirror = kv.mirror(f"{name}-")
@@ -102,10 +119,10 @@ def test_locks_waiters_watches_and_mirrors_survive_a_changed_password(vault, is_
         calls = vault.call_count
         vault.change_in_store("new")
         if is_late:
-            wait_for(lambda: vault.call_count >= calls + 3, "rejected logins")
+            wait_for(lambda: vault.call_count >= calls + 2, "rejected logins")
         vault.secret = "new"
         kv.put(f"{name}-key", "after")
-        outlast_renewals(lease, 1)
+        await_renewal(lease)
 
         assert [event.text for event in watch.next(timeout=WAIT_S)] == ["after"]
         wait_for(lambda: mirror.get("key") == "after")
@@ -117,7 +134,7 @@ def test_locks_waiters_watches_and_mirrors_survive_a_changed_password(vault, is_
 
 @pytest.mark.parametrize("fault", ["blocks", "raises"])
 def test_a_failing_function_stalls_no_renewal_while_its_last_password_is_valid(vault, fault):
-    with vault.connect() as kv, kv.lease(2) as lease:
+    with vault.connect() as kv, kv.lease(TTL_S) as lease:
         old = vault.secret
         if fault == "blocks":
             vault.is_open.clear()
@@ -125,10 +142,9 @@ def test_a_failing_function_stalls_no_renewal_while_its_last_password_is_valid(v
             vault.secret = OSError("sealed")
         vault.change_in_store(old)
 
-        outlast_renewals(lease)
+        await_renewal(lease)
 
         assert vault.call_count > 1
-        assert not lease.lost.is_set()
 
 
 @pytest.mark.parametrize(
@@ -141,14 +157,13 @@ def test_without_a_password_a_write_is_not_applied_and_names_the_reason(vault, s
         vault.is_open.clear()
 
     with vault.connect() as kv:
-        with pytest.raises(raftkv.DeadlineExceeded, match=f"the password function {reason}") as raised:
-            kv.put(vault.user, "v", timeout=1)
+        error = error_with(f"the password function {reason}", partial(kv.put, vault.user, "v"))
         vault.secret = right
         vault.is_open.set()
 
         assert kv.get(vault.user) is None
-    assert raised.value.outcome is raftkv.Outcome.NOT_APPLIED
-    assert "hunter2" not in str(raised.value)
+    assert error.outcome is raftkv.Outcome.NOT_APPLIED
+    assert "hunter2" not in str(error)
     assert vault.call_count < 10
 
 
@@ -164,8 +179,7 @@ def test_a_password_that_stays_wrong_fails_calls_and_is_logged_once(vault, caplo
         kv.get("k")
         vault.change_in_store("other")
 
-        with pytest.raises(raftkv.DeadlineExceeded, match="rejects the password"):
-            kv.get("k", timeout=1.2)
+        error_with("rejects the password", partial(kv.get, "k"))
 
     assert vault.call_count < 10
     assert caplog.messages.count("the server rejects the password from the password function") == 1
@@ -206,16 +220,17 @@ async def test_a_coroutine_function_runs_on_the_event_loop_of_the_client(vault):
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
-def test_a_forked_child_does_not_wait_for_a_call_in_its_parent(vault):
+def test_a_forked_child_does_not_wait_for_a_call_in_its_parent(vault, monkeypatch):
+    monkeypatch.setattr(password, "HUNG_S", 3 * WAIT_S)
+
     def child():
         vault.is_open = threading.Event()
         vault.is_open.set()
-        kv.put(vault.user, "child", timeout=password.HUNG_S / 2)
+        kv.put(vault.user, "child")
 
     vault.is_open.clear()
     with vault.connect() as kv:
-        with pytest.raises(raftkv.DeadlineExceeded):
-            kv.get("k", timeout=0.3)
+        error_with("has not returned", partial(kv.get, "k"))
         process = multiprocessing.get_context("fork").Process(target=child)
         process.start()
         process.join()

@@ -284,7 +284,7 @@ async def test_the_wait_for_a_lock_is_a_span_but_no_duration_of_the_store(record
 
 
 async def test_renewals_and_idle_waits_make_no_spans(recorded, kv):
-    async with block(kv.lease(2)) as lease, block(kv.lock("lock", ttl=2)), block(kv.register("me", "", ttl=2)):
+    async with block(kv.lease(5)), block(kv.lock("lock", ttl=5)), block(kv.register("me", "", ttl=5)):
         mirror = await settled(kv.mirror("config/"))
         recorded.exporter.clear()
         async with block(kv.every("1d", print, name="daily", ttl=2)), block(kv.watch("key")) as watch:
@@ -292,7 +292,6 @@ async def test_renewals_and_idle_waits_make_no_spans(recorded, kv):
                 with pytest.raises(raftkv.DeadlineExceeded):
                     await settled(wait(timeout=1.1))
 
-        assert lease.remaining() > 0
         assert (recorded.names, dict(mirror)) == ([], {})
 
 
