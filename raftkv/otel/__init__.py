@@ -7,11 +7,8 @@
 `instrument` replaces methods of the client's classes with wrappers, and `uninstrument` puts them back. The client never
 imports this package, so it pays nothing while tracing is off.
 
-| module | |
-|---|---|
-| `methods.py` | lists the methods that are wrapped, with the names of their spans |
-| `calls.py` | the span and the measurement of one call, with the attempts of its requests |
-| `work.py` | the spans of jobs and scheduled runs |
+`methods.py` lists the wrapped methods. `calls.py` records the span and the duration of a call, and `work.py` the spans
+of jobs and scheduled runs.
 
 Not implemented: passing a trace to the servers, or from the producer of a job to its worker.
 
