@@ -27,6 +27,9 @@ var mixes = map[string]mix{
 	"put":           put,
 	"half":          sometimes(2, put, get),
 	"update":        update,
+	"swap":          swap,
+	"create-or-get": createOrGet,
+	"delete-prefix": deletePrefix,
 	"list-5":        sometimes(listsPerPut, put, list(5)),
 	"list-100":      sometimes(listsPerPut, put, list(100)),
 	"create-delete": createAndDelete,
@@ -126,6 +129,54 @@ func update(ctx context.Context, c *caller) error {
 		isRight = len(newer) == 1 && newer[0].ModRevision > revision
 	}
 	return expect(isRight, "updating %s from revision %d: %v", key, revision, got)
+}
+
+func swap(ctx context.Context, c *caller) error {
+	key := c.anyItem()
+	got, err := c.client.Txn(ctx).If(clientv3.Compare(clientv3.Value(key), "=", value)).
+		Then(clientv3.OpPut(key, value, clientv3.WithPrevKV())).Commit()
+	if err != nil {
+		return err
+	}
+	isRight := got.Succeeded && len(got.Responses) == 1
+	if isRight {
+		previous := got.Responses[0].GetResponsePut().GetPrevKv()
+		isRight = previous != nil && string(previous.Value) == value && previous.ModRevision < got.Header.Revision
+	}
+	return expect(isRight, "swapping %s: %v", key, got)
+}
+
+// createOrGet finds half of its keys.
+func createOrGet(ctx context.Context, c *caller) error {
+	key, exists := c.newKey(), c.oneIn(2)
+	if exists {
+		key = c.anyItem()
+	}
+	got, err := c.client.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", 0)).
+		Then(clientv3.OpPut(key, value)).Else(clientv3.OpGet(key)).Commit()
+	if err != nil {
+		return err
+	}
+	isRight := got.Succeeded != exists && len(got.Responses) == 1
+	if isRight && exists {
+		found := got.Responses[0].GetResponseRange().GetKvs()
+		isRight = len(found) == 1 && string(found[0].Value) == value
+	}
+	return expect(isRight, "creating or getting %s: %v", key, got)
+}
+
+func deletePrefix(ctx context.Context, c *caller) error {
+	prefix := c.newKey() + "/"
+	for _, name := range []string{"a", "b"} {
+		if _, err := c.client.Put(ctx, prefix+name, value); err != nil {
+			return err
+		}
+	}
+	got, err := c.client.Delete(ctx, prefix, clientv3.WithPrefix())
+	if err != nil {
+		return err
+	}
+	return expect(got.Deleted == 2, "deleting %s: %v", prefix, got)
 }
 
 func createAndDelete(ctx context.Context, c *caller) error {
