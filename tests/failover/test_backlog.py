@@ -36,7 +36,7 @@ def make_backlog(site, seconds):
 
     def send(number):
         with site.caller(site.cluster.names[number % 3]) as caller, suppress(Unavailable, DeadlineExceeded):
-            caller.call(paths.DELETE_RANGE, key=SLOW_KEY, range_end=b"z")
+            caller.call(paths.DELETE_RANGE, key=SLOW_KEY, range_end=b"z", prev_kv=True)  # No small work.
 
     with ThreadPoolExecutor(seconds) as pool:
         list(pool.map(send, range(seconds)))

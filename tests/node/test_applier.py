@@ -243,7 +243,7 @@ def test_a_get_does_not_overtake_an_entry_that_waits_for_a_commit(bench: Bench) 
     bench.next(Applied)
 
     with bench.commit():
-        bench.applier.apply([batch(2, delete(b"a", b"b"))])
+        bench.applier.apply([batch(2, delete(b"a", b"b", prev_kv=True))])
         bench.applier.call(lambda machine: get(machine, b"a"), print, is_short=True)
         assert bench.events.empty()
 

@@ -123,6 +123,15 @@ def test_a_busy_host_with_a_warm_cache_keeps_the_fast_path(host, load):
     assert (host.reads, host.queue.backlog) == (len(KEYS), 0)
 
 
+@pytest.mark.parametrize("is_cold", [False, True])
+def test_an_entry_with_many_reads_is_left_to_the_thread_after_a_few_from_the_disk(host, is_cold):
+    host.is_cold = is_cold
+
+    host.queue.apply([batch(host.queue.given_index + 1, *(put(key, prev_kv=True) for key in KEYS))])
+
+    assert (host.reads <= 4, host.queue.backlog) == (is_cold, is_cold)
+
+
 def test_the_apply_thread_does_in_order_what_the_event_loop_has_left(host):
     seen, look = host.watch()
     host.give(*map(put, KEYS[:20]))

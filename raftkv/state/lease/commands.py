@@ -159,11 +159,7 @@ def _end_due(store: Store, last_revision: int) -> None:
 def end(store: Store, lease: Lease) -> int:
     """Delete a lease, and all keys that are attached to it. Returns the number of deleted keys."""
     keys = store.leases.keys(lease.id)
-    if len(keys) == 1 or store.is_committing:
-        for key in keys:
-            store.delete(key, lease.id)
-    else:
-        store.delete_all(keys, zip(keys, repeat(lease.id)))
+    store.delete_all(keys, zip(keys, repeat(lease.id)))
     store.end_write()
     store.operation_counts.deletes += len(keys)
     store.operation_counts.txns += len(keys) > 1

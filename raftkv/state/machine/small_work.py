@@ -1,7 +1,8 @@
 """Decides whether the commands of a log entry are *small work*, which the event loop may do itself.
 
 The size of a command says little: 30 bytes can delete a million keys. Small work names each key that it uses, or has
-a fixed limit, as a claim does.
+a fixed limit, as a claim does. Otherwise, a look at the store must show that the values to read are small, and the
+ranges to delete short. Unlike applying the entry, that look can stop at any key, and it brings the pages into memory.
 
 During a commit, leases can usually be read (`Leases.is_readable`). Otherwise, small work uses only those that the store
 has cached, and none if there are users, whose permissions depend on the keys of a lease. It never creates a long key
@@ -17,18 +18,27 @@ from typing import Final
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.job_keys import JOBS, NOTES
 from raftkv.pb.key_queue_requests import key_of
-from raftkv.pb.txns import Txn
+from raftkv.pb.txns import VALUE, Deletion, Txn
 from raftkv.replicated_limits import COUNTED_MAX
 from raftkv.state.lease.commands import ends_no_lease
 from raftkv.state.machine.application import Parsed
-from raftkv.state.machine.plain_puts import MANY_COMMANDS
+from raftkv.state.mvcc.commands import reads_previous
+from raftkv.state.mvcc.index_entries import walk_whole
+from raftkv.state.mvcc.large_values import LARGE_BYTES
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, VERSION
 from raftkv.state.mvcc.store import Store
+from raftkv.state.mvcc.validate import FROM_KEY
 
 WORK_MAX: Final = 512
 """The most work at a time, which takes about 5 ms. The unit is a put without options."""
 READ: Final = 128
 """The work of an operation that reads a value, which might be a megabyte that is not in memory (`large_values`)."""
+SMALL_READ: Final = 4
+"""The same for a value that was seen to be small and in memory."""
+RANGE_KEYS_MAX: Final = 16
+"""A range is short if the index has at most this many of its keys, including deleted ones."""
+RANGE: Final = 4
+"""The work of finding the keys of a short range."""
 COMPOUND: Final = 32
 """The work of a counter, a lock, a revocation or an advance of the clock."""
 TXN_OPERATIONS_MAX: Final = 32
@@ -41,10 +51,11 @@ Leases = Container[int] | None
 """The leases that commands may use; None for all."""
 
 
-def work_of(store: Store, parsed: Parsed, wanted: tuple[int, int] | None, *, has_users: bool) -> float:
+def work_of(store: Store, parsed: Parsed, wanted: tuple[int, int] | None, room: float, *, has_users: bool) -> float:
     """Return the most work that the commands of an entry can be; infinite unless they are small work.
 
-    `wanted` is that of `Application.apply`. Decoded txns are added to `parsed`.
+    `wanted` is that of `Application.apply`. Decoded txns are added to `parsed`. Values are looked at only if the work
+    would otherwise exceed `room`.
     """
     batch, puts, txns = parsed
     commands = batch.commands
@@ -57,47 +68,102 @@ def work_of(store: Store, parsed: Parsed, wanted: tuple[int, int] | None, *, has
     if len(commands) > WORK_MAX:
         return math.inf
     is_wanted = wanted == (batch.origin, batch.incarnation)
-    others_count = 0
     work = 0.0
+    read_count = 0
     # A slice avoids the IndexError that ends each loop over a repeated field.
     for position, command in enumerate(commands[:]):
         kind = _kind_of(command, "operation")
-        others_count += kind != "txn"  # Checking many of them would take as long as applying them.
-        if work > WORK_MAX or others_count >= MANY_COMMANDS:
+        if work + SMALL_READ * read_count > room:
             return math.inf
         if kind == "put":
             work += _of_put(command.put, leases)
+            read_count += reads_previous(command.put)
         elif kind == "txn":
             txn = txns.get(position) or Txn(command.txn, TXN_OPERATIONS_MAX)
             if txn.count > TXN_OPERATIONS_MAX:
                 return math.inf
             txns[position] = txn
-            work += _of_txn(txn, leases, is_answered=is_wanted or command.session != 0)
+            work += _of_txn(store, txn, leases)
+            read_count += txn.value_reads if is_wanted or command.session else txn.value_reads - txn.answer_reads
+        elif kind == "delete_range":
+            work += _of_deletion(store, command.delete_range)
+            read_count += command.delete_range.prev_kv
         elif store.is_committing and not _fits_into_commit(store, command, kind, is_first=not work):
             return math.inf
         else:
             work += _of_other(store, command, kind, leases)
-    return work
+    if work + SMALL_READ * read_count <= room < work + READ * read_count and _reads_small(store, parsed, is_wanted):
+        return work + SMALL_READ * read_count
+    return work + READ * read_count
 
 
 def _of_put(put: rpc_pb2.PutRequest, leases: Leases) -> float:
-    if len(put.key) > KEY_BYTES_MAX or not (leases is None or not put.lease or put.lease in leases):
+    is_small = len(put.key) <= KEY_BYTES_MAX and (leases is None or not put.lease or put.lease in leases)
+    return 1 if is_small else math.inf
+
+
+def _of_deletion(store: Store, deletion: rpc_pb2.DeleteRangeRequest) -> float:
+    if not deletion.range_end:
+        return 1
+    return math.inf if deletion.prev_kv else _of_deleted_range(store, deletion.key, deletion.range_end)
+
+
+def _of_deleted_range(store: Store, key: bytes, range_end: bytes) -> float:
+    """Earlier commands of the entry can add keys to the range, but only as many as their own work."""
+    if store.disk_waits.must_stop():
         return math.inf
-    return READ if put.prev_kv or put.ignore_value or put.ignore_lease else 1
+    found = walk_whole(store, key, None if range_end == FROM_KEY else range_end, RANGE_KEYS_MAX + 1)
+    return math.inf if found is None else RANGE + 2 * len(found[0])
 
 
-def _of_deletion(deletion: rpc_pb2.DeleteRangeRequest) -> float:
-    return math.inf if deletion.range_end else READ if deletion.prev_kv else 1
-
-
-def _of_txn(txn: Txn, leases: Leases, *, is_answered: bool) -> float:
+def _of_txn(store: Store, txn: Txn, leases: Leases) -> float:
     """Both branches count."""
-    if txn.has_nested or txn.read_ranges or txn.deleted_ranges or txn.puts_key_above(KEY_BYTES_MAX):
+    if txn.has_nested or txn.read_ranges or txn.puts_key_above(KEY_BYTES_MAX):
         return math.inf
     if leases is not None and not all(map(leases.__contains__, txn.leases)):
         return math.inf
-    value_reads = txn.value_reads if is_answered else txn.value_reads - txn.answer_reads
-    return 1 + txn.count + (READ - 1) * value_reads
+    work: float = 1 + txn.count
+    for key, range_end in txn.deleted_ranges:
+        work += _of_deleted_range(store, key, range_end)
+    return work
+
+
+def _reads_small(store: Store, parsed: Parsed, is_wanted: bool) -> bool:
+    """Read the values that an entry might read, and return whether they are small, and have arrived in time."""
+    batch, _, txns = parsed
+    seen: set[bytes] = set()
+    for position, command in enumerate(batch.commands[:]):
+        txn = txns.get(position)
+        for key, revision in _reads(command) if txn is None else _reads_of_txn(txn, is_wanted or command.session != 0):
+            if revision or store.disk_waits.must_stop():
+                return False
+            if (
+                key not in seen
+                and (packed := store.latest(key)) is not None
+                and len(store.value(packed)) >= LARGE_BYTES
+            ):
+                return False
+            seen.add(key)
+    return True
+
+
+def _reads(command: store_pb2.Command) -> list[tuple[bytes, int]]:
+    """Return the key and the revision of each value that a command other than a txn might read."""
+    if reads_previous(command.put):
+        return [(command.put.key, 0)]
+    return [(command.delete_range.key, 0)] if command.delete_range.prev_kv else []
+
+
+def _reads_of_txn(txn: Txn, is_answered: bool) -> list[tuple[bytes, int]]:
+    reads = [(compare.key, 0) for compare in txn.compares if compare.target == VALUE]
+    for step in txn.success + txn.failure:
+        if type(step) is rpc_pb2.PutRequest and (is_answered or step.ignore_value):
+            reads.append((step.key, 0))
+        elif is_answered and type(step) is rpc_pb2.RangeRequest:
+            reads.append((step.key, step.revision))
+        elif is_answered and type(step) is Deletion and step.prev_kv:
+            reads.append((step.key, 0))
+    return reads
 
 
 def _fits_into_commit(store: Store, command: store_pb2.Command, kind: str | None, *, is_first: bool) -> bool:
@@ -119,8 +185,6 @@ def _fits_into_commit(store: Store, command: store_pb2.Command, kind: str | None
 
 def _of_other(store: Store, command: store_pb2.Command, kind: str | None, leases: Leases) -> float:
     match kind:
-        case "delete_range":
-            return _of_deletion(command.delete_range)
         case "increment":
             return _of_increment(store, command.increment, leases)
         case "lease_renew" if leases is None or command.lease_renew.ID in leases:

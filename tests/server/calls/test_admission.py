@@ -12,11 +12,13 @@ from raftkv.node.health.serving import Serving
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.server.calls import long_reads
+from raftkv.server.calls.call_groups import RequestGroup
 from raftkv.server.calls.counts import CallCounts
 from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.batches import StoreService
 from raftkv.server.services.kv import DELETES_AT_ONCE, KvService
+from raftkv.state.auth import NOBODY
 from tests.server.gates import by_nobody
 from tests.support import eventually
 
@@ -203,3 +205,17 @@ async def test_a_batch_does_not_pause_after_a_large_page(monkeypatch):
     store.node.read_local = store.node.read
 
     assert await store.batch(store_pb2.Command(range={"key": b"a", "range_end": b"b"})) == [""]
+
+
+async def test_range_deletions_join_groups_only_while_few_are_in_flight():
+    store, completions, request = Store(), [], RANGE_DELETION.delete_range
+    store.node.submit_then = lambda _commands, _count, complete, **_: completions.append(complete)
+    handler = store.kv.grouped()[paths.DELETE_RANGE]
+
+    *prepared, beyond = (handler.prepare(request) for _ in range(DELETES_AT_ONCE + 1))
+    assert (all(prepared), beyond) == (True, None)
+    assert handler.prepare(rpc_pb2.DeleteRangeRequest(key=b"one")) is not None
+
+    handler.execute(RequestGroup(prepared, NOBODY, TIMEOUT_S), lambda _: None)
+    completions[0](RequestError("the member stops"))
+    assert handler.prepare(request) is not None

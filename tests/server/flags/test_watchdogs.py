@@ -66,7 +66,7 @@ def test_a_node_is_unhealthy_after_a_write_took_the_time_of_its_flag_and_until_t
 def test_a_node_is_unhealthy_after_it_applied_nothing_for_the_time_of_its_flag(start) -> None:
     api = start("--watchdog-apply", "1500")
 
-    work_for_the_thread = rpc_pb2.DeleteRangeRequest(key=HANGING_KEY, range_end=b"z")
+    work_for_the_thread = rpc_pb2.DeleteRangeRequest(key=HANGING_KEY, range_end=b"z", prev_kv=True)
     _waiting = api.begin("etcdserverpb.KV", "DeleteRange", work_for_the_thread, timeout_s=WAIT_S)
 
     assert seconds_in(first_reason(api), "nothing was applied for") >= 1.5

@@ -54,8 +54,8 @@ def put(key: bytes, value: bytes = b"v", **options) -> store_pb2.Command:
     return store_pb2.Command(put=rpc.PutRequest(key=key, value=value, **options))
 
 
-def delete(key: bytes, range_end: bytes = b"") -> store_pb2.Command:
-    return store_pb2.Command(delete_range=rpc.DeleteRangeRequest(key=key, range_end=range_end))
+def delete(key: bytes, range_end: bytes = b"", **options) -> store_pb2.Command:
+    return store_pb2.Command(delete_range=rpc.DeleteRangeRequest(key=key, range_end=range_end, **options))
 
 
 def compact(revision: int, *, physical: bool = False) -> store_pb2.Command:

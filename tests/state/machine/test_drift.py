@@ -26,7 +26,11 @@ LOCAL_CHOICES = {
         "RETIRED_KEYS": [1, 1000],
         "RECENT_REVISIONS": [2, 10_000],
     },
-    "mvcc.store": {"DEFERRED_KEYS_MIN": [1, 2000], "DELETIONS_AT_A_TIME": [1, 1000]},
+    "mvcc.store": {
+        "DEFERRED_KEYS_MIN": [1, 2000],
+        "DELETIONS_AT_A_TIME": [1, 1000],
+        "DELETIONS_TOGETHER_MIN": [1, 5, 100],
+    },
     "mvcc.work_limit": {"WORK_SLICE_KEYS": [1, 3, 7, 1000], "STEP_KEYS": [1, 1000]},
 }
 WEIGHTS = random_log.OTHER_WEIGHTS | random_log.KEY_WEIGHTS | {"delete_range": 30, "compaction": 4}

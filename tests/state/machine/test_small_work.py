@@ -16,11 +16,12 @@ from raftkv.pb.txns import Txn
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine.plain_puts import MANY_COMMANDS
 from raftkv.state.machine.short_reads import LONG
-from raftkv.state.machine.small_work import LEASE_KEYS_MAX, WORK_MAX
+from raftkv.state.machine.small_work import LEASE_KEYS_MAX, RANGE_KEYS_MAX, WORK_MAX
 from raftkv.state.machine.state_machine import SMALL_BYTES_MAX
 from raftkv.state.mvcc import lease_changes, store
 from raftkv.state.mvcc.environment import Environment
 from raftkv.state.mvcc.history import ChangeReader
+from raftkv.state.mvcc.large_values import LARGE_BYTES
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 from raftkv.version import CLUSTER_VERSION
 from tests.state.machine.support import (
@@ -131,17 +132,17 @@ WITH_LEASE_DATA = {
     "renewal of an unknown lease": renew(9),
 }
 UNBOUNDED = {
-    "range deletion": [delete(b"a", b"b")],
+    "range deletion with previous values": [delete(b"a", b"b", prev_kv=True)],
     "range in a txn": [Command(txn={"failure": [{"request_range": {"key": b"a", "range_end": b"b"}}]})],
     "range comparison": [Command(txn={"compare": [{"key": b"a", "range_end": b"b"}]})],
-    "many values": [Command(txn={"success": [{"request_range": {"key": b"a"}}] * 4})],
+    "many old values": [Command(txn={"success": [{"request_range": {"key": b"a", "revision": 1}}] * 4})],
     "nested txn": [Command(txn={"success": [{"request_txn": {}}]})],
     "compaction": [compact(2)],
     "clock": [Command(clock_advance={"term": 1, "now_ms": 10**9})],
     "long key": [put(LONG_KEY)],
     "large value": [put(b"a", bytes(SMALL_BYTES_MAX))],
     "many puts": [put(b"a")] * (WORK_MAX + 1),
-    "many other commands": [delete(b"a")] * MANY_COMMANDS,
+    "many other commands": [delete(b"a")] * (WORK_MAX + 1),
 }
 
 
@@ -190,6 +191,41 @@ def test_the_clock_advances_during_a_commit_until_a_lease_is_due(machine):
 @pytest.mark.parametrize("kind", UNBOUNDED)
 def test_commands_without_a_limit_are_no_small_work(machine, kind):
     assert not is_small(machine, *UNBOUNDED[kind])
+
+
+READS = {
+    "put": put(b"k", prev_kv=True),
+    "deletion": delete(b"k", prev_kv=True),
+    "comparison": Command(txn={"compare": [{"key": b"k", "target": "VALUE"}]}),
+    "get in a txn": Command(txn={"failure": [{"request_range": {"key": b"k"}}]}),
+    "put in a txn": Command(txn={"failure": [{"request_put": {"key": b"k", "ignore_value": True}}]}),
+    "deletion in a txn": Command(txn={"failure": [{"request_delete_range": {"key": b"k", "prev_kv": True}}]}),
+}
+
+
+@pytest.mark.parametrize("kind", READS)
+@pytest.mark.parametrize(("value_bytes", "expected"), [(1000, True), (LARGE_BYTES, False)])
+def test_many_reads_are_small_work_only_if_their_values_are_small(machine, kind, value_bytes, expected):
+    apply(machine, put(b"k", bytes(value_bytes)))
+
+    with committing(machine):
+        assert is_small(machine, *[READS[kind]] * 20) == expected
+
+
+@pytest.mark.parametrize("in_txn", [False, True])
+@pytest.mark.parametrize(
+    ("keys", "expected"),
+    [(range(RANGE_KEYS_MAX), True), (range(RANGE_KEYS_MAX + 1), False), ([10**KEY_BYTES_MAX], False)],
+    ids=["short", "long", "long key"],
+)
+def test_the_deletion_of_a_range_is_small_work_only_if_the_range_is_short(machine, in_txn, keys, expected):
+    apply(machine, *(put(b"k/%d" % number) for number in keys))
+    command = delete(b"k/", b"k0")
+    if in_txn:
+        command = Command(txn={"success": [{"request_delete_range": command.delete_range}]})
+
+    with committing(machine):
+        assert is_small(machine, command) == expected
 
 
 def test_the_revocation_of_a_lease_with_many_keys_is_no_small_work(machine):
@@ -338,6 +374,8 @@ def test_small_work_changes_no_response_no_event_and_no_stored_data(tmp_path, mo
         ]
         if rng.random() < 0.1:
             commands = [put(random_key(rng), lease=rng.choice([0, 1])) for _ in range(MANY_COMMANDS)]
+        if rng.random() < 0.2:
+            commands += [delete(*sorted(random_key(rng) for _ in "ab")), put(random_key(rng), prev_kv=True)] * 4
         clocks = [command for command in commands if command.HasField("clock_advance")]
         log.append(entry := batch(index, *(clocks[:1] or commands)))
         wanted = None if clocks else US
@@ -400,7 +438,8 @@ def test_a_txn_is_decoded_once_where_it_is_applied(machine, monkeypatch, range_e
         ({"request_put": {"key": b"old", "ignore_value": True}}, None, 0, 0),
     ],
 )
-def test_many_txns_are_small_work_unless_this_member_reads_their_values(machine, operation, wanted, session, count):
+def test_many_txns_are_small_work_unless_this_member_reads_large_values(machine, operation, wanted, session, count):
+    apply(machine, put(b"old", bytes(LARGE_BYTES)))
     commands = [Command(txn={"success": [operation]}, session=session)] * 2 * MANY_COMMANDS
 
     machine.lend()
