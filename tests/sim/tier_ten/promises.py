@@ -11,6 +11,7 @@ from unittest.mock import patch
 from raftkv.node.requests.early_renewals import EarlyRenewals
 from raftkv.state.lease import commands
 from raftkv.state.machine.application import Application
+from tests.sim.tier_two.loop import PROCESS
 
 
 @dataclass
@@ -62,9 +63,10 @@ class Promises:
         end_due, end = commands._end_due, commands.end
 
         def expire(store, lease) -> int:
-            known = self.leases[lease.id]
-            known.expired_at = min(known.expired_at, self._now())
-            self._check_lifetime(lease.id)
+            if not PROCESS.get().is_dead:  # A crashed sole voter still commits, on a disk that nobody uses again.
+                known = self.leases[lease.id]
+                known.expired_at = min(known.expired_at, self._now())
+                self._check_lifetime(lease.id)
             return end(store, lease)
 
         def observed(store, last_revision) -> None:
