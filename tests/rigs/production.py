@@ -109,7 +109,7 @@ def _puts(numbers: range) -> rpc_pb2.TxnRequest:
 
 def _shipped_settings(command: Sequence[str]) -> list[str]:
     """Return the shipped variables without names, paths and addresses. etcd ignores those that it lacks."""
-    own = ("_NAME", "_DIR", "_URLS", "_CLUSTER")
+    own = ("_NAME", "_DIR", "_URLS", "_CLUSTER", "_CLUSTER_STATE")
     lines = [line for line in _SETTINGS.read_text().splitlines() if line.startswith("RAFTKV_")]
     prefix = "ETCD_" if Path(command[0]).name == "etcd" else "RAFTKV_"
     return [line.replace("RAFTKV_", prefix) for line in lines if not line.partition("=")[0].endswith(own)]
