@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass
-from functools import cache, wraps
+from functools import cache, partial, wraps
 from typing import Any, Final
 
 from opentelemetry import context, metrics, trace
@@ -43,12 +43,15 @@ class Telemetry:
     def __init__(self, tracer: trace.Tracer, meter: metrics.Meter, *, record_keys: bool) -> None:
         self.tracer = tracer
         self.records_keys = record_keys
-        self.durations = meter.create_histogram(
+        create = partial(
+            meter.create_histogram,
             "db.client.operation.duration",
             unit="s",
             description="Duration of database client operations.",
-            explicit_bucket_boundaries_advisory=BUCKETS_S,
         )
+        # `opentelemetry-instrument` finds raftkv also without its extra, and skips all further libraries after an error.
+        takes_buckets = "explicit_bucket_boundaries_advisory" in inspect.signature(create).parameters  # Since 1.30.
+        self.durations = create(explicit_bucket_boundaries_advisory=BUCKETS_S) if takes_buckets else create()
 
 
 @dataclass(frozen=True, slots=True)

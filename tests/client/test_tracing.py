@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 from opentelemetry.instrumentation.utils import suppress_instrumentation
-from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics import Meter, MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
@@ -186,6 +186,20 @@ def test_a_span_and_its_measurement_follow_the_conventions(recorded, node):
     (point,) = metric.data.data_points
     assert (metric.name, metric.unit) == ("db.client.operation.duration", "s")
     assert (point.attributes, point.count, point.explicit_bounds[0]) == (labels, 2 * CALLS_BEFORE, 0.001)
+
+
+def test_tracing_works_beside_an_opentelemetry_that_takes_no_buckets(recorded, node, monkeypatch):
+    create = Meter.create_histogram
+
+    def before_1_30(self, name, unit="", description=""):
+        return create(self, name, unit, description)
+
+    monkeypatch.setattr(Meter, "create_histogram", before_1_30)
+    recorded.instrument()
+    with raftkv.connect(node) as kv:
+        kv.get("k")
+
+    assert (recorded.names, recorded.durations.data.data_points[0].count) == (["get"], 1)
 
 
 def test_a_snapshot_and_the_calls_of_an_adapter_are_spans(recorded, node):
