@@ -152,18 +152,19 @@ def to_json(message: Message) -> str:
 
 
 def _written(field: FieldDescriptor, value: Any) -> str:
-    name, write = _writer(field)
-    return name + (f"[{','.join(map(write, value))}]" if is_repeated(field) else write(value))
+    name, write, is_list = _writer(field)
+    return name + (f"[{','.join(map(write, value))}]" if is_list else write(value))
 
 
 @cache
-def _writer(field: FieldDescriptor) -> tuple[str, Callable[[Any], str]]:
-    """Return the start of a field in JSON, such as `"key":`, and the function that encodes a value of this field."""
+def _writer(field: FieldDescriptor) -> tuple[str, Callable[[Any], str], bool]:
+    """Return the start of a field in JSON, such as `"key":`, the function that encodes a value, and if it is repeated."""
     name = f'"{field.name}":'
+    is_list = is_repeated(field)
     if field.enum_type is not None:
         names = field.enum_type.values_by_number
-        return name, lambda number: f'"{names[number].name}"' if number in names else str(number)
-    return name, _WRITE.get(field.type, str)
+        return name, (lambda number: f'"{names[number].name}"' if number in names else str(number)), is_list
+    return name, _WRITE.get(field.type, str), is_list
 
 
 _WRITE: dict[int, Callable[[Any], str]] = {
