@@ -138,6 +138,7 @@ async def save_snapshot(access: Access, target: Target, timeout_s: float) -> int
     refusals: dict[str, str] = {}
     for address in addresses:
         connection = Connection(address, access)
+        connection.is_patient = True
         try:
             try:
                 async with asyncio.timeout(timeout_s):

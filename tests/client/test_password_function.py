@@ -1,6 +1,7 @@
 """`password=` as a function, on a node with users."""
 
 import asyncio
+import io
 import multiprocessing
 import pickle
 import threading
@@ -165,6 +166,33 @@ def test_without_a_password_a_write_is_not_applied_and_names_the_reason(vault, s
     assert error.outcome is raftkv.Outcome.NOT_APPLIED
     assert "hunter2" not in str(error)
     assert vault.call_count < 10
+
+
+ON_THEIR_OWN_CONNECTION = pytest.mark.parametrize(
+    "call",
+    [lambda kv, **limit: kv.status(kv.endpoints[0], **limit), lambda kv, **limit: kv.snapshot(io.BytesIO(), **limit)],
+    ids=["status", "snapshot"],
+)
+
+
+@ON_THEIR_OWN_CONNECTION
+def test_a_call_that_is_never_repeated_waits_for_a_slow_function(vault, call):
+    def slow():
+        time.sleep(4 * password.WAIT_S)
+        return vault.secret
+
+    with vault.connect(password=slow) as kv:
+        assert call(kv)
+
+
+@ON_THEIR_OWN_CONNECTION
+def test_a_call_that_is_never_repeated_ends_although_the_function_hangs(vault, call):
+    vault.is_open.clear()
+
+    with vault.connect() as kv, pytest.raises((raftkv.Unavailable, raftkv.DeadlineExceeded)) as raised:
+        call(kv, timeout=0.5)
+
+    assert raised.value.outcome is raftkv.Outcome.NOT_APPLIED
 
 
 def test_a_wrong_first_password_is_an_error_at_once(vault):

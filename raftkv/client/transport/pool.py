@@ -485,6 +485,7 @@ async def ask_one(pool: Pool, operation: Operation[T], address: str, timeout: fl
     connection = pool.open(address)
     connection.unary_calls_in_flight += 1
     connection.retired = True  # Close the connection after this call.
+    connection.is_patient = True
     is_sent = False
     try:
         async with asyncio.timeout(timeout):
