@@ -278,6 +278,15 @@ def test_a_pickled_client_calls_the_function(vault, tmp_path):
             assert copy.get("none") is None
 
 
+def test_a_login_that_release_0_11_has_pickled_still_works(vault):
+    login = pickle.loads(
+        b"\x80\x02craftkv.client.transport.login\nLogin\n)\x81N}(Vuser\nVroot\nVpassword\nVroots-password\nVtoken\nNu\x86b."
+    )
+
+    with raftkv.Client((vault.endpoint,), login=login, timeout=WAIT_S) as kv:
+        assert kv.get("none") is None
+
+
 def test_a_function_needs_a_user_and_is_no_password_of_a_member(tmp_path):
     with pytest.raises(raftkv.ConfigError, match="must be given together"):
         raftkv.connect("127.0.0.1:1", password=str)

@@ -30,7 +30,7 @@ _USER_VARIABLE: Final = "RAFTKV_USER"
 _PASSWORD_VARIABLE: Final = "RAFTKV_PASSWORD"  # noqa: S105 - a name
 
 
-@dataclass(slots=True)
+@dataclass  # Without slots, so that a client that 0.11 has pickled, as in a waiting job, gets the default of `source`.
 class Login:
     """A user name with its password.
 
