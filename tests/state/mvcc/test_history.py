@@ -168,6 +168,7 @@ def test_a_live_reader_skips_a_large_deletion_and_reports_its_key_ranges(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bulk_deletions, "DELETIONS_MIN", 3)
+    monkeypatch.setattr("raftkv.state.mvcc.store.DELETIONS_TOGETHER_MIN", 2)
     live = ChangeReader(5, is_live=True)
     store.compactor.keep_history_for(live)
     for key in (b"b", b"c", b"d"):
@@ -191,6 +192,7 @@ def test_a_skipped_deletion_is_reported_with_the_other_keys_of_its_txn(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bulk_deletions, "DELETIONS_MIN", 2)
+    monkeypatch.setattr("raftkv.state.mvcc.store.DELETIONS_TOGETHER_MIN", 2)
     live = ChangeReader(4, is_live=True)
     store.compactor.keep_history_for(live)
     put(store, b"b")

@@ -516,6 +516,7 @@ def test_watches_lose_repeat_and_reorder_no_event_in_random_interleavings(
     """Random writes, reads, deliveries, steps, slow clients, cancellations and compactions."""
     rng = random.Random(seed)
     monkeypatch.setattr(bulk_deletions, "DELETIONS_MIN", 2)
+    monkeypatch.setattr("raftkv.state.mvcc.store.DELETIONS_TOGETHER_MIN", 2)
     driver = Driver(store, SMALL)
     clients = [driver.open(f"c{number}") for number in range(3)]
     watches: dict[tuple[int, int], tuple[bytes, bytes | None, int]] = {}

@@ -243,6 +243,7 @@ def test_resumed_watches_get_the_events_of_a_plain_scan(store, seed, monkeypatch
     rng = random.Random(seed)
     monkeypatch.setattr(store_module, "DEFERRED_KEYS_MIN", 4)
     monkeypatch.setattr(bulk_deletions, "DELETIONS_MIN", rng.choice([4, 1000]))
+    monkeypatch.setattr("raftkv.state.mvcc.store.DELETIONS_TOGETHER_MIN", 2)
     monkeypatch.setattr(history, "DENSE_SHARE", rng.choice([0.25, 2]))
     monkeypatch.setattr(change_search, "CHANGED_KEYS_MAX", rng.choice([4, 1000, 1000]))
     monkeypatch.setattr(change_search, "CHANGED_KEYS_PER_RANGE", seed % 3)
