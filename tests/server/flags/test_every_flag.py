@@ -64,7 +64,9 @@ TRIED: dict[str, dict[str, str]] = {
         ),
     },
     "server/flags/test_slow_writes.py": {
-        "test_a_write_that_takes_longer_to_apply_than_the_flag_is_logged_and_counted": "--warning-apply-duration",
+        "test_a_write_that_takes_longer_to_apply_than_the_flag_is_logged_and_counted": (
+            "--warning-apply-duration --experimental-warning-apply-duration"
+        ),
     },
     "server/flags/test_tls.py": {
         "test_with_cert_auth_a_port_requires_a_certificate_that_the_system_trusts": (

@@ -9,9 +9,16 @@ import raftkv
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize(("limit", "count"), [("10ms", 1), ("1h", 0)])
-def test_a_write_that_takes_longer_to_apply_than_the_flag_is_logged_and_counted(servers, limit, count):
-    node = servers.start("--warning-apply-duration", limit).ready()
+@pytest.mark.parametrize(
+    ("flag", "count"),
+    [
+        ("--warning-apply-duration=10ms", 1),
+        ("--experimental-warning-apply-duration=10ms", 1),
+        ("--warning-apply-duration=1h", 0),
+    ],
+)
+def test_a_write_that_takes_longer_to_apply_than_the_flag_is_logged_and_counted(servers, flag, count):
+    node = servers.start(flag).ready()
     with raftkv.connect(node.endpoint, timeout=30) as kv:
         kv.put_many({f"s/{number}": "secret" for number in range(20_000)})
         kv.txn().then(kv.op.put("k", "secret"), kv.op.range(prefix="s/", limit=1, sort="value")).commit()
