@@ -142,4 +142,7 @@ def _with_directory(config: ServerConfig, facts: Facts) -> Facts:
         return replace(facts, damage=damage)
     if facts.has_data or facts.must_be_added or config.initial_cluster_state == "existing":
         return facts
+    if config.asks_all_members and DataDir.first_term_in(config.data_dir) is not None:
+        # The node must not answer as one without data, because the others would then create the cluster again.
+        return replace(facts, damage=DataLostError(f"{config.data_dir} has lost its database"))
     return replace(facts, set_aside=set_aside_error(config))

@@ -7,6 +7,7 @@ import json
 import shutil
 import subprocess
 import sys
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -16,11 +17,13 @@ import pytest
 import raftkv
 from raftkv.config import ServerConfig
 from raftkv.errors import DataLostError
+from raftkv.lineage import Term
 from raftkv.node.tie_breaker import TieBreakerRecord
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
 from raftkv.server.tie_breakers import Credentials, open_record
-from raftkv.startup.decision import Create, Facts, Step
+from raftkv.startup.decision import Create, Facts, Rebuild, Step
 from raftkv.startup.facts import next_step
+from raftkv.storage import DataDir, Identity
 from raftkv.transport.discovery import ask_for_roster
 from tests.server.process import Servers, Serving, servers_in
 from tests.support import free_port, wait_for
@@ -93,6 +96,22 @@ async def test_one_of_several_first_members_does_not_wait_for_the_tie_breaker(co
     members = {"n1": config.listen_peer_urls, "n2": (f"http://127.0.0.1:{free_port()}",)}
 
     assert isinstance(await next_step(replace(config, initial_cluster=members), Facts(), pytest.fail), Create)
+
+
+async def test_with_auto_a_member_that_has_lost_only_its_database_does_not_count_as_empty(config: ServerConfig) -> None:
+    members = {"n1": config.listen_peer_urls, "n2": (f"http://127.0.0.1:{free_port()}",)}
+    config = replace(config, initial_cluster=members, initial_cluster_state="auto")
+    with closing(DataDir.open(config.data_dir, create=Identity(config.cluster_id, config.member_id, "n1"))) as data_dir:
+        check, reason = await waiting(config)
+        check.cancel()
+        await asyncio.wait([check])
+        assert reason.startswith("waits for n2")  # So far, this is an interrupted first start.
+        data_dir.record_first_term(Term(first_index=1, number=1, mark=7))
+
+    step = await next_step(config, Facts(), pytest.fail)
+
+    assert isinstance(step, Rebuild)
+    assert "has lost its database" in str(step.damage)
 
 
 async def test_a_waiting_node_learns_from_a_running_member_that_it_has_lost_its_data(config: ServerConfig) -> None:
