@@ -130,7 +130,7 @@ def check_owner(config: ServerConfig, identity: Identity, table: MemberTable) ->
 def warn_of_other_members(config: ServerConfig, identity: Identity, table: MemberTable) -> None:
     """Warn if the ignored `--initial-cluster` lists neither the first members nor the current ones."""
     listed, members = config.initial_cluster, table.members
-    if config.initial_cluster_state != "new" or not listed or _has_same_ids(config, identity):
+    if config.initial_cluster_state == "existing" or not listed or _has_same_ids(config, identity):
         return
     if config.cluster_id == identity.cluster_id:
         successor = current_member(table, config.member_id)

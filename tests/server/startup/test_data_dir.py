@@ -154,14 +154,14 @@ def test_a_member_starts_at_a_new_address_with_the_members_of_the_first_start(se
     serving.ready()
 
 
-def pair(servers: Servers) -> tuple[str, str, Callable[[str, str], Serving]]:
+def pair(servers: Servers) -> tuple[str, str, Callable[..., Serving]]:
     """URLs of two members, and a function that starts one with a value of --initial-cluster."""
     urls = {f"n{number}": f"http://127.0.0.1:{port}" for number, port in enumerate(servers.ports(2), 1)}
 
-    def start(name: str, members: str) -> Serving:
+    def start(name: str, members: str, *flags: str) -> Serving:
         url = ("--listen-peer-urls", urls[name], "--initial-advertise-peer-urls", urls[name])
         data_dir = servers.directory / name
-        return servers.start("--name", name, *url, "--initial-cluster", members, data_dir=data_dir).ready()
+        return servers.start("--name", name, *url, "--initial-cluster", members, *flags, data_dir=data_dir).ready()
 
     return urls["n1"], urls["n2"], start
 
@@ -203,15 +203,17 @@ def test_a_member_that_waits_for_others_restarts_without_initial_cluster(servers
     assert DataDir.identity_in(waiting.data_dir) == before
 
 
-def test_a_different_initial_cluster_is_ignored_with_a_warning(servers: Servers) -> None:
+@pytest.mark.parametrize("state", ["new", "auto"])
+def test_a_different_initial_cluster_is_ignored_with_a_warning(servers: Servers, state: str) -> None:
     n1, n2, start = pair(servers)
     alone = start("n1", f"n1={n1}")
     alone.wait_for("is the leader")
     assert alone.stop() == 0
 
-    warning = start("n1", f"n1={n1},n2={n2}").wait_for("--initial-cluster is ignored")
+    warning = start("n1", f"n1={n1},n2={n2}", "--initial-cluster-state", state).wait_for("is ignored")
 
     assert " WARNING " in warning
+    assert "--initial-cluster is ignored" in warning
     assert f"n1={n1}" in warning
 
 
