@@ -281,7 +281,8 @@ def _exists_already(config: ServerConfig, roster: peer_pb2.Roster) -> str:
     urls = ",".join(url for one in members for url in one.clientURLs[:1] or one.peerURLs[:1])
     how = f"start this node with --join {urls} in place of --initial-cluster"
     if config.asks_all_members:
-        how = f"run {_add_command(config)}"
+        is_listed = _own_member(config, roster) is not None  # With other client URLs. It cannot be added again.
+        how = "start it once with --initial-cluster-state existing" if is_listed else f"run {_add_command(config)}"
     return (
         f"{config.data_dir} has no data, and a member in --initial-cluster serves the cluster {roster.cluster_id:x}, "
         f"which has another cluster id than these flags give ({config.cluster_id:x}). Waits instead of creating a second "

@@ -107,6 +107,7 @@ CASES |= {
     "auto, added after a restore": (AUTO, Facts(answers=[ADDED_AFTER_RESTORE, SILENT]), Join, "cluster_id=5"),
     "auto, empty disk after a restore": (AUTO, Facts(answers=[RAN_AFTER_RESTORE, SILENT]), Rebuild, ""),
     "auto, another installation": (AUTO, Facts(answers=[OTHER_INSTALLATION, SILENT]), Wait, "another cluster id"),
+    "auto, new client URLs after a restore": (AUTO, Facts(answers=[OTHER_INSTALLATION, SILENT]), Wait, "existing"),
     "auto, an unlisted member calls": (AUTO, Facts(answers=[EMPTY_2, EMPTY_3], caller=LEADERLESS), Wait, "quorum"),
     "auto, an unlisted leader calls": (AUTO, Facts(answers=[SILENT, SILENT], caller=STARTED), Rebuild, ""),
     "auto, a first member calls": (AUTO, Facts(answers=[SILENT, SILENT], caller=UNSTARTED), Wait, "waits for n2, n3"),
