@@ -39,6 +39,8 @@ class Promises:
         self._fail = fail
         self._early: dict[tuple[int, int, int], dict[tuple[int, int], int]] = {}
         """For each batch, the TTLs of the early responses, by the position of their submission and their lease."""
+        self._applied: dict[tuple[int, int, int], tuple] = {}
+        """The first copy of each batch in the log, with its result."""
 
     def confirmed(self, lease_id: int, ttl_s: int, *, sent_at: float) -> None:
         known = self.leases[lease_id]
@@ -53,6 +55,17 @@ class Promises:
         known = self.leases[lease_id]
         if known.expired_at < known.promised_until:
             self._fail("a confirmed lease lasts for its TTL", f"{lease_id}: {known}")
+
+    def _compare(self, name: tuple[int, int, int]) -> None:
+        """The thread can apply a batch before the event loop has sent its early responses."""
+        if name not in self._applied:
+            return
+        batch, applied = self._applied[name]
+        for (start, lease_id), ttl_s in self._early.pop(name, {}).items():
+            position = [one.lease_renew.ID for one in batch.commands].index(lease_id, start)
+            answer = applied and applied.answers[position]
+            if getattr(answer, "TTL", None) != ttl_s:
+                self._fail("an early response is the applied one", f"{lease_id}: {ttl_s} s, then {answer!r}")
 
     @contextmanager
     def observed(self) -> Iterator[None]:
@@ -89,16 +102,14 @@ class Promises:
                     self._early.setdefault(name, {}).update({(start, one.ID): one.TTL for one in responses.values()})
                     self.early_count += len(responses)
                     start += submission.count
+                self._compare(name)
             checked(early, batches, found)
 
         def compare(application: Application, entry, wanted, parsed):
             applied, batch = (yield from apply_batch(application, entry, wanted, parsed)), parsed[0]
             if wanted == (batch.origin, batch.incarnation):
-                for (start, lease_id), ttl_s in self._early.pop((*wanted, batch.sequence), {}).items():
-                    position = [one.lease_renew.ID for one in batch.commands].index(lease_id, start)
-                    answer = applied and applied.answers[position]
-                    if getattr(answer, "TTL", None) != ttl_s:
-                        self._fail("an early response is the applied one", f"{lease_id}: {ttl_s} s, then {answer!r}")
+                self._applied.setdefault((*wanted, batch.sequence), (batch, applied))
+                self._compare((*wanted, batch.sequence))
             return applied
 
         with patch.object(EarlyRenewals, "_checked", record), patch.object(Application, "_apply_batch", compare):
