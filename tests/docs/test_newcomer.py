@@ -92,7 +92,7 @@ def test_a_newcomer_installs_raftkv_and_uses_it_from_another_shell(checkout, env
 
     with shell(checkout.parent, environment, inside) as hosts:
         run(hosts, create.partition("&&")[2])
-        own, shared = block(GETTING_STARTED, "--initial-cluster").text.strip().split("--initial-cluster")
+        own, shared = block(GETTING_STARTED, "--initial-cluster").text.strip().split("--initial-cluster ")
         for number in "123":
             on_host = own.replace("n1", f"n{number}").replace("10.0.0.1", f"10.0.0.{number}")
             run(hosts, f"{on_host} --initial-cluster {shared} 2> {number}.log &")
