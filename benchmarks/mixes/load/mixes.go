@@ -148,7 +148,7 @@ func swap(ctx context.Context, c *caller) error {
 
 // createOrGet finds half of its keys.
 func createOrGet(ctx context.Context, c *caller) error {
-	key, exists := c.newKey(), c.oneIn(2)
+	key, exists := c.newKey()+"-kept", c.oneIn(2) // With an equal seed, other mixes draw the same new keys.
 	if exists {
 		key = c.anyItem()
 	}
