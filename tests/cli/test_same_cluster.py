@@ -4,6 +4,7 @@ import logging
 from contextlib import closing, contextmanager
 from dataclasses import replace
 
+import grpc
 import pytest
 
 from raftkv import connect
@@ -147,6 +148,17 @@ def id_at(endpoint):
         return kv.status().cluster_id
 
 
+def is_leaderless(endpoint):
+    """Whether the node refuses the calls that require a leader."""
+    request = rpc_pb2.RangeRequest(key=b"where", serializable=True).SerializeToString()
+    with grpc.insecure_channel(endpoint) as channel:
+        try:
+            channel.unary_unary(paths.RANGE)(request, timeout=WAIT_S, metadata=[("hasleader", "true")])
+        except grpc.RpcError as error:
+            return "no leader" in error.details()
+    return False
+
+
 @pytest.mark.parametrize("steps", CASES.values(), ids=CASES)
 def test_the_client_and_both_commands_follow_the_same_rule(clusters, caller_at, steps, capsys, caplog):
     servers = dict(zip(("own", "other"), clusters, strict=True))
@@ -170,7 +182,9 @@ def test_a_cluster_that_has_only_lost_its_quorum_is_not_left(clusters, caller_at
         with network_to([own.endpoint("n1")] * 2) as network, caller_at(network) as cluster_id:
             own_id = cluster_id(WAIT_S)
             own.kill("n2")
-            wait_for(lambda: fails(cluster_id, GONE_S), "the end of the quorum")
+            # A watch that is accepted just before the node starts to refuse watches never gives up.
+            wait_for(lambda: is_leaderless(own.endpoint("n1")), "the end of the quorum")
+            assert fails(cluster_id, GONE_S)
             reroute(network, own.endpoint("n1"), clusters[1])
 
             assert fails(cluster_id, 3 * GONE_S)
