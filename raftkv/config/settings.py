@@ -161,6 +161,8 @@ class ServerConfig:
             )
         if self.corrupt_check_time_s and not round(self.corrupt_check_time_s * 1000):
             raise ConfigError("--corrupt-check-time must be at least 1 ms, or 0 for no comparison")
+        if self.warning_apply_duration_s < 0:  # No upper limit, because release 0.11 started with any value.
+            raise ConfigError(f"--warning-apply-duration: {self.warning_apply_duration_s:g} s; allowed: 0 or more")
         retention = "--auto-compaction-retention"
         Range(0, 2**62, "revisions").check(retention, self.auto_compaction_revisions)
         Range(100, 3650 * DAY_MS, "ms", or_zero=True).check(retention, self.auto_compaction_s * 1000)
