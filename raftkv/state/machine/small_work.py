@@ -23,9 +23,9 @@ from raftkv.replicated_limits import COUNTED_MAX
 from raftkv.state.lease.commands import ends_no_lease
 from raftkv.state.machine.application import Parsed
 from raftkv.state.mvcc.commands import reads_previous
-from raftkv.state.mvcc.index_entries import walk_whole
 from raftkv.state.mvcc.large_values import LARGE_BYTES
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, VERSION
+from raftkv.state.mvcc.selection import select_whole
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.validate import FROM_KEY
 
@@ -109,11 +109,16 @@ def _of_deletion(store: Store, deletion: rpc_pb2.DeleteRangeRequest) -> float:
 
 
 def _of_deleted_range(store: Store, key: bytes, range_end: bytes) -> float:
-    """Earlier commands of the entry can add keys to the range, but only as many as their own work."""
-    if store.disk_waits.must_stop():
+    """Earlier commands of the entry can add keys to the range, but only as many as their own work.
+
+    The index does not show two costs: a sparse range can list keys that are long compacted, and each key with a lease
+    needs a page that might be on the disk.
+    """
+    end = None if range_end == FROM_KEY else range_end
+    if store.disk_waits.must_stop() or store.sparse_ranges.at(key, end) != (None, end):
         return math.inf
-    found = walk_whole(store, key, None if range_end == FROM_KEY else range_end, RANGE_KEYS_MAX + 1)
-    return math.inf if found is None else RANGE + 2 * len(found[0])
+    found = select_whole(store, key, end, store.revision, RANGE_KEYS_MAX + 1)
+    return math.inf if found is None or found.has_leases else RANGE + 2 * found.looked_at
 
 
 def _of_txn(store: Store, txn: Txn, leases: Leases) -> float:

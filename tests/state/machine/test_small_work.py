@@ -228,6 +228,26 @@ def test_the_deletion_of_a_range_is_small_work_only_if_the_range_is_short(machin
         assert is_small(machine, command) == expected
 
 
+@pytest.mark.parametrize(("lease", "expected"), [(0, True), (1, False)])
+def test_the_deletion_of_a_short_range_is_small_work_only_without_leases(machine, lease, expected):
+    apply(machine, put(b"k/1"), put(b"k/2", lease=lease))
+
+    assert is_small(machine, delete(b"k/", b"k0")) == expected
+
+
+def test_the_deletion_of_an_empty_range_is_no_small_work_while_its_compacted_keys_are_listed(machine):
+    apply(machine, *(put(b"k/%d" % number) for number in range(100)), *[delete(b"k/", b"k0")] * 2)
+    apply(machine, *(put(b"k/%d" % number, lease=1) for number in range(100)))
+    apply(machine, Command(lease_revoke={"ID": 1}), put(b"a"))
+    apply(machine, compact(machine.revision, physical=True))
+    for _ in range(100):
+        machine.upkeep.when_idle()
+
+    assert is_small(machine, delete(b"l/", b"l0"))
+    machine.take_back()
+    assert not is_small(machine, delete(b"k/", b"k0"))
+
+
 def test_the_revocation_of_a_lease_with_many_keys_is_no_small_work(machine):
     apply(machine, *(put(b"%d" % number, lease=1) for number in range(LEASE_KEYS_MAX + 1)))
 
