@@ -49,7 +49,7 @@ class Arrivals:
                 yield signal.Signals(number), len(receivers) > 1
 
 
-def main(descriptor: int, *, is_service: bool, is_mixed: bool) -> None:
+def main(descriptor: int, *, is_service: bool, is_mixed: bool = False) -> None:
     """Serve the wrapper at the other end of a socket. `SIGNALS` are blocked when the process starts."""
     rename(NAME)  # A deployment script can run `killall python3`.
     channel = Channel(socket.socket(fileno=descriptor))
@@ -72,7 +72,7 @@ def main(descriptor: int, *, is_service: bool, is_mixed: bool) -> None:
         latest |= _receive(channel, arrivals, _IDLE_S)
     if not channel.is_open or host_time() >= latest["deadline"]:
         channel.send("lost")
-        channel.send("ended", 0, False)
+        channel.send("ended", 0)
         return
     words, variables, grace_s = latest["start"]
     environment = {name.encode(BYTES_AS_TEXT): value.encode(BYTES_AS_TEXT) for name, value in variables.items()}
@@ -84,7 +84,9 @@ def main(descriptor: int, *, is_service: bool, is_mixed: bool) -> None:
         return
     channel.send("started", command.first.pid, command.first.started)
     _supervise(command, channel, arrivals, latest["deadline"], grace_s, is_service=is_service)
-    channel.send("ended", command.status, command.has_leftovers)
+    if command.has_leftovers:
+        channel.send("leftovers")
+    channel.send("ended", command.status)
 
 
 def _receive(channel: Channel, arrivals: Arrivals, timeout_s: float) -> dict[str, Any]:

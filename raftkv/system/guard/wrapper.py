@@ -25,7 +25,7 @@ _PROGRAM = """
 import sys
 sys.path.append({path!a})
 from raftkv.system.guard.program import main
-main({descriptor}, is_service={is_service}, is_mixed={is_mixed})
+main({descriptor}, **{options})
 """
 
 
@@ -142,7 +142,7 @@ class Guard:
     def _follow(
         self, deadline: float, left_s: Callable[[], float], grace_s: float, on_lost: Callable[[], object]
     ) -> Ending:
-        is_lost = False
+        is_lost = has_leftovers = False
         give_up_at = math.inf
         while self._channel.is_open and host_time() < give_up_at:
             for message in self._channel.receive(POLL_S):
@@ -154,7 +154,9 @@ class Guard:
                         on_lost()
                     case ["failed", errno]:
                         return Ending(errno=errno)
-                    case ["ended", status, has_leftovers]:
+                    case ["leftovers"]:
+                        has_leftovers = True
+                    case ["ended", status]:
                         return Ending(status=status, is_lost=is_lost, has_leftovers=has_leftovers)
             if give_up_at == math.inf:
                 now = host_time()  # First, so that a pause between these two lines makes the deadline earlier.
@@ -193,7 +195,10 @@ def _spawn(*, is_service: bool, is_mixed: bool) -> tuple[subprocess.Popen[bytes]
         descriptor = fcntl.fcntl(theirs, fcntl.F_DUPFD_CLOEXEC, 3)
     line = [os.path.realpath(sys.executable), "-I", "-S", "-", NAME]
     path = str(Path(__file__).parents[3])
-    program = _PROGRAM.format(path=path, descriptor=descriptor, is_service=is_service, is_mixed=is_mixed)
+    options = {"is_service": is_service}
+    if is_mixed:  # The guard of release 0.11 lacks this argument.
+        options["is_mixed"] = True
+    program = _PROGRAM.format(path=path, descriptor=descriptor, options=options)
     before = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
     try:
         process = subprocess.Popen(  # noqa: S603 - constant
