@@ -32,6 +32,13 @@ def test_lmdb_versions_that_crash_a_node_are_excluded() -> None:
     assert allowed == {"server": ["1.6.2", "2.0.0", "2.1.1", "2.3.0", "3.0.0"]}
 
 
+def test_the_entry_point_for_tracing_has_the_extra_that_opentelemetry_1_27_asks_for():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+
+    assert "opentelemetry_instrumentor" in project["entry-points"]
+    assert project["optional-dependencies"]["instruments"] == []
+
+
 def test_only_tested_versions_of_uvloop_are_allowed():
     """TLS handshakes use a method that any later version might remove."""
     server = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]["server"]
