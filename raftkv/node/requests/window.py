@@ -22,6 +22,7 @@ BURST: Final = 50
 """The node is busy while it is this many requests ahead of `BUSY_PER_S`."""
 REQUEST_BYTES: Final = 8192
 """This much data counts as a further request."""
+SHORT_LINK_S: Final = 0.01
 PERIOD_S: Final = 30.0
 """The fastest batch counts for this period and the next."""
 
@@ -49,9 +50,16 @@ class Window:
 
     @property
     def is_widened(self) -> bool:
-        if self.link_size == self._least or self._slowness > BUSY_RATIO:
-            return False
-        return self._due_at - self._clock() < BURST / BUSY_PER_S
+        return self.link_size != self._least and not self._is_busy
+
+    @property
+    def prefers_full_batches(self) -> bool:
+        """Whether the node is busy, and waiting for a batch costs little because the link is short."""
+        return min(self._fastest_s, self._fastest_before_s) < SHORT_LINK_S and self._is_busy
+
+    @property
+    def _is_busy(self) -> bool:
+        return self._slowness > BUSY_RATIO or self._due_at - self._clock() >= BURST / BUSY_PER_S
 
     @property
     def size(self) -> int:
