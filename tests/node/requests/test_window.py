@@ -68,6 +68,11 @@ async def test_reads_and_writes_on_a_long_link_do_not_wait_for_earlier_ones():
     assert [send() for _ in range(SIZE_MAX + 1)] == [(True, True)] * SIZE_MAX + [(False, False)]
 
 
+@pytest.mark.parametrize(("slow_count", "expected"), [(10, True), (30, False)])
+def test_batches_are_filled_only_for_two_seconds_after_the_link_has_become_long(slow_count, expected):
+    assert after_batches(0.002, *[0.08] * slow_count)[0].prefers_full_batches == expected
+
+
 def busy_proposals(round_trip_s, in_flight_count):
     clock = Clock()
     writes = Proposals(7, 3, clock=clock)
