@@ -22,9 +22,6 @@ BURST: Final = 50
 """The node is busy while it is this many requests ahead of `BUSY_PER_S`."""
 REQUEST_BYTES: Final = 8192
 """This much data counts as a further request."""
-SHORT_LINK_S: Final = 0.01
-SHORT_LINK_PERIOD_S: Final = 2.0
-"""The link is *short* for this long after a batch that took less than `SHORT_LINK_S`. A failover can make it long."""
 PERIOD_S: Final = 30.0
 """The fastest batch counts for this period and the next."""
 
@@ -45,23 +42,16 @@ class Window:
         self._cost_s = cost_s
         self._clock = clock or float
         self._fastest_s = self._fastest_before_s = math.inf
-        self._period_ends_at = self._due_at = self._short_until = -math.inf
+        self._period_ends_at = self._due_at = -math.inf
         self._slowness = 1.0
         self.link_size = least
         """The size while the node is not busy."""
 
     @property
     def is_widened(self) -> bool:
-        return self.link_size != self._least and not self._is_busy
-
-    @property
-    def prefers_full_batches(self) -> bool:
-        """Whether the node is busy, and waiting for a batch costs little because the link is short."""
-        return self._clock() < self._short_until and self._is_busy
-
-    @property
-    def _is_busy(self) -> bool:
-        return self._slowness > BUSY_RATIO or self._due_at - self._clock() >= BURST / BUSY_PER_S
+        if self.link_size == self._least or self._slowness > BUSY_RATIO:
+            return False
+        return self._due_at - self._clock() < BURST / BUSY_PER_S
 
     @property
     def size(self) -> int:
@@ -79,8 +69,6 @@ class Window:
         if now >= self._period_ends_at:
             self._fastest_before_s, self._fastest_s, self._period_ends_at = self._fastest_s, math.inf, now + PERIOD_S
         self._fastest_s = min(self._fastest_s, now - sent_at)
-        if now - sent_at < SHORT_LINK_S:
-            self._short_until = now + SHORT_LINK_PERIOD_S
         round_trip_s = max(self._cost_s, min(self._fastest_s, self._fastest_before_s))
         self._slowness += SMOOTHING * ((now - sent_at) / round_trip_s - self._slowness)
         self.link_size = max(self._least, min(int(round_trip_s / self._cost_s), SIZE_MAX))

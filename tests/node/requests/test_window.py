@@ -4,8 +4,7 @@ import pytest
 
 from raftkv.node.requests.proposals import Proposals
 from raftkv.node.requests.reads import Reads
-from raftkv.node.requests.window import BURST, PERIOD_S, SIZE_MAX, Window
-from raftkv.node.requests.write_queue import CROWDED_S
+from raftkv.node.requests.window import PERIOD_S, SIZE_MAX, Window
 from tests.node.requests.test_proposals import submitted
 from tests.node.requests.test_reads import added
 
@@ -66,45 +65,3 @@ async def test_reads_and_writes_on_a_long_link_do_not_wait_for_earlier_ones():
     reads.answered(1, 5), writes.resolve(1, ["A"])
 
     assert [send() for _ in range(SIZE_MAX + 1)] == [(True, True)] * SIZE_MAX + [(False, False)]
-
-
-@pytest.mark.parametrize(("slow_count", "expected"), [(10, True), (30, False)])
-def test_batches_are_filled_only_for_two_seconds_after_the_link_has_become_long(slow_count, expected):
-    assert after_batches(0.002, *[0.08] * slow_count)[0].prefers_full_batches == expected
-
-
-def busy_proposals(round_trip_s, in_flight_count):
-    clock = Clock()
-    writes = Proposals(7, 3, clock=clock)
-    submitted(writes, b"k")
-    writes.next_batch()
-    clock.now += round_trip_s
-    writes.resolve(1, ["A"])
-    for _ in range(in_flight_count):
-        submitted(writes, b"k")
-    writes.next_batch()
-    return writes
-
-
-@pytest.mark.parametrize(
-    ("round_trip_s", "in_flight_count", "second_count"),
-    [(0.002, 2 * BURST, 2 * BURST), (0.02, 2 * BURST, 1), (0.002, 10, 1)],
-    ids=["busy", "distant", "idle"],
-)
-async def test_only_a_busy_node_on_a_short_link_fills_its_second_batch(round_trip_s, in_flight_count, second_count):
-    writes = busy_proposals(round_trip_s, in_flight_count)
-
-    while (batch := writes.next_batch()) is None:
-        submitted(writes, b"k")
-
-    assert batch.count == second_count
-
-
-async def test_a_busy_node_sends_a_small_batch_when_its_queue_is_crowded():
-    writes = busy_proposals(0.002, 2 * BURST)
-    submitted(writes, b"k")
-
-    writes.queue.tick(0.0, is_paced=False)
-    assert writes.next_batch() is None
-    writes.queue.tick(CROWDED_S, is_paced=False)
-    assert writes.next_batch().count == 1
