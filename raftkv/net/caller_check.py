@@ -10,10 +10,11 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 from raftkv.errors import DeadlineExceeded, Outcome, RequestError, Unavailable
-from raftkv.net.caller import Caller, ask_all
+from raftkv.net.caller import PARALLEL_MAX, Caller
 from raftkv.net.endpoints import hosts_of
 from raftkv.net.lookup import was_recalled
 from raftkv.net.same_cluster import (
@@ -83,7 +84,7 @@ class CallerCheck:
             return False
         for count in range(2 * ROUNDS):
             began = time.monotonic()
-            answers = [one for one in ask_all(endpoints, self._ask) if isinstance(one, Observation)]
+            answers = self._survey()
             self._surveyed_at = time.monotonic()
             own = [one for one in answers if one.cluster_id == rule.id]
             others = [one for one in answers if one.cluster_id == other_id]
@@ -95,6 +96,21 @@ class CallerCheck:
             if count + 1 >= DIALS_FOUND:  # The first rounds can already show that all endpoints lead there.
                 time.sleep(max(0.0, began + round_s() - time.monotonic()))
         return False
+
+    def _survey(self) -> list[Observation]:
+        """Ask all endpoints. An answer of the own cluster ends the wait, so that a silent member delays no renewal."""
+        from concurrent.futures import ThreadPoolExecutor, as_completed  # Slow to import, and rarely needed.
+
+        pool, answers = ThreadPoolExecutor(PARALLEL_MAX), []
+        try:
+            for question in as_completed([pool.submit(self._ask, endpoint) for endpoint in self._endpoints]):
+                with suppress(RequestError):  # A server that does not tell its cluster proves nothing.
+                    answers.append(question.result())
+                if answers and answers[-1].cluster_id == self._rule.id:
+                    break
+        finally:
+            pool.shutdown(wait=False, cancel_futures=True)
+        return answers
 
     def _ask(self, endpoint: str) -> Observation:
         """Ask a server for its cluster, on a new connection. Raises RequestError if it does not tell."""

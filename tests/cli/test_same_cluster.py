@@ -1,6 +1,8 @@
 """A long command stays with its cluster. Relays decide where its endpoints lead."""
 
 import logging
+import select
+import socket
 from contextlib import closing, contextmanager
 from dataclasses import replace
 
@@ -15,7 +17,7 @@ from raftkv.cli.options import Settings
 from raftkv.client.transport.own_cluster import OwnCluster, is_about_another_cluster
 from raftkv.errors import RequestError
 from raftkv.lab.cluster import LocalCluster
-from raftkv.net import same_cluster
+from raftkv.net import caller_check, same_cluster
 from raftkv.pb import paths, rpc_pb2
 from tests.client.bad_network import network_to
 from tests.client.in_namespace import restrict
@@ -56,6 +58,24 @@ def test_renewals_pass_over_another_cluster_with_one_warning(clusters, capsys):
             assert renewed(caller, lease, 0).TTL == 60
 
     assert capsys.readouterr().err.count("is not used: it belongs to another cluster") == 1
+
+
+def test_a_silent_member_does_not_delay_the_refusal_of_another_cluster(clusters, monkeypatch):
+    own, other = clusters
+    monkeypatch.setattr(caller_check, "ANSWER_S", WAIT_S)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(WAIT_S)
+        endpoints = (f"127.0.0.1:{silent.getsockname()[1]}", other, own)
+        with lasting_caller_of(Settings(endpoints=endpoints, dial_timeout=WAIT_S)) as caller:
+            caller.cluster.require(own, id_at(own))
+
+            with pytest.raises(RequestError, match="belongs to another cluster"):
+                caller.cluster.require(other, id_at(other))
+
+        with silent.accept()[0] as question:
+            hang_up = select.poll()
+            hang_up.register(question, select.POLLRDHUP)
+            assert not hang_up.poll(0), "the refusal has waited until the question was given up"
 
 
 def test_a_watch_passes_over_another_cluster(clusters):
