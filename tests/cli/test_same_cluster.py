@@ -106,8 +106,9 @@ def test_a_restore_is_followed_with_a_warning(clusters, capsys, monkeypatch):
 
 @contextmanager
 def python_client(network):
+    """It reads, because a write that has met a broken connection is rightly not repeated in a restored cluster."""
     with connect(network.endpoints, timeout=WAIT_S, prefer_leader=False) as kv:
-        yield lambda timeout_s: kv.put("asked", "", timeout=timeout_s) and kv.status().cluster_id
+        yield lambda timeout_s: kv.get("where", timeout=timeout_s) and kv.status().cluster_id
 
 
 def asking_command(ask):
