@@ -263,6 +263,7 @@ def _lose_the_leader(observer: Observer, cluster: LocalCluster) -> None:
     run = observer.run
     (status,) = run("backup status archive -w json")
     run("put unsaved 1")
+    run("del b")  # A lost deletion has other fields. An expiring lease would show them only in some runs.
     leader = cluster.wait_for_leader()
     cluster.kill(leader)
     cluster.wait_for_leader(other_than=leader)
