@@ -1,8 +1,9 @@
 """Collects the observations by which `same_cluster` keeps a long command, such as `raftkv watch`, with its cluster.
 
 The requests of these commands are repeatable, so the header of a response suffices, and a failover costs no further
-call. Only a response of another cluster starts a *survey* of all endpoints: a member without a leader refuses the
-command's own requests, but still reports its status.
+call. After the first response of another cluster, the command tries its other endpoints, with its own timeouts, because
+a member can be slower than `ANSWER_S`. Only the second one starts a *survey* of all endpoints: a member without a
+leader refuses the command's own requests, but still reports its status.
 """
 
 from __future__ import annotations
@@ -64,11 +65,12 @@ class CallerCheck:
         is_recalled = _was_recalled(endpoint, since=self._checked_at)
         self._checked_at = time.monotonic()
         seen = Observation(self._checked_at, endpoint, cluster_id, has_leader=True, is_recalled=is_recalled)
+        is_repeated = rule.might_be_restore(cluster_id, self._endpoints)
         verdict = rule.observe(seen, self._endpoints)
         if verdict is Verdict.USE:
             return
         refusal = f"{endpoint} is not used: {OTHER_CLUSTER.format(cluster_id, rule.id)}"
-        if verdict is Verdict.FOLLOW or (not is_recalled and self._proves_restore(cluster_id)):
+        if verdict is Verdict.FOLLOW or (is_repeated and not is_recalled and self._proves_restore(cluster_id)):
             self._warn(RESTORED.format(rule.id, cluster_id))
             rule.adopt(cluster_id)
             return

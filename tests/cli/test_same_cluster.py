@@ -60,6 +60,28 @@ def test_renewals_pass_over_another_cluster_with_one_warning(clusters, capsys):
     assert capsys.readouterr().err.count("is not used: it belongs to another cluster") == 1
 
 
+def test_a_slow_member_is_not_left_for_another_cluster(clusters, monkeypatch):
+    own, other = clusters
+    monkeypatch.setattr(same_cluster, "GONE_S", 0.2)
+    monkeypatch.setattr(caller_check, "ANSWER_S", 0.05)
+    with network_to([own, other]) as near, network_to([own]) as far:
+        far.round_trip_s = 0.1
+        settings = replace(settings_for(near), endpoints=(*near.endpoints, *far.endpoints))
+        with lasting_caller_of(settings) as caller:
+            lease = caller.call(paths.LEASE_GRANT, TTL=60).ID
+            renewed(caller, lease, 0)
+            reroute(near, nowhere(), other)
+
+            assert renewed(caller, lease, 0).TTL == 60
+
+
+def assert_refused_after_a_survey(caller, endpoint):
+    """The survey follows the second response."""
+    for _ in range(2):
+        with pytest.raises(RequestError, match="belongs to another cluster"):
+            caller.cluster.require(endpoint, id_at(endpoint))
+
+
 def test_a_silent_member_does_not_delay_the_refusal_of_another_cluster(clusters, monkeypatch):
     own, other = clusters
     monkeypatch.setattr(caller_check, "ANSWER_S", WAIT_S)
@@ -69,8 +91,7 @@ def test_a_silent_member_does_not_delay_the_refusal_of_another_cluster(clusters,
         with lasting_caller_of(Settings(endpoints=endpoints, dial_timeout=WAIT_S)) as caller:
             caller.cluster.require(own, id_at(own))
 
-            with pytest.raises(RequestError, match="belongs to another cluster"):
-                caller.cluster.require(other, id_at(other))
+            assert_refused_after_a_survey(caller, other)
 
         with silent.accept()[0] as question:
             hang_up = select.poll()
@@ -221,8 +242,7 @@ def test_a_command_finds_its_etcd_without_a_login(clusters, monkeypatch, tmp_pat
         caller.cluster.require(own, id_at(own))
         restrict(own)
 
-        with pytest.raises(RequestError, match="belongs to another cluster"):
-            caller.cluster.require(clusters[1], id_at(clusters[1]))
+        assert_refused_after_a_survey(caller, clusters[1])
 
 
 def test_the_warnings_about_other_clusters_are_told_from_others_of_the_same_module(caplog):
