@@ -119,8 +119,11 @@ def repeating(action):
         thread.join()
 
 
-def check_a_working_queue_fires_no_alert(prometheus, kv):
+def check_a_working_queue_fires_no_alert(prometheus, kv, hosts):
     queue = kv.queue("mails")
+
+    def alerts():
+        return {alert["labels"]["alertname"] for alert in prometheus.firing()} - OF_THE_HOST
 
     def do_a_job():
         queue.put("hello")
@@ -130,7 +133,9 @@ def check_a_working_queue_fires_no_alert(prometheus, kv):
         series = 'count_over_time(raftkv_queue_jobs{queue="mails",state="waiting"}[5m])'
         wait_for(lambda: len(prometheus.query(f"{series} >= {SHORTEST_S + 3}")) == 3, "scrapes of all members")
 
-        assert {alert["labels"]["alertname"] for alert in prometheus.firing()} <= OF_THE_HOST
+        if found := alerts():  # They are right only while the host's disk stalls, and must end afterwards.
+            assert any("the disk has not responded" in line for n in hosts.nodes.values() for line in n.lines), found
+            wait_for(lambda: not alerts(), f"the end of {found}")
 
 
 def check_a_hung_worker(prometheus, kv):
@@ -180,7 +185,7 @@ def test_real_failures_fire_their_alerts_and_a_healthy_cluster_fires_none(tmp_pa
         targets = {number: hosts.client_urls[number].removeprefix("http://") for number in (1, 2, 3)}
         with closing(Prometheus(tmp_path, *servers.ports(1), list(targets.values()))) as prometheus:
             with raftkv.connect(list(targets.values()), timeout=WAIT_S) as kv:
-                check_a_working_queue_fires_no_alert(prometheus, kv)
+                check_a_working_queue_fires_no_alert(prometheus, kv, hosts)
                 check_a_hung_worker(prometheus, kv)
 
             split_the_cluster(hosts)
