@@ -72,12 +72,15 @@ def client_of(own, key, count=3, **login):
 
 
 def meet_neighbour(network, kv, key, own, other, caplog):
-    """The order of the attempts depends on the endpoint that was used last."""
+    """The order of the attempts depends on the endpoint that was used last.
+
+    The warning alone proves no neighbour: the next attempt can break the survey before it has seen the own leader.
+    """
 
     def has_met():
         reroute(network, nowhere(), other, own)
         assert kv.get(key).value == b"own"
-        return "is not used: it belongs to another cluster" in caplog.text
+        return kv.sender.access.cluster.rule.neighbours and "is not used: it belongs to another cluster" in caplog.text
 
     wait_for(has_met)
 
