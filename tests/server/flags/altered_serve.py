@@ -10,6 +10,7 @@ import threading
 import time
 
 from raftkv.cli import main
+from raftkv.pb.store_pb2 import CommandBatch
 from raftkv.server.background.compaction import ByRevision
 from raftkv.state.machine import StateMachine
 
@@ -19,12 +20,25 @@ SLOW_KEY = b"this key takes a second"
 STEP_S = 0.01
 
 apply_in_steps = StateMachine.apply_in_steps
+slow_batches = set()
+
+
+def seconds_for(entry):
+    """A batch that was proposed again costs nothing, because the state machine applies only its first copy."""
+    if SLOW_KEY not in entry.data:
+        return 0
+    batch = CommandBatch.FromString(entry.data)
+    name = (batch.origin, batch.incarnation, batch.sequence)
+    if name in slow_batches:
+        return 0
+    slow_batches.add(name)
+    return entry.data.count(SLOW_KEY)
 
 
 def apply_or_hang(machine, entries, *arguments, **options):
     if any(HANGING_KEY in entry.data for entry in entries):
         threading.Event().wait()
-    end = time.monotonic() + sum(entry.data.count(SLOW_KEY) for entry in entries)
+    end = time.monotonic() + sum(map(seconds_for, entries))
     while time.monotonic() < end:
         time.sleep(STEP_S)
         yield
