@@ -13,10 +13,7 @@ from tests.versions.programs.interface import NEEDS
 
 Interface = dict[str, list[str]]
 
-INTENDED_CHANGES: Final[dict[str, str]] = {
-    f"raftkv serve no longer leaves {flag} unset or off by default": "the flag was ignored, and now has etcd's default"
-    for flag in ("--warning-apply-duration", "--experimental-warning-apply-duration")
-}
+INTENDED_CHANGES: Final[dict[str, str]] = {}
 """Each break that the next release has on purpose, as `breaks` words it, with its reason. Empty this after a release.
 
 docs/upgrading.md says which changes a release may have, and each one needs a line there.

@@ -47,6 +47,7 @@ RELEASES: Final = (
     Release("63fb11deb81f81386decb16f3c0c36469c346214", cluster_version=10),
     Release("b317cf680e37c706dbbc82fbfb4f01307a684f4e", cluster_version=10),
     Release("f1a54a225d4d960ee7d4a2db96150927ea147b0e", cluster_version=11),
+    Release("7182cf2db29282fcaefbefecff74ff97cde4cdfd", cluster_version=11),
 )
 """Oldest first. To test a new release, add a line."""
 

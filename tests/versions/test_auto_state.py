@@ -9,7 +9,7 @@ import pytest
 import raftkv
 from tests.server.process import READY, WAIT_S, Servers, Serving
 from tests.support import wait_for
-from tests.versions.releases import RELEASES
+from tests.versions.releases import only
 
 pytestmark = pytest.mark.before_release
 NAMES = ("n1", "n2", "n3")
@@ -60,8 +60,9 @@ def installation(tmp_path, today):
         yield Installation(tmp_path, stack, today)
 
 
-def test_a_released_cluster_keeps_its_id_with_auto_and_fills_an_empty_disk(installation, code_of, today, tmp_path):
-    for node in [installation.start(code_of(RELEASES[-1]), name, "new") for name in NAMES]:
+@only("f1a54a2")
+def test_a_released_cluster_keeps_its_id_with_auto_and_fills_an_empty_disk(installation, released, today, tmp_path):
+    for node in [installation.start(released, name, "new") for name in NAMES]:
         node.wait_for(READY)
     installation.run("user", "add", "root", "--no-password")
     assert "Enabled" in installation.run("auth", "enable")
