@@ -46,7 +46,9 @@ EXISTING_KEYS: Final = 11
 """From this cluster version on, only existing keys count as work, and a response that reaches one limit uses up both."""
 IDENTIFYING: Final = 11
 """From this cluster version on, all members tell clients their cluster without a login."""
-CLUSTER_VERSION: Final = 11
+MEMBER_COMMANDS: Final = 12
+"""From this cluster version on, a command that only members create is refused if its caller is a client."""
+CLUSTER_VERSION: Final = 12
 """The highest *cluster version* that this release supports.
 
 The cluster version is a number in the replicated log. It never falls, and rises only when every member supports the
