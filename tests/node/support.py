@@ -122,6 +122,7 @@ class HeldApplier:
         self._observer = None
         self.given_index = machine.applied_index
         self.committing_index = None
+        self.steps_count = 0
 
     def observe(self, observer) -> None:
         self._observer = observer
@@ -143,8 +144,19 @@ class HeldApplier:
         is_short: bool = False,
         is_local: bool = False,
         is_ordered: bool = False,
+        is_urgent: bool = False,
     ) -> None:
-        self._do(lambda: self._post(JobDone(done, job(self.machine))))
+        def task() -> None:
+            self._post(JobDone(done, job(self.machine)))
+
+        if is_urgent:
+            task()
+        else:
+            self._do(task)
+
+    def step(self) -> None:
+        """Do the oldest job that waits."""
+        self._waiting.popleft()()
 
     def commit(self) -> None:
         """As the real one does about once a second."""

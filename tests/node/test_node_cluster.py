@@ -110,12 +110,12 @@ async def _put_until_taken(member: Member, key: bytes) -> None:
 async def test_a_batch_is_proposed_again_to_the_next_leader_and_applied_once(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:
         network = members[1].network
-        network.lost = lambda message: isinstance(message, AppendResponse) and message.receiver == 1
+        network.lost = lambda message: (type(message), message.receiver) in {(AppendResponse, 1), (AppendRequest, 2)}
         write = submitted(members[2], b"key")
-        await eventually(lambda: all(this.batches() for this in members.values()))
+        await eventually(members[3].batches)
         assert not write.done()
 
-        network.isolate(1)  # Before it could commit what the others already have.
+        network.isolate(1)  # Member 2 cannot know that the next leader has the batch.
         answers = await write
 
         assert len(answers) == 1

@@ -104,6 +104,25 @@ def test_a_renewal_is_certain_again_when_that_command_has_failed(machine, case):
     assert early_ttl(machine, backlog) == TTL_S
 
 
+@pytest.mark.parametrize("case", ["revocation", "change of its role", "unknown command", "foreign put"])
+def test_a_renewal_stays_uncertain_while_a_second_such_command_waits(machine, case):
+    command, caller = UNCERTAIN[case]
+    backlog = backlog_of(machine, batch(3, command, caller=caller), batch(4, command, caller=caller))
+
+    backlog.applied(3)
+
+    assert early_ttl(machine, backlog) is None
+
+
+def test_an_overdue_lease_that_the_next_advance_will_end_is_uncertain(machine, monkeypatch):
+    monkeypatch.setattr("raftkv.state.lease.commands.LEASES_ENDED_MAX", 1)
+    apply(machine, Command(lease_grant={"ID": MISSING, "TTL": 1}), caller=THE_NODE)
+    machine.apply([batch(machine.applied_index + 1, advance(DEADLINE_MS))])
+
+    assert machine.inspect(lambda store: store.leases.exists(LEASE))
+    assert early_ttl(machine, backlog_of(machine)) is None
+
+
 def test_the_key_of_another_user_does_not_concern_root(machine):
     assert early_ttl(machine, behind(machine, put(b"app/more", lease=LEASE), APP), ROOT) == TTL_S
 
