@@ -131,3 +131,37 @@ def test_elections_work_together_with_etcdctl(kv: raftkv.Client, endpoint: str, 
                 in_vain(lambda wait_s: ours.campaign("ours", timeout=wait_s))
             theirs.send_signal(signal.SIGINT)
             ours.campaign("ours", timeout=WAIT_S)
+
+
+@pytest.mark.parametrize("overlaps", [False, True], ids=["one after the other", "from the queue"])
+def test_a_slow_observer_gets_the_leaders_that_have_resigned_meanwhile(kv, name, overlaps):
+    first, second, third = (kv.election(name) for _ in range(3))
+    first.campaign("one")
+    with first.observe() as leaders:
+        assert next(leaders).text == "one"
+        waiting = threading.Thread(target=second.campaign, args=["two"])
+        if not overlaps:
+            first.resign()
+        waiting.start()
+        wait_for(lambda: kv.count(prefix=f"{name}/") == 1 + overlaps)
+        first.resign()
+        waiting.join()
+        second.proclaim("two again")
+        second.resign()
+        third.campaign("three")
+        third.resign()
+
+        assert [leaders.next(timeout=WAIT_S).text for _ in range(3)] == ["two", "two again", "three"]
+
+
+def test_an_observer_continues_with_the_current_leader_after_a_compaction(kv, name):
+    election = kv.election(name)
+    election.campaign("one")
+    with election, election.observe() as leaders:
+        assert next(leaders).text == "one"
+        for value in "two", "three":
+            election.resign()
+            election.campaign(value)
+        kv.compact(kv.put(f"{name}-other", "").revision)
+
+        assert leaders.next(timeout=WAIT_S).text == "three"

@@ -27,7 +27,9 @@ from raftkv.client.transport.engine import Engine
 from raftkv.client.values import KeyValue
 from raftkv.client.watches.watching import AsyncWatch
 from raftkv.durations import Duration
-from raftkv.errors import Cancelled, Compacted, Outcome
+from raftkv.errors import Cancelled, Compacted, DeadlineExceeded, Outcome, StillTaken
+
+_NOTHING_NEW: Final = "no new leader or value"
 
 
 class AsyncElection(AsyncQueueMember):
@@ -60,15 +62,16 @@ class AsyncElection(AsyncQueueMember):
 
         Args:
             value: the leader's value, for example its address.
-            timeout: seconds; None: no limit.
+            timeout: seconds; None: no limit; 0: lead only if no other candidate does.
 
         Raises:
-            DeadlineExceeded: this candidate was not elected in time, and has left the election.
+            DeadlineExceeded: this candidate was not elected in time, and has left the election. The error is a
+                `StillTaken` if another one leads.
             LeaseLost: the lease was revoked, so this candidate does not lead. A waiting candidate outlasts outages.
         """
         caller = this_task()
         if self.leads(caller):
-            await self.proclaim(value, timeout=checked_wait(timeout))
+            await self.proclaim(value, timeout=checked_wait(timeout) or None)
             return
         await self.campaign_for(caller, value, timeout)
 
@@ -79,7 +82,11 @@ class AsyncElection(AsyncQueueMember):
     async def campaign_for(self, caller: Caller, value: Value, timeout: Duration | None) -> None:
         """`campaign` on behalf of the thread or task `caller`, which must not lead yet."""
         data = to_bytes(value, "value")
-        await self._stand(data, checked_wait(timeout), f"not elected in {self.name!r}", caller=caller)
+        wait, what = checked_wait(timeout), f"not elected in {self.name!r}"
+        if wait != 0:
+            await self._stand(data, wait, what, caller=caller)
+        elif not await self._stand(data, self._timeout, what, caller=caller, is_patient=False):
+            raise StillTaken(what, outcome=Outcome.NOT_APPLIED)
 
     async def proclaim(self, value: Value, *, timeout: Duration | None = None) -> None:
         """Change this leader's value.
@@ -130,8 +137,10 @@ class AsyncObservation(AsyncFeed[KeyValue]):
         self._asking: asyncio.Task[tuple[int, KeyValue | None]] | None = None
         self._leader: bytes | None = None
         """The leader's key; None if there is no leader."""
-        self._given = (b"", 0)
-        """Key and revision of the value that was returned last."""
+        self._revision = 0
+        """The revision up to which all leaders are known; 0 if the next read is that of the current leader."""
+        self._last = (b"", 0)
+        """Key and revision of the value that was found last."""
         self._pending: deque[KeyValue] = deque()
 
     def __repr__(self) -> str:
@@ -139,46 +148,52 @@ class AsyncObservation(AsyncFeed[KeyValue]):
 
     async def next(self, *, timeout: Duration | None = None) -> KeyValue:
         """Wait for the next leader, or for a new value of the current leader. The first call of `next` returns the
-        current leader. Leaders that are elected between two calls are not missed, even if a call times out.
+        current leader. Leaders that are elected between two calls are not missed, even if a call times out, so a slow
+        reader gets former leaders first. If a compaction has deleted those, it continues with the current leader.
 
         Args:
-            timeout: seconds; None: no limit.
+            timeout: seconds; None: no limit; 0: wait only for the response to a read of the leader.
 
         Raises:
             DeadlineExceeded: there was no new leader or value in time.
             Cancelled: this object or the client is closed.
         """
-        limit = asyncio.timeout(checked_wait(timeout))
+        wait = checked_wait(timeout)
+        limit = asyncio.timeout(wait or None)
         is_late = False
         try:
             async with limit:
                 while not self._pending:
-                    await self._look()
+                    await self._look(is_patient=wait != 0)
         except TimeoutError:
             is_late = limit.expired()
             if not is_late:
                 raise
         del limit  # As in `AsyncWatch.next`, delete `limit` so that no reference cycle remains.
         if is_late:
-            raise not_in_time("no new leader or value", timeout)
-        item = self._pending.popleft()
-        self._given = (item.key, item.mod_revision)
-        return item
+            raise not_in_time(_NOTHING_NEW, timeout)
+        return self._pending.popleft()
 
-    async def _look(self) -> None:
-        """Wait for changes."""
+    async def _look(self, *, is_patient: bool) -> None:
+        """Wait for changes. Unless `is_patient`, raise DeadlineExceeded if none has arrived."""
         if self._closed:
             raise _closed_error()
         watch = self._watch
         if watch is None or self._watched_on is not self._home.usable():
-            await self._begin()
+            await self._begin(math.inf if is_patient else None)
             return
         try:
-            batch = await watch.next()
+            batch = await watch.next(timeout=None if is_patient else 0)
+        except DeadlineExceeded:
+            if is_patient:
+                raise
+            raise not_in_time(_NOTHING_NEW, 0) from None
         except Compacted:
+            self._revision = 0
             await self._stop_watching()
             return
         for event in batch:
+            self._revision = event.item.mod_revision
             is_candidate = event.kind == "put" and self._queue.has_member(event.item)
             if self._leader is None and is_candidate:  # There is no other leader, so this candidate leads.
                 self._leader = event.key
@@ -186,11 +201,16 @@ class AsyncObservation(AsyncFeed[KeyValue]):
                 if not is_candidate:
                     await self._stop_watching()
                     return
-                self._pending.append(event.item)
+                self._report(event.item)
 
-    async def _begin(self) -> None:
-        """Read who currently leads the election, and watch all changes after the revision of this read."""
-        self._asking = asyncio.ensure_future(self._queue.owner(timeout=math.inf))
+    def _report(self, leader: KeyValue) -> None:
+        if (leader.key, leader.mod_revision) != self._last:
+            self._last = (leader.key, leader.mod_revision)
+            self._pending.append(leader)
+
+    async def _begin(self, timeout: float | None) -> None:
+        """Read the leader at the last known revision, such as that of a resignation, and watch all later changes."""
+        self._asking = asyncio.ensure_future(self._queue.owner(timeout=timeout, at=self._revision))
         try:
             revision, leader = await self._asking
         except asyncio.CancelledError:
@@ -201,11 +221,12 @@ class AsyncObservation(AsyncFeed[KeyValue]):
             self._asking = None
         if self._closed:
             return
+        self._revision = revision
         self._leader = None if leader is None else leader.key
         self._watched_on = self._home.usable()
         self._watch = self._queue.watch(self._leader, revision=revision + 1)
-        if leader is not None and (leader.key, leader.mod_revision) != self._given:
-            self._pending.append(leader)
+        if leader is not None:
+            self._report(leader)
 
     async def _stop_watching(self) -> None:
         watch, self._watch = self._watch, None
@@ -245,7 +266,7 @@ class Election(QueueMember[AsyncElection]):
     def campaign(self, value: Value, *, timeout: Duration | None = None) -> None:
         caller = threading.current_thread()
         if self._inner.leads(caller):
-            self.proclaim(value, timeout=checked_wait(timeout))
+            self.proclaim(value, timeout=checked_wait(timeout) or None)
             return
         self._stand(lambda: self._inner.campaign_for(caller, value, timeout), checked_wait(timeout))
 

@@ -23,7 +23,7 @@ from raftkv.client.transport.outcomes import CallFailed
 from raftkv.client.values import KeyValue, RangeResult, TxnResult
 from raftkv.client.watches.watch_cursor import WatchCursor, watch_request
 from raftkv.client.watches.watching import AsyncWatch
-from raftkv.errors import Code, Compacted, LeaseLost, RequestError
+from raftkv.errors import Code, Compacted, FutureRevision, LeaseLost, RequestError
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.version import WAITING_FOR_TURNS
@@ -234,9 +234,9 @@ class KeyQueue:
             if (ahead := before or first) is not None:
                 await self._has_left(QueueEntry(ahead.key, ahead.create_revision, ahead.lease, revision))
 
-    async def owner(self, *, timeout: float | None = None) -> tuple[int, KeyValue | None]:
-        """Return the revision of the read, and the key of the queue's first member at this revision."""
-        return await self.find(lambda: requests.owner(self.prefix), self._timeout if timeout is None else timeout)
+    async def owner(self, *, timeout: float | None = None, at: int = 0) -> tuple[int, KeyValue | None]:
+        """Return the revision of the read, and the key of the queue's first member at this revision. See `find`."""
+        return await self.find(lambda: requests.owner(self.prefix), self._timeout if timeout is None else timeout, at)
 
     async def is_full(self) -> bool:
         """Return whether a client that enters the queue now would have to wait for the lock or election."""
@@ -292,11 +292,15 @@ class KeyQueue:
             return False
         raise AssertionError("a watch ended without an error")
 
-    async def find(self, search: Callable[[], requests.Search], timeout: float) -> tuple[int, Any]:
-        """Search for a key. Returns the revision at which the search began, and the key that was found, or None."""
+    async def find(self, search: Callable[[], requests.Search], timeout: float, at: int = 0) -> tuple[int, Any]:
+        """Search for a key. Returns the revision of the search, and the key that was found, or None.
+
+        The revision is `at` if the store has it, and otherwise the current one.
+        """
         while True:
             steps = search()
-            request, revision = next(steps), 0
+            request, revision = next(steps), at
+            request.revision = at
             try:
                 while True:
                     found = await repeated(self._home, partial(calls.range_page, request), timeout)
@@ -304,8 +308,8 @@ class KeyQueue:
                     request = steps.send((revision, found.items))
             except StopIteration as end:
                 return revision, end.value
-            except Compacted:
-                continue  # A compaction has deleted this revision, so begin the search again.
+            except (Compacted, FutureRevision):  # A restore from a snapshot can take revisions back.
+                at = 0
 
 
 def watch_from(

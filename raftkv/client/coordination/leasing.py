@@ -470,12 +470,12 @@ def checked_ttl(ttl: Duration) -> int:
 
 
 def checked_wait(timeout: Duration | None) -> float | None:
-    """Return the seconds of a wait, or raise ConfigError unless it is positive, or None for no limit."""
+    """Return the seconds of a wait, or raise ConfigError. 0 means not to wait, and None no limit."""
     if timeout is None:
         return None
     seconds = in_seconds(timeout)
-    if not 0 < seconds <= 1e9:
-        raise ConfigError(f"timeout is {timeout!r}; it must be {DURATION_FORMS}, greater than 0, or None for no limit")
+    if not 0 <= seconds <= 1e9:
+        raise ConfigError(f"timeout is {timeout!r}; it must be {DURATION_FORMS}, at least 0, or None for no limit")
     return seconds
 
 

@@ -19,8 +19,8 @@ from raftkv.client.coordination.queue_member import AsyncQueueMember, Block
 from raftkv.client.coordination.queue_member_sync import QueueMember
 from raftkv.client.threads.forwarding import described_by, finished, forwarded
 from raftkv.client.threads.runner import Runner
-from raftkv.durations import Duration, in_seconds
-from raftkv.errors import ConfigError, DeadlineExceeded, Outcome, StillTaken
+from raftkv.durations import Duration
+from raftkv.errors import ConfigError, Outcome, StillTaken
 
 NO_ANSWER: Final = "no server answered the request for the lock"
 
@@ -44,7 +44,7 @@ class AsyncLock(AsyncQueueMember):
     ) -> None:
         """Arguments are those of `AsyncQueueMember`, and `wait`: seconds to wait for the lock; None: no limit."""
         super().__init__(home, name, ttl, timeout=timeout, lease=lease, on_lost=on_lost, queue=queue)
-        self._wait = _checked(wait)
+        self._wait = checked_wait(wait)
 
     @property
     def is_held(self) -> bool:
@@ -66,7 +66,7 @@ class AsyncLock(AsyncQueueMember):
         if wait == 0:
             is_ours = await self._stand(b"", self._timeout, NO_ANSWER, caller=caller, is_patient=False)
             if not is_ours and blocking is None:
-                raise DeadlineExceeded(what, outcome=Outcome.NOT_APPLIED)
+                raise StillTaken(what, outcome=Outcome.NOT_APPLIED)
             return is_ours
         try:
             return await self._stand(b"", wait, what, caller=caller, spent_s=spent_s)
@@ -81,7 +81,7 @@ class AsyncLock(AsyncQueueMember):
             if timeout is not None:
                 raise ConfigError("timeout cannot be combined with blocking=False")
             return 0
-        return self._wait if timeout is None else _checked(None if blocking and timeout == -1 else timeout)
+        return self._wait if timeout is None else checked_wait(None if blocking and timeout == -1 else timeout)
 
     async def release(self, *, timeout: Duration | None = None) -> None:
         """Release the lock. Does nothing if the lock is not held.
@@ -99,11 +99,6 @@ class AsyncLock(AsyncQueueMember):
 
     def __repr__(self) -> str:
         return f"<raftkv lock {self.name!r}{' (held)' if self.is_held else ''}>"
-
-
-def _checked(wait: Duration | None) -> float | None:
-    """Like `checked_wait`, but allow 0, which means not to wait at all."""
-    return 0 if in_seconds(wait) == 0 else checked_wait(wait)
 
 
 class _ThreadsLock(AsyncLock):

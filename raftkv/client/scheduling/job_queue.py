@@ -37,7 +37,9 @@ J = TypeVar("J", AsyncJob, Job)
 
 DEFAULT_RULES: Final = AttemptRules(ATTEMPTS_MAX, PAUSES_S, None)
 DRAIN_WAIT_S: Final = 0.25
-"""Time after which `drain` checks whether another worker has taken its job. It doubles, in case the store is slow."""
+"""Time after which `drain` and `get(timeout=0)` check whether another worker has taken their job. It doubles, in
+case the store is slow.
+"""
 
 
 class Jobs:
@@ -94,9 +96,20 @@ class Jobs:
         return self._shared
 
     async def _get(self, timeout: Duration | None) -> tuple[Any, ...]:
-        if (job := await self._take(checked_wait(timeout))) is None:
+        wait = checked_wait(timeout)
+        if (job := await (self._take_if_ready() if wait == 0 else self._take(wait))) is None:
             raise not_in_time(f"no job in {self._store.label!r}", timeout)
         return job
+
+    async def _take_if_ready(self) -> tuple[Any, ...] | None:
+        """Like `_take`, but wait only while the store has a waiting job, and at most for the client's timeout."""
+        wait_s, give_up_at = DRAIN_WAIT_S, time.monotonic() + self._client.sender.timeout
+        while self._worker.ready or (await self._reader(None).counts())["waiting"] > 0:
+            left_s = give_up_at - time.monotonic()
+            if (job := await self._take(min(wait_s, left_s))) is not None or left_s <= wait_s:
+                return job
+            wait_s *= 2
+        return None
 
     async def _drain(self, kind: type[J], function: Callable[[J], object]) -> int:
         """See `AsyncJobQueue.drain`."""
@@ -213,7 +226,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         job.
 
         Args:
-            timeout: seconds; None: no limit.
+            timeout: seconds; None: no limit; 0: take a job only if one is waiting.
 
         Raises:
             DeadlineExceeded: there was no job in time.

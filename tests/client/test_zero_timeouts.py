@@ -1,0 +1,86 @@
+"""`timeout=0` waits for a server's response, but for no other process."""
+
+import uuid
+from contextlib import AsyncExitStack
+
+import pytest
+
+import raftkv
+from raftkv.client.threads.forwarding import settled
+from tests.support import WAIT_S, wait_for
+
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("patient_leaving")]
+
+
+@pytest.fixture
+def name():
+    return uuid.uuid4().hex
+
+
+@pytest.fixture(params=["threads", "asyncio"])
+async def client(request, endpoint):
+    client = (raftkv.connect if request.param == "threads" else raftkv.aio.connect)(endpoint, timeout=WAIT_S)
+    yield client
+    await settled(client.close())
+
+
+async def enter(stack, block):
+    return await stack.enter_async_context(block) if hasattr(block, "__aenter__") else stack.enter_context(block)
+
+
+@pytest.mark.parametrize(("kind", "arguments"), [("lock", ()), ("semaphore", (1,)), ("leading", ())])
+async def test_a_free_place_is_taken_and_a_held_one_raises_still_taken(client, name, kind, arguments):
+    async with AsyncExitStack() as stack:
+        await enter(stack, getattr(client, kind)(name, *arguments, timeout=0))
+
+        with pytest.raises(raftkv.StillTaken):
+            await enter(stack, getattr(client, kind)(name, *arguments, timeout=0))
+
+        assert await settled(client.count(prefix=f"{name}/")) == 1
+
+
+async def test_a_leader_changes_its_value_and_a_new_observer_gets_it(client, name):
+    election = client.election(name)
+    await settled(election.campaign("one", timeout=0))
+    await settled(election.campaign("two", timeout=0))
+    leaders = election.observe()
+
+    assert (await settled(leaders.next(timeout=0))).text == "two"
+    with pytest.raises(raftkv.DeadlineExceeded, match="no new leader or value within 0 s"):
+        await settled(leaders.next(timeout=0))
+    await settled(leaders.close())
+
+
+def test_an_observer_that_never_waits_gets_later_leaders(kv, name):
+    def polled():
+        try:
+            return leaders.next(timeout=0).text
+        except raftkv.DeadlineExceeded:
+            return None
+
+    with kv.election(name) as election, election.observe() as leaders:
+        assert polled() is None
+        for value in "one", "two":
+            election.campaign(value)
+            wait_for(lambda value=value: polled() == value)
+            election.resign()
+
+
+async def test_a_queue_returns_a_waiting_job_but_no_running_or_delayed_one(client, name):
+    queue = client.queue(name)
+    await settled(queue.put("later", delay="1h"))
+    await settled(queue.put("now"))
+
+    job = await settled(queue.get(timeout=0))
+
+    assert job.text == "now"
+    with pytest.raises(raftkv.DeadlineExceeded, match=r"no job in .* within 0 s"):
+        await settled(queue.get(timeout=0))
+    await settled(job.done())
+
+
+def test_an_outage_is_not_reported_as_a_held_lock():
+    with raftkv.connect("127.0.0.1:1", timeout=0.2) as kv:
+        for block in kv.lock("name", timeout=0), kv.leading("name", timeout=0):
+            with pytest.raises(raftkv.Unreachable), block:
+                pass
