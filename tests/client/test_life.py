@@ -492,3 +492,12 @@ def test_a_process_that_never_closed_its_client_exits_without_errors(etcd: str) 
     result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
     assert (result.returncode, result.stderr) == (0, "")
+
+
+def test_a_client_can_be_pickled_with_protobuf_in_pure_python(monkeypatch):
+    monkeypatch.setenv("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python")
+    program = "import pickle, raftkv; print(pickle.loads(pickle.dumps(raftkv.connect('127.0.0.1:1'))).endpoints)"
+
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=WAIT_S)
+
+    assert "127.0.0.1:1" in done.stdout

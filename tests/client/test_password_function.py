@@ -6,6 +6,7 @@ import multiprocessing
 import pickle
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
 
@@ -131,6 +132,24 @@ def test_locks_waiters_watches_and_mirrors_survive_a_changed_password(vault, is_
         lock.release()
         waiting.join()
         assert waiter.is_held
+
+
+def test_a_service_and_its_standby_follow_the_manuals_order_of_a_rotation(vault):
+    name, old = vault.user, vault.secret
+    with vault.connect() as active, vault.connect() as standby, ThreadPoolExecutor() as pool:
+        successor = standby.election(name, ttl=WAIT_S)
+        with active.leading(name, ttl=WAIT_S) as term:
+            campaign = pool.submit(successor.campaign, "standby", timeout=2 * WAIT_S)
+            wait_for(lambda: active.count(prefix=f"{name}/") == 2)
+
+            vault.secret = "new"
+            for in_store in old, "new":  # The first ends all logins between the two steps.
+                vault.change_in_store(in_store)
+                assert active.txn().when(term.fence).commit().succeeded
+                assert standby.count(prefix=f"{name}/") == 2
+
+        campaign.result()
+        assert successor.is_leader
 
 
 @pytest.mark.parametrize("fault", ["blocks", "raises"])
@@ -292,3 +311,26 @@ def test_a_function_needs_a_user_and_is_no_password_of_a_member(tmp_path):
         raftkv.connect("127.0.0.1:1", password=str)
     with pytest.raises(raftkv.ConfigError, match="pass a str"):
         raftkv.member(tmp_path, user="app", password=str)
+
+
+@pytest.mark.parametrize("kept_s", [WAIT_S, 0])
+async def test_a_result_serves_logins_until_a_server_judges_it_or_it_is_old(monkeypatch, kept_s):
+    monkeypatch.setattr(password, "WAIT_S", WAIT_S)
+    monkeypatch.setattr(password, "UNTRIED_S", kept_s)
+    source = password.PasswordSource(iter("abcd").__next__)
+
+    unanswered, rejected = await source.get(), await source.get()
+    source.discard(rejected)
+    source.accept(accepted := await source.get())
+
+    assert unanswered + rejected + accepted + await source.get() == ("aabc" if kept_s else "abcd")
+
+
+def test_a_corrected_first_password_is_used_at_once(vault):
+    right, vault.secret = vault.secret, "wrong"
+    with vault.connect() as kv:
+        with pytest.raises(raftkv.InvalidArgument):
+            kv.get("k")
+        vault.secret = right
+
+        assert kv.get("none") is None

@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 import time
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,10 @@ from tests.client.bad_network import network_to
 from tests.compat.packages import HOME, once, run
 from tests.needs import missing, needs
 from tests.rigs.production import production
+from tests.server.grpc_api import Failed
+from tests.server.process import servers_in
 from tests.service.hosts import service_hosts
+from tests.state.auth.signing_in import PASSWORD, Side
 from tests.support import PROGRAM_S, free_port, memory_directory, wait_for
 
 pytestmark = pytest.mark.long
@@ -294,6 +298,32 @@ def test_a_missing_program_or_a_wrong_flag_is_an_error_before_any_wait(command, 
     ended = subprocess.run(line, capture_output=True, text=True, timeout=PROGRAM_S, check=False)
 
     assert (ended.returncode > 0, text in ended.stderr) == (True, True), ended.stderr
+
+
+def test_a_service_and_its_standby_move_to_a_second_user(start, tmp_path):
+    with servers_in(tmp_path) as servers, closing(Side(endpoint := servers.start().ready().endpoint)) as side:
+        side.switch_on()
+
+        def start_as(user, role):
+            wrapper = start(SERVER, f"--endpoints={endpoint}", f"--user={user}:{PASSWORD.format(name=user)}")
+            assert wrapper.stderr.readline().split()[1] == role
+            return wrapper
+
+        side.add_user("first", "root", by="root")
+        active, standby = start_as("first", "active"), start_as("first", "standby")
+
+        side.add_user("second", "root", by="root")
+        moved = []
+        for wrapper in standby, active:
+            wrapper.terminate()
+            wrapper.wait(PROGRAM_S)
+            moved.append(start_as("second", "standby"))
+        assert not isinstance(side.auth("UserDelete", "root", name="first"), Failed)
+
+        for wrapper in moved:
+            assert printed_process(wrapper).alive
+            wrapper.terminate()
+            assert wrapper.wait(PROGRAM_S) == 0
 
 
 def test_wrong_credentials_are_errors(start):

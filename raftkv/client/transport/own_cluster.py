@@ -42,6 +42,10 @@ class OwnCluster:
         self.is_hidden = False
         self._reported: dict[str, int] = {}
 
+    def __reduce__(self) -> tuple[type[OwnCluster], tuple[()]]:
+        """A loaded client begins anew. With protobuf in pure Python, `question` cannot be pickled."""
+        return OwnCluster, ()
+
     @property
     def id(self) -> int:
         """0 before the first response, and if the servers report none."""

@@ -26,6 +26,8 @@ WAIT_S: Final = 0.1
 """Time for which a login waits for the function. After much longer, the client would consider its server silent."""
 HUNG_S: Final = 5.0
 """After this time without a result, the function is called once more. The first result counts."""
+UNTRIED_S: Final = 10.0
+"""A result that no server has accepted or rejected is kept for this time. After a long outage, it might be old."""
 CALLS_MAX: Final = 8
 """While this many calls hang, no further one begins."""
 PAUSE_MIN_S: Final = 0.05
@@ -47,6 +49,9 @@ class PasswordSource:
         self._process = os.getpid()
         self._accepted: str | None = None
         """The last password that a server has accepted, until one rejects it."""
+        self._untried = ""
+        self._untried_until = 0.0
+        """The function's last result, which serves further logins until this time if its own gets no response."""
         self._is_fallback = False
         """Whether the last login has used that password instead of a result of the function."""
         self.has_logged_in = False
@@ -57,16 +62,20 @@ class PasswordSource:
     @property
     def is_waiting(self) -> bool:
         """Whether `get` would fail now."""
-        if self._accepted is not None:
-            return False
         now = time.monotonic()
+        if self._accepted is not None or now < self._untried_until:
+            return False
         is_slow = now > self._called_at + WAIT_S and not self._is_call_due() and not self._has_result()
         return is_slow or now < self._paused_until
 
     async def get(self) -> str:
         """Return the password for a login, or raise NoPassword. Both take at most about `WAIT_S`."""
+        if time.monotonic() < self._untried_until:
+            return self._untried
         if time.monotonic() >= self._paused_until and (password := await self._ask()) is not None:
             self._is_fallback = False
+            if self._accepted is None:
+                self._untried, self._untried_until = password, time.monotonic() + UNTRIED_S
             return password
         if self._accepted is not None:
             self._is_fallback = True
@@ -77,8 +86,14 @@ class PasswordSource:
     def accept(self, password: str) -> None:
         """Record a successful login."""
         self._accepted, self.has_logged_in = password, True
+        self._untried, self._untried_until = "", 0.0
         if not self._is_fallback:
             self._pause_s = self._paused_until = 0.0
+
+    def discard(self, password: str) -> None:
+        """Record that a login has failed with a server's response, so that the next one calls the function again."""
+        if password == self._untried:
+            self._untried, self._untried_until = "", 0.0
 
     def reject(self, password: str) -> str:
         """Record that a server has rejected a password, and return why there is none."""
