@@ -39,6 +39,7 @@ def main(argv: Sequence[str] | None = None) -> None:
     """Run the command in `argv`, by default this process's arguments, and exit with its exit code."""
     if argv is None:
         end_on_sigterm()  # Before the slow imports.
+        _open_standard_streams()
         use_utf8_streams()
     arguments = sys.argv[1:] if argv is None else list(argv)
     # The process receives SIGBUS if the disk cannot read a page of the memory-mapped database. With `faulthandler`, the
@@ -47,7 +48,6 @@ def main(argv: Sequence[str] | None = None) -> None:
         faulthandler.enable(sys.__stderr__, all_threads=False)
     if argv is None and arguments[:1] == ["serve"]:
         gc.disable()  # Until `run_loop`. Collections during a node's imports would take a tenth of its start.
-        _open_standard_descriptors()
     try:
         from raftkv.cli.main import run
     except ModuleNotFoundError as error:
@@ -64,8 +64,13 @@ def main(argv: Sequence[str] | None = None) -> None:
     sys.exit(run(arguments))
 
 
-def _open_standard_descriptors() -> None:
-    """Otherwise, the event loop could get the number of a closed one, and libuv aborts when it closes that."""
+def _open_standard_streams() -> None:
+    """Put the null device in the place of closed streams. Otherwise, a socket or the event loop could get the number of
+    one, and libuv aborts when it closes that.
+    """
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
         os.set_inheritable(descriptor, True)
     os.close(descriptor)
+    sys.stdin = sys.stdin or os.fdopen(0, closefd=False)
+    sys.stdout = sys.stdout or os.fdopen(1, "w", closefd=False)
+    sys.stderr = sys.stderr or os.fdopen(2, "w", closefd=False)

@@ -290,6 +290,7 @@ class Settings:
         user, password: name and password for the login; empty: no login.
         auth_jwt_token: token to use instead of a login; empty: no token.
         debug: whether to log requests on stderr.
+        chosen: the names of the attributes that the user has set.
         order: not a flag, but the order of endpoints that all callers of the command share.
     """
 
@@ -310,6 +311,7 @@ class Settings:
     password: str = ""
     auth_jwt_token: str = ""
     debug: bool = False
+    chosen: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
     order: EndpointOrder = field(default_factory=EndpointOrder, compare=False, repr=False)
 
     @property
@@ -341,7 +343,7 @@ def settings_of(ctx: click.Context) -> Settings:
         values |= {"user": "", "password": ""}
     user = values.get("user", "")
     values["password"] = password_of(ctx, user, values.get("password") or _password_in_environment(user))
-    return Settings(**values, order=ctx.meta.setdefault("raftkv.order", EndpointOrder()))
+    return Settings(**values, chosen=frozenset(values), order=ctx.meta.setdefault("raftkv.order", EndpointOrder()))
 
 
 def _password_in_environment(user: str) -> str:

@@ -76,12 +76,14 @@ class Timeouts:
         call_s: for `Caller.call`, at all endpoints together.
         dial_s: for connecting, to all endpoints together.
         dials: attempts to connect within `dial_s`. If there are fewer endpoints, a silent one is dialed again.
+        redial_s: a shorter time than `dial_s` for trying again after all connections were refused.
         ping_after_s, ping_s: the silence after which a waiting call pings the server, and the limit for its response.
     """
 
     call_s: float
     dial_s: float
     dials: int = 1
+    redial_s: float = math.inf
     ping_after_s: float = 0.0
     ping_s: float = 6.0
 
@@ -181,7 +183,8 @@ class Caller:
                     is_hurried = share_s < PAUSE_BETWEEN_ROUNDS_S and isinstance(error, DeadlineExceeded | NoConnection)
                     refusals.append(earlier[at] if earlier and is_hurried else error)
             is_unreachable = all(isinstance(error, NoConnection) for error in refusals)
-            end = min(deadline, started + self.timeouts.dial_s) if is_unreachable else deadline
+            redial_s = min(self.timeouts.dial_s, self.timeouts.redial_s)
+            end = min(deadline, started + redial_s) if is_unreachable else deadline
             if time.monotonic() + PAUSE_BETWEEN_ROUNDS_S >= end:
                 raise summary(endpoints, refusals)
             time.sleep(PAUSE_BETWEEN_ROUNDS_S)

@@ -16,11 +16,12 @@ from raftkv.diagnosis.doctor.cluster import OLDER, Answer, Cluster, assembled
 from raftkv.diagnosis.doctor.split_brain import other_side
 from raftkv.diagnosis.why.timeline import Record, record_in
 from raftkv.errors import USER_NAME_EMPTY, Code, RequestError, Unimplemented
-from raftkv.net.caller import Caller, ask_all
+from raftkv.net.blocking_channel import NO_ANSWER
+from raftkv.net.caller import Caller, NoConnection, ask_all
 from raftkv.pb import paths, report_pb2, rpc_pb2
 
 ANSWER_WAIT_S = 2.0
-"""Timeout of a request. It is short, so that a node that hangs does not delay the diagnosis."""
+"""Default timeout of a request. It is short, so that a node that hangs does not delay the diagnosis."""
 DIAL_WAIT_S = 0.5
 
 
@@ -127,6 +128,10 @@ class Reports:
         if not survey.replies:
             await_names(self._patient, share=HALF)
             self._ask(path, self._settings.endpoints, survey)
+        if not survey.replies and not self.members and self._is_too_impatient(survey):
+            self._settings = self._patient
+            survey = Survey()
+            self._ask(path, self._settings.endpoints, survey)
         if survey.replies:
             self.members = {
                 member.ID: member for member in members_in([one.response for one in survey.replies.values()])
@@ -138,6 +143,12 @@ class Reports:
                 self._await_member_names()
                 self._ask(path, urls, survey)
         return survey
+
+    def _is_too_impatient(self, survey: Survey) -> bool:
+        """Whether the endpoints might only be far away, so that other commands would reach them."""
+        errors = survey.refusals.values()
+        has_timed_out = any(isinstance(error, NoConnection) and NO_ANSWER in error.message for error in errors)
+        return has_timed_out and self._settings.dial_timeout < self._patient.dial_timeout
 
     def _member_urls(self) -> list[str]:
         return [url for member in self.members.values() for url in urls_of(member)]
@@ -156,7 +167,9 @@ class Reports:
             call_s = (
                 self._patient.command_timeout if caller.login and not caller.token else self._settings.command_timeout
             )
-            caller.timeouts = replace(caller.timeouts, call_s=call_s)
+            caller.timeouts = replace(
+                caller.timeouts, call_s=call_s, dial_s=self._settings.dial_timeout, redial_s=DIAL_WAIT_S
+            )
             if path == paths.FLIGHT_RECORD and address in new:
                 # Connect and log in first. A shorter round trip gives tighter bounds for the member's clock.
                 caller.call(path, bytes_max=1)
@@ -212,12 +225,14 @@ def listed(refusals: dict[str, RequestError]) -> str:
 
 
 def impatient(settings: Settings) -> Settings:
-    """Return the settings with short timeouts."""
-    return replace(
-        settings,
-        command_timeout=min(settings.command_timeout, ANSWER_WAIT_S),
-        dial_timeout=min(settings.dial_timeout, DIAL_WAIT_S),
-    )
+    """Return the settings with short timeouts, except for those that the user has set."""
+    dial_s, call_s = settings.dial_timeout, settings.command_timeout
+    if "dial_timeout" not in settings.chosen:
+        dial_s = min(dial_s, DIAL_WAIT_S)
+    if "command_timeout" not in settings.chosen:
+        longer_dial_s = max(0.0, dial_s - DIAL_WAIT_S)  # The time of a request includes connecting.
+        call_s = min(call_s, ANSWER_WAIT_S) + longer_dial_s
+    return replace(settings, command_timeout=call_s, dial_timeout=dial_s)
 
 
 def without_scheme(endpoint: str) -> str:

@@ -39,6 +39,8 @@ Kubernetes (for a service named etcd or raftkv), `raftkv lock`, `raftkv watch` a
 
 SECTIONS = {"client-transport-security": "client-", "peer-transport-security": "peer-"}
 """The sections of etcd's configuration file, each with the prefix that turns its keys into names of flags."""
+SOCKET_SECTION = "socket-options"
+"""The section whose keys are the flags `--socket-*`."""
 _IN_SECTIONS = {
     "client-cert-file": "cert-file",
     "client-key-file": "key-file",
@@ -270,6 +272,9 @@ def _entries(file: Given) -> Iterator[tuple[str, str, list[str], int]]:
         if key.value in SECTIONS:
             for inner, value in _pairs(node, path):
                 yield key.value, inner.value.lower(), _values(inner, value, path), inner.start_mark.line + 1
+        elif key.value == SOCKET_SECTION:
+            for inner, value in _pairs(node, path):
+                yield "", f"socket-{inner.value.lower()}", _values(inner, value, path), inner.start_mark.line + 1
         else:
             yield "", key.value, _values(key, node, path), key.start_mark.line + 1
 

@@ -1,5 +1,8 @@
 """The time limits with which the diagnostic commands ask the members."""
 
+import signal
+import threading
+
 import pytest
 
 from raftkv.cli.diagnosis import reports
@@ -27,3 +30,33 @@ def test_only_a_request_that_needs_a_login_gets_the_whole_command_timeout(tmp_pa
             assert len(asking.ask().reports) == 1
             with pytest.raises(reports.NoAnswer):
                 asking.ask()
+
+
+@pytest.mark.parametrize(
+    ("flags", "dial_s", "call_s"),
+    [
+        ({}, 0.5, 2.0),
+        ({"dial_timeout": 10.0}, 10.0, 11.5),
+        ({"dial_timeout": 2.0, "command_timeout": 5.0}, 2.0, 5.0),
+        ({"command_timeout": 0.1}, 0.5, 0.1),
+    ],
+)
+def test_only_the_default_timeouts_are_shortened(flags, dial_s, call_s):
+    used = reports.impatient(Settings(**flags, chosen=frozenset(flags)))
+
+    assert (used.dial_timeout, used.command_timeout) == (dial_s, call_s)
+
+
+@pytest.mark.long
+def test_the_usual_timeouts_apply_if_no_endpoint_answers_within_the_short_ones(tmp_path, monkeypatch):
+    monkeypatch.setattr(reports, "ANSWER_WAIT_S", 0.3)
+    with servers_in(tmp_path) as servers:
+        node = servers.start()
+        node.wait_for(READY)
+        node.process.send_signal(signal.SIGSTOP)
+        threading.Timer(1.0, node.process.send_signal, [signal.SIGCONT]).start()
+
+        with reports.Reports(
+            Settings(endpoints=(node.endpoint,), command_timeout=WAIT_S, dial_timeout=WAIT_S)
+        ) as asking:
+            assert len(asking.ask().reports) == 1

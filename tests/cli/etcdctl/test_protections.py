@@ -247,3 +247,14 @@ def test_a_password_with_invalid_bytes_is_refused(endpoint, raftkv):
     refused = raftkv("--endpoints", endpoint, "user", "add", "bob", "--interactive=false", stdin=b"\xff\xfe1")
 
     assert (refused.code, refused.err) == (128, b"Error: the password is not text; allowed: UTF-8 or UTF-16\n")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("words", ["put a b", "get a", "ls", "export", "lock l true"])
+def test_a_command_works_with_closed_stdout(endpoint: str, words: str) -> None:
+    command = ["sh", "-c", '"$@" >&-', "sh", sys.executable, "-m", "raftkv", "--endpoints", endpoint, *words.split()]
+    done = subprocess.run(
+        [*command[:9], "--dial-timeout=30s", "--command-timeout=30s", *command[9:]], capture_output=True
+    )
+
+    assert (done.returncode, b"Traceback" in done.stderr) == (0, False), done.stderr

@@ -268,3 +268,16 @@ def test_ca_file_of_an_old_etcd_counts_unless_there_is_a_trusted_ca_file(tmp_pat
     given, _ = read(tmp_path / "etcd.yml", text.encode())
 
     assert [(one.name, one.value) for one in given] == [("--trusted-ca-file", trusted)]
+
+
+def test_the_section_for_sockets_sets_their_flags(tmp_path: Path) -> None:
+    path = tmp_path / "etcd.yaml"
+    path.write_text("socket-options:\n  reuse-port: false\n  reuse-address: true\n")
+
+    given, notes = from_file(Given(CONFIG_FILE, str(path), ""), OPTIONS)
+
+    assert [(one.name, one.value) for one in given] == [
+        ("--socket-reuse-port", "false"),
+        ("--socket-reuse-address", "true"),
+    ]
+    assert notes == []
