@@ -17,8 +17,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from shlex import quote
 
 from raftkv.config import ServerConfig, cluster_id
 from raftkv.errors import DataDirError, PeerError
@@ -69,6 +70,25 @@ def is_own_cluster(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
     return roster.cluster_id == config.cluster_id or MemberTable.of(roster.table).has_had(config.member_id)
 
 
+def member_at_own_address(
+    config: ServerConfig, members: Sequence[rpc_pb2.Member], listened: Collection[str]
+) -> rpc_pb2.Member | None:
+    """Return the member whose place a node without data takes.
+
+    After `member update`, the flags can still name the former address. The member is then the one at the URLs that lead
+    to this node, which are in `listened`.
+    """
+    advertised = [one for one in members if set(one.peerURLs) == set(config.peer_urls)]
+    moved = [one for one in members if one.name in ("", config.name) and not set(one.peerURLs).isdisjoint(listened)]
+    return next(iter(advertised + moved), None)
+
+
+def replace_command(config: ServerConfig, *, other_voter_count: int) -> str:
+    """Return the command that puts this node in the place of the member with its name."""
+    wait = " --wait 10m" if other_voter_count == 1 else ""  # A second voter must begin as a learner.
+    return f"raftkv member replace {quote(config.name)} --peer-urls={','.join(config.peer_urls)}{wait}"
+
+
 def has_run(roster: peer_pb2.Roster) -> bool:
     """Return whether the sender's cluster has had a leader, or has restored data."""
     if not roster.HasField("claim"):  # A release before 0.4, or a node without data.
@@ -84,7 +104,7 @@ def first_member(config: ServerConfig, roster: peer_pb2.Roster | None = None) ->
     """Return the origin of a member that has never started. `roster` is None if no other member runs."""
     members, membership = config.initial_members(), config.initial_membership()
     number = config.cluster_id
-    if roster is not None and number == cluster_id([member.ID for member in roster.table.members]):
+    if roster is not None and all(MemberTable.of(roster.table).has_had(member.ID) for member in members):
         # The cluster ID that was computed from the `--initial-*` flags is wrong if the cluster was restored from a
         # snapshot.
         number = roster.cluster_id
@@ -139,13 +159,14 @@ def warn_of_other_members(config: ServerConfig, identity: Identity, table: Membe
             # member.
             return
     current = {member.ID: set(member.peerURLs) for member in members}
-    is_current = {url for urls in listed.values() for url in urls} == set().union(*current.values()) and (
-        set(listed.get(config.name, ())) == current.get(identity.member_id)
-    )
-    if not is_current:
+    listed_urls, current_urls = {url for urls in listed.values() for url in urls}, set().union(*current.values())
+    # A cluster that was restored, or has added members, might still grow to the listed ones.
+    is_growing = current_urls < listed_urls and identity.cluster_id != cluster_id(list(current))
+    has_own_urls = set(listed.get(config.name, ())) == current.get(identity.member_id)
+    if not (has_own_urls and (current_urls == listed_urls or is_growing)):
         log.warning(
             "--initial-cluster is ignored: %s has the data of member %x, whose cluster has the members %s. "
-            "Change them with raftkv member, or start a new member with an empty --data-dir",
+            "Change them with raftkv member, or correct the flag",
             config.data_dir,
             identity.member_id,
             ", ".join(f"{member.name or 'unstarted'}={','.join(member.peerURLs)}" for member in members),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from shlex import quote
 from typing import Final
@@ -19,7 +19,9 @@ from raftkv.startup.bootstrap import (
     has_run,
     is_own_cluster,
     listed_peers,
+    member_at_own_address,
     peer_addresses,
+    replace_command,
     serves_another_cluster,
 )
 from raftkv.storage import Identity
@@ -42,7 +44,9 @@ class Facts:
         set_aside: why data that was set aside forbids a new cluster.
         record: why the tie-breaker's records forbid a new cluster.
         answers: the member table, or the error, from each URL of the other members in `--initial-cluster`.
-        caller: the member table of a member of this cluster that has called while this node was waiting.
+        caller: the member table of a member that has called while this node was waiting, if `is_relevant_call`.
+        listened_urls: the peer URLs in those tables that lead to this node, although its flags name others.
+        is_listening: whether a running member might not have had the time to call yet.
         waited_s: time since the node first asked the other members.
     """
 
@@ -55,6 +59,8 @@ class Facts:
     record: str = ""
     answers: Sequence[peer_pb2.Roster | PeerError] = ()
     caller: peer_pb2.Roster | None = None
+    listened_urls: Collection[str] = ()
+    is_listening: bool = False
     waited_s: float = 0.0
 
 
@@ -133,12 +139,12 @@ def _with_existing_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.
         return Refuse(
             ConfigError("--initial-cluster: names no other member; a node that joins needs one to ask, or --join")
         )
-    if roster is not None and (member := _own_member(config, roster)) is not None:
+    if roster is not None and (member := _own_member(config, roster, facts.listened_urls)) is not None:
         return _as_listed(config, facts, roster, member)
     if facts.waited_s <= JOIN_WAIT_S:  # The others might not have applied the addition of this node yet.
         return Wait()
     if roster is not None:
-        return Refuse(ConfigError(_not_expected(config)))
+        return Refuse(ConfigError(_not_expected(config, roster)))
     missing = "; ".join(map(str, facts.answers))
     return Refuse(PeerError(f"cannot join: no member of the cluster answers: {missing}{MOVED}"))
 
@@ -160,26 +166,38 @@ def _with_new_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.Roste
 def _with_all_members(config: ServerConfig, facts: Facts, rosters: Sequence[peer_pb2.Roster]) -> Step:
     """Decide for `auto`. A member that does not answer might have the only copy of the data."""
     used = [one for one in rosters if _is_used(one)]
-    if facts.caller is not None and _has_started(_own_member(config, facts.caller)):
-        used.append(facts.caller)  # It might have joined later, so that it is not in the list.
-    ours = [one for one in used if is_own_cluster(config, one) or _expects_this_node(config, one)]
+    missing = _missing_members(config, facts)
+    caller = facts.caller  # It might have joined later, so that it is not in the list.
+    if caller is not None and (_expects_this_node(config, facts, caller) or not (used or missing)):
+        used.append(caller)
+    ours = [one for one in used if is_own_cluster(config, one) or _expects_this_node(config, facts, one)]
     if ours:
         return _with_used_cluster(config, facts, max(ours, key=freshness))
     if used:
         return Wait(_exists_already(config, used[0]))
-    if missing := _missing_members(config, facts):
+    if missing:
         return Wait(_waits_for_all(config, missing))
-    return Wait(facts.record) if facts.record else Create(first_member(config))
+    return Wait(facts.record) if facts.record or facts.is_listening else Create(first_member(config))
+
+
+def is_relevant_call(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
+    """Whether the sender's call shows that this node's cluster exists. With `auto`, any cluster counts that has run,
+    and might mean this node: after a restore or a move to other hosts, its IDs do not follow from the flags.
+    """
+    if not config.asks_all_members:
+        return is_own_cluster(config, roster)
+    is_listed = _own_member(config, roster) is not None or _namesake(config, roster) is not None
+    return _is_used(roster) and (is_listed or is_own_cluster(config, roster))
 
 
 def _with_used_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.Roster) -> Step:
-    member = _own_member(config, roster)
+    member = _own_member(config, roster, facts.listened_urls)
     if member is None:
         return Wait(_waits_to_be_added(config, roster))
     if not member.name:
         return _as_listed(config, facts, roster, member)
     if not roster.claim.is_serving:  # Members without data could form a quorum, and only a leader can replace one.
-        return Wait(_waits_for_quorum(config, roster))
+        return Wait(_waits_for_quorum(config, roster, member))
     if member.ID == config.member_id and not _has_started(member):
         return Create(first_member(config, roster))
     return _repair(facts, _lost_data(config, roster))
@@ -195,13 +213,17 @@ def _has_started(member: rpc_pb2.Member | None) -> bool:
     return member is not None and bool(member.clientURLs)
 
 
-def _expects_this_node(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
-    """Whether a cluster has added this node, although its IDs do not follow from the flags, as after a restore.
+def _expects_this_node(config: ServerConfig, facts: Facts, roster: peer_pb2.Roster) -> bool:
+    """Whether a cluster has added this node, or has run with it.
 
-    A stale name can also lead to another installation with the same peer URLs. Its client URLs must differ.
+    After a restore, its IDs do not follow from the flags. A stale name can also lead to another installation with the
+    same peer URLs. Its client URLs must differ.
     """
-    member = _own_member(config, roster)
-    return member is not None and (not member.name or set(member.clientURLs) == set(config.client_urls))
+    member = _own_member(config, roster, facts.listened_urls)
+    if member is None:
+        return False
+    has_same_urls = set(member.clientURLs) == set(config.client_urls)
+    return not member.name or has_same_urls or (_has_started(member) and is_own_cluster(config, roster))
 
 
 def _missing_members(config: ServerConfig, facts: Facts) -> dict[str, str]:
@@ -235,20 +257,36 @@ def _repair(facts: Facts, damage: RaftkvError) -> Step:
     return Refuse(damage) if facts.was_rebuilt else Rebuild(damage)
 
 
-def _own_member(config: ServerConfig, roster: peer_pb2.Roster) -> rpc_pb2.Member | None:
-    return next((one for one in roster.table.members if set(one.peerURLs) == set(config.peer_urls)), None)
+def _own_member(config: ServerConfig, roster: peer_pb2.Roster, listened: Collection[str] = ()) -> rpc_pb2.Member | None:
+    return member_at_own_address(config, roster.table.members, listened)
 
 
-def _not_expected(config: ServerConfig) -> str:
+def _namesake(config: ServerConfig, roster: peer_pb2.Roster) -> rpc_pb2.Member | None:
+    return next((one for one in roster.table.members if one.name == config.name), None)
+
+
+def _not_expected(config: ServerConfig, roster: peer_pb2.Roster) -> str:
     urls = ",".join(config.peer_urls)
     return (
         f"--initial-cluster-state: existing: the cluster has no member with the peer URLs {urls}; "
-        f"add it first: {_add_command(config)}"
+        f"to become one, {_how_to_enter(config, roster)}"
     )
 
 
-def _add_command(config: ServerConfig) -> str:
-    return f"raftkv member add {quote(config.name)} --peer-urls={','.join(config.peer_urls)}"
+def _add_command(name: str, peer_urls: Sequence[str]) -> str:
+    return f"raftkv member add {quote(name)} --peer-urls={','.join(peer_urls)}"
+
+
+def _how_to_enter(config: ServerConfig, roster: peer_pb2.Roster) -> str:
+    """Advise a node that is not listed. No member can be added while one with its name is listed, and down."""
+    namesake = _namesake(config, roster)
+    if namesake is None:
+        return f"run {_add_command(config.name, config.peer_urls)}"
+    voter_count = sum(not one.isLearner for one in roster.table.members if one.ID != namesake.ID)
+    return (
+        f"give {config.name} the URL {','.join(namesake.peerURLs)} in --initial-cluster if that leads to this node. If "
+        f"that member is lost, run {replace_command(config, other_voter_count=voter_count)}"
+    )
 
 
 def _waits_for_all(config: ServerConfig, missing: dict[str, str]) -> str:
@@ -259,20 +297,20 @@ def _waits_for_all(config: ServerConfig, missing: dict[str, str]) -> str:
     )
 
 
-def _waits_for_quorum(config: ServerConfig, roster: peer_pb2.Roster) -> str:
+def _waits_for_quorum(config: ServerConfig, roster: peer_pb2.Roster, member: rpc_pb2.Member) -> str:
     sender = next((one.name for one in roster.table.members if roster.sender == one.ID), "") or "another member"
     return (
         f"waits for a quorum: {config.data_dir} has no data, and {sender} has the cluster {roster.cluster_id:x}, but no "
         "leader. Start the other members, and check that all volumes are mounted. If a majority has lost its data for "
         "good, restart the member with the last write, which raftkv doctor names, with --force-new-cluster. Then add "
-        f"this node: {_add_command(config)}"
+        f"this node: {_add_command(config.name, member.peerURLs)}"
     )
 
 
 def _waits_to_be_added(config: ServerConfig, roster: peer_pb2.Roster) -> str:
     return (
         f"waits to be added: {config.data_dir} has no data, and the cluster {roster.cluster_id:x} has no member with its "
-        f"peer URLs. Run {_add_command(config)}"
+        f"peer URLs. To become one, {_how_to_enter(config, roster)}"
     )
 
 
@@ -282,7 +320,7 @@ def _exists_already(config: ServerConfig, roster: peer_pb2.Roster) -> str:
     how = f"start this node with --join {urls} in place of --initial-cluster"
     if config.asks_all_members:
         is_listed = _own_member(config, roster) is not None  # With other client URLs. It cannot be added again.
-        how = "start it once with --initial-cluster-state existing" if is_listed else f"run {_add_command(config)}"
+        how = "start it once with --initial-cluster-state existing" if is_listed else _how_to_enter(config, roster)
     return (
         f"{config.data_dir} has no data, and a member in --initial-cluster serves the cluster {roster.cluster_id:x}, "
         f"which has another cluster id than these flags give ({config.cluster_id:x}). Waits instead of creating a second "

@@ -12,13 +12,14 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.config import ServerConfig
-from raftkv.errors import DataLostError, PeerError
+from raftkv.errors import DataLostError, FailedPrecondition, PeerError
 from raftkv.offline.restoring import refuse_unfinished_restore
 from raftkv.pb import peer_pb2
 from raftkv.server.certificates import open_peer_tls
-from raftkv.startup.bootstrap import ask_members, is_own_cluster, peer_addresses, serves_another_cluster
-from raftkv.startup.decision import Create, Facts, Step, Wait, decide
-from raftkv.startup.earlier_cluster import reason_to_wait, set_aside_error
+from raftkv.startup.bootstrap import ask_members, peer_addresses, serves_another_cluster
+from raftkv.startup.decision import Create, Facts, Step, Wait, decide, is_relevant_call
+from raftkv.startup.earlier_cluster import OTHER_HOSTS_S, reason_to_wait, set_aside_error
+from raftkv.startup.own_address import moved_urls
 from raftkv.startup.waiting import answering_probes
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.storage import DataDir
@@ -29,7 +30,10 @@ READ_AGAIN_S: Final = 2.0
 TELL_AGAIN_S: Final = 2.0
 """Minimum time between two reasons for a wait, because the error of an unreachable host can alternate."""
 CALL_VALID_S: Final = 5.0
-"""A member that has not called for this long counts as stopped. It calls every second."""
+"""A member that has not called for this long counts as stopped. It calls every second. With `auto`, a call
+counts for ever, because a recovery begins by stopping the members that have the data.
+"""
+LISTENS: Final = "it has just started without data, and listens for a running cluster"
 
 Answers = Sequence[peer_pb2.Roster | PeerError]
 
@@ -74,7 +78,16 @@ async def next_step(config: ServerConfig, known: Facts, waits_for: Callable[[str
     async def with_answers(earlier: Facts) -> Facts:
         latest = await ask_members(peer_addresses(config), None if tls is None else tls.client_context)
         answers = _with_earlier(config, latest, earlier.answers)
-        return replace(earlier, answers=answers, caller=calls.latest(), waited_s=now() - began)
+        rosters = [one for one in (*answers, calls.latest()) if isinstance(one, peer_pb2.Roster)]
+        listened = await moved_urls(config, rosters) if config.initial_cluster_state != "new" else ()
+        return replace(
+            earlier,
+            answers=answers,
+            caller=calls.latest(),
+            listened_urls=listened,
+            is_listening=calls.is_listening(),
+            waited_s=now() - began,
+        )
 
     async with AsyncExitStack() as listening:
         while True:
@@ -87,11 +100,12 @@ async def next_step(config: ServerConfig, known: Facts, waits_for: Callable[[str
             step = decide(config, facts)
             if not isinstance(step, Wait):
                 return step
-            if step.reason and not told:
+            if (step.reason or facts.is_listening) and not calls.is_open:
                 peer_port = without_data(config.listen_peer_urls, tls, calls.note, sender=config.member_id)
                 await listening.enter_async_context(peer_port)
-                await listening.enter_async_context(answering_probes(config, lambda: told))  # noqa: B023 - the latest
-            if step.reason != told and now() >= told_at + TELL_AGAIN_S:
+                await listening.enter_async_context(answering_probes(config, lambda: told or LISTENS))  # noqa: B023
+                calls.opened()
+            if step.reason and step.reason != told and now() >= told_at + TELL_AGAIN_S:
                 told, told_at = step.reason, now()
                 waits_for(told)
             await asyncio.sleep(ASK_AGAIN_S)
@@ -105,11 +119,29 @@ class _Calls:
         self._now = asyncio.get_running_loop().time
         self._roster: peer_pb2.Roster | None = None
         self._valid_until = -math.inf
+        self._opened_at = math.inf
+
+    @property
+    def is_open(self) -> bool:
+        return self._opened_at < math.inf
+
+    def opened(self) -> None:
+        self._opened_at = self._now()
+
+    def is_listening(self) -> bool:
+        return self._config.asks_all_members and self._now() < self._opened_at + OTHER_HOSTS_S
 
     def note(self, roster: peer_pb2.Roster) -> None:
-        if is_own_cluster(self._config, roster):
+        """Raises FailedPrecondition if the caller has no data, and must not conclude that the cluster has never run."""
+        if is_relevant_call(self._config, roster):
             self._roster = roster
-            self._valid_until = self._now() + CALL_VALID_S
+            self._valid_until = math.inf if self._config.asks_all_members else self._now() + CALL_VALID_S
+        if roster.cluster_id or not self._config.asks_all_members:
+            return
+        if self._roster is not None:
+            raise FailedPrecondition(f"it has no data, but the cluster {self._roster.cluster_id:x} has called it")
+        if self.is_listening():
+            raise FailedPrecondition(LISTENS)
 
     def latest(self) -> peer_pb2.Roster | None:
         return self._roster if self._now() < self._valid_until else None

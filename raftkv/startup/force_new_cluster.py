@@ -38,7 +38,9 @@ from raftkv.system.disk import disk_errors, sync_directory
 from raftkv.transport.dialing import ClientContext
 
 DONE_FILE = "force-new-cluster.done"
-"""Keeps a restart from repeating `--force-new-cluster`, which would remove new members that have not started yet."""
+"""Keeps a restart from repeating `--force-new-cluster`, which would remove new members that have not started yet.
+The first start without the flag deletes it.
+"""
 
 READ_S = 5.0
 
@@ -80,6 +82,15 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
     with disk_errors(f"cannot create {done}"):
         done.touch()
         sync_directory(data_dir.path)
+
+
+def allow_next_force(data_dir: DataDir) -> None:
+    """Let a later `--force-new-cluster` take effect. Raises StorageError if the directory cannot be changed."""
+    done = data_dir.path / DONE_FILE
+    if done.exists():
+        with disk_errors(f"cannot remove {done}"):
+            done.unlink()
+            sync_directory(data_dir.path)
 
 
 async def _term_of_record(table: MemberTable, config: ServerConfig, cluster_id: int) -> int:

@@ -13,7 +13,6 @@ import asyncio
 import logging
 from collections.abc import Sequence
 from dataclasses import replace
-from shlex import quote
 from typing import TYPE_CHECKING, Any, Final
 
 from raftkv.config import ServerConfig
@@ -34,6 +33,7 @@ from raftkv.net.addresses import host_of, is_loopback
 from raftkv.net.client_tls import ClientTls, tls_of
 from raftkv.net.endpoints import parse_endpoints
 from raftkv.net.listeners.ports import bound_sockets
+from raftkv.startup.bootstrap import replace_command
 
 if TYPE_CHECKING:
     from raftkv.client.asynchronous import AsyncClient
@@ -121,9 +121,10 @@ async def with_members(config: ServerConfig, join: str) -> ServerConfig:
 def _check(config: ServerConfig, members: Sequence[Member]) -> None:
     """Check the name, the addresses and the ports first, so that no member is added that cannot start."""
     if any(member.name == config.name for member in members):
+        voter_count = sum(not member.is_learner for member in members if member.name != config.name)
         raise ConfigError(
             f"--name: {config.name} is a member already; allowed: a name that no other member has. If that member is lost, "
-            f"run raftkv member replace {quote(config.name)} --peer-urls={','.join(config.peer_urls)}"
+            f"run {replace_command(config, other_voter_count=voter_count)}"
         )
     others = [host_of(url) for member in members for url in member.peer_urls]
     if all(is_loopback(host_of(url)) for url in config.peer_urls) and not all(map(is_loopback, others)):

@@ -16,7 +16,7 @@ from raftkv.server.membership import removed_error
 from raftkv.server.parts import Start
 from raftkv.startup.bootstrap import Origin, check_owner, correct_first_members, warn_of_other_members
 from raftkv.startup.earlier_cluster import former_members_s
-from raftkv.startup.force_new_cluster import force_new_cluster
+from raftkv.startup.force_new_cluster import allow_next_force, force_new_cluster
 from raftkv.startup.free_ports import with_known_peer_port
 from raftkv.startup.own_address import listened_urls, refuse_clone
 from raftkv.storage import DataDir
@@ -56,13 +56,16 @@ async def _start(server: Server, origin: Origin, data_lost: str, *, is_url_chose
     bootstrap = origin.bootstrap or correct_first_members(config, data_dir)
     if config.force_new_cluster and bootstrap is None:
         await force_new_cluster(config, data_dir, tls)
+    if not config.force_new_cluster:
+        allow_next_force(data_dir)
     if (refusal := recorded_refusal(data_dir.path)) is not None:
         raise refusal
     identity = data_dir.identity
     log.info("member %x of cluster %x", identity.member_id, identity.cluster_id)
     applied, table = server.load(bootstrap)
     check_owner(config, identity, table)
-    warn_of_other_members(config, identity, table)
+    if bootstrap is None:
+        warn_of_other_members(config, identity, table)
     if identity.member_id in applied.removed:
         raise removed_error(data_dir.path, "its log says")
     own, is_alone = table.member(identity.member_id), len(table.members) == 1

@@ -18,6 +18,8 @@ from raftkv.lineage import UNKNOWN
 from raftkv.net.addresses import are_urls, dial_address, has_wildcard, host_of, is_loopback, port_of
 from raftkv.net.connecting import resolved
 from raftkv.net.lookup import SILENT_S, can_move, was_recalled
+from raftkv.pb import peer_pb2
+from raftkv.startup.bootstrap import member_at_own_address
 from raftkv.startup.reachable import is_this_host
 from raftkv.state.machine import MemberTable
 from raftkv.storage import DataDir
@@ -35,6 +37,13 @@ async def listened_urls(config: ServerConfig, urls: Iterable[str]) -> tuple[str,
     A remembered address proves nothing: the member might have moved on, and left this host with a copy of its data.
     """
     return tuple([url for url in dict.fromkeys(urls) if await _leads_here(config, url)])
+
+
+async def moved_urls(config: ServerConfig, rosters: Iterable[peer_pb2.Roster]) -> tuple[str, ...]:
+    """Return the peer URLs that lead to this node, from the member tables that lack those of its flags."""
+    tables = [one.table.members for one in rosters if member_at_own_address(config, one.table.members, ()) is None]
+    members = [one for table in tables for one in table if one.name in ("", config.name)]
+    return await listened_urls(config, [url for one in members for url in one.peerURLs])
 
 
 async def _leads_here(config: ServerConfig, url: str) -> bool:

@@ -48,8 +48,8 @@ from raftkv.offline.stored_data import StoredData, read_stored_data
 from raftkv.pb import peer_pb2, rpc_pb2
 from raftkv.server.certificates import open_peer_tls
 from raftkv.server.membership import dial_overrides
-from raftkv.startup.bootstrap import ask_members, dial_address_of, freshness, peer_addresses
-from raftkv.startup.own_address import runs_at
+from raftkv.startup.bootstrap import ask_members, dial_address_of, freshness, member_at_own_address, peer_addresses
+from raftkv.startup.own_address import moved_urls, runs_at
 from raftkv.state.machine import MemberTable
 from raftkv.state.machine.successors import current_member, rebuilding
 from raftkv.storage import DataDir
@@ -148,6 +148,7 @@ class _Replacement:
         self._claim = stored.claim
         self._addresses = addresses
         self._tls = tls
+        self._moved_urls: Collection[str] = ()
 
     async def find(self, damage: RaftkvError) -> tuple[rpc_pb2.Member, peer_pb2.Roster]:
         """Return the member that replaces this one, and the newest member table. Raises `damage` if there is none."""
@@ -197,7 +198,11 @@ class _Replacement:
                     rosters[address] = one
                     members = [member for member in one.table.members if are_urls(member.peerURLs)]
                     self._addresses.update(_addresses(self._config, peer_urls_of(members, self._config.peer_urls)))
-        return rosters
+        if self._known is None:
+            self._moved_urls = await moved_urls(self._config, rosters.values())
+        # The address of a former member can lead to another cluster, whose index might be higher.
+        listing = {one.cluster_id for one in rosters.values() if self._member_in(one) is not None}
+        return {address: one for address, one in rosters.items() if one.cluster_id in listing} or rosters
 
     def _is_ours(self, roster: peer_pb2.Roster) -> bool:
         if self._known is None or roster.cluster_id == self._known.cluster_id:
@@ -220,7 +225,7 @@ class _Replacement:
         table = MemberTable.of(roster.table)
         if self._known is not None:
             return current_member(table, self._known.member_id)
-        return next((one for one in table.members if set(one.peerURLs) == set(self._config.peer_urls)), None)
+        return member_at_own_address(self._config, table.members, self._moved_urls)
 
     def _is_new(self, member: rpc_pb2.Member) -> bool:
         """Return whether `member` is a replacement that has never started."""

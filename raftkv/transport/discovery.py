@@ -73,8 +73,8 @@ async def without_data(
 ) -> AsyncIterator[None]:
     """Answer other nodes with an empty member table during the `with` block, because this node has no data yet.
 
-    Listens on the peer URLs `urls`, and calls `on_call` with the member table of each caller. `sender` is the
-    member ID that follows from the node's flags.
+    Listens on the peer URLs `urls`, and calls `on_call` with the member table of each caller. It may refuse
+    the call with a RequestError. `sender` is the member ID that follows from the node's flags.
 
     Raises:
         ListenError: cannot listen on a URL.

@@ -83,6 +83,9 @@ RESTORED_ALONE.claim.has_writes = True
 ADDED_AFTER_RESTORE = roster(cluster_id=5, ID=77)
 RAN_AFTER_RESTORE = roster(cluster_id=5, ID=77, name="n1", clientURLs=AUTO.client_urls)
 OTHER_INSTALLATION = roster(cluster_id=5, ID=77, name="n1", clientURLs=["http://n1.staging:2379"])
+NEW_URL = "http://10.0.0.9:2380"
+MOVED = roster(ID=NEW.member_id, name="n1", clientURLs=["http://10.0.0.9:2379"])
+MOVED.table.members[1].peerURLs[:] = [NEW_URL]
 TWO_URLS = replace(AUTO, initial_cluster={"n1": URLS["n1"], "n2": (*URLS["n2"], "http://10.1.0.2:2380")})
 EMPTY_AT_TWO = peer_pb2.Roster(sender=member_id(TWO_URLS.initial_cluster["n2"], NEW.initial_cluster_token))
 
@@ -111,6 +114,12 @@ CASES |= {
     "auto, an unlisted member calls": (AUTO, Facts(answers=[EMPTY_2, EMPTY_3], caller=LEADERLESS), Wait, "quorum"),
     "auto, an unlisted leader calls": (AUTO, Facts(answers=[SILENT, SILENT], caller=STARTED), Rebuild, ""),
     "auto, a first member calls": (AUTO, Facts(answers=[SILENT, SILENT], caller=UNSTARTED), Wait, "waits for n2, n3"),
+    "auto, no time for a call yet": (AUTO, Facts(answers=[EMPTY_2, EMPTY_3], is_listening=True), Wait, ""),
+    "auto, another cluster has added it": (AUTO, Facts(answers=[SILENT] * 2, caller=ADDED_AFTER_RESTORE), Join, ""),
+    "auto, a restored leader calls": (AUTO, Facts(answers=[SILENT] * 2, caller=RAN_AFTER_RESTORE), Rebuild, ""),
+    "auto, a stranger calls": (AUTO, Facts(answers=[EMPTY_2, EMPTY_3], caller=OTHER_INSTALLATION), Wait, "another"),
+    "auto, moved here": (AUTO, Facts(answers=[MOVED, SILENT], listened_urls=[NEW_URL]), Rebuild, ""),
+    "auto, moved elsewhere": (AUTO, Facts(answers=[MOVED, SILENT]), Wait, "raftkv member replace n1"),
 }
 
 
@@ -120,3 +129,10 @@ def test_the_facts_decide_how_a_node_starts(config: ServerConfig, facts: Facts, 
 
     assert isinstance(step, kind)
     assert text in repr(step)
+
+
+def test_a_first_member_takes_the_id_of_a_restored_cluster_that_has_replaced_a_member():
+    restored = roster(cluster_id=5, ID=NEW.member_id, name="n1")
+    restored.table.removed.extend(one.ID for one in NEW.initial_members() if one.name != "n1")
+
+    assert decide(NEW, Facts(answers=[restored])).origin.identity.cluster_id == 5

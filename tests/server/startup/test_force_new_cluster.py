@@ -135,6 +135,17 @@ def test_force_new_cluster_refuses_a_member_of_a_running_cluster(servers: Server
 
 
 @pytest.mark.long
+def test_force_new_cluster_works_again_after_a_start_without_it(servers: Servers) -> None:
+    servers.start().ready().stop()
+    servers.start("--force-new-cluster").ready().stop()
+    servers.start().ready().stop()
+
+    again = servers.start("--force-new-cluster").ready()
+
+    assert not [line for line in again.lines if "is ignored" in line]
+
+
+@pytest.mark.long
 def test_after_force_new_cluster_returning_old_members_stop(servers: Servers) -> None:
     three = Three(servers)
     first, *others = three.nodes.values()

@@ -53,6 +53,7 @@ AUTO_LAYOUTS = (
     Layout(4, 3, voters=3, state="auto"),
     Layout(5, 5, state="auto"),
 )
+GROWN_LAYOUTS = (Layout(3, 2, state="auto"), Layout(4, 3, state="auto"), Layout(5, 3, state="auto"))
 
 
 class Cluster:

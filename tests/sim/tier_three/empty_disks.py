@@ -17,6 +17,8 @@ from tests.sim.tier_three.host import Host
 
 CREATION_S = 4.0
 """Time in which empty disks would create a cluster, and elect a leader."""
+CALL_S = 2.5
+"""Time in which a running member calls a node that has started."""
 
 
 def _listed(cluster: Cluster) -> list[Host]:
@@ -146,6 +148,32 @@ async def one_host_is_restored_and_the_others_keep_their_flags(cluster: Cluster)
     await _add_again(cluster, restored)
     await cluster.heal("a restore")
     await a_disk_is_emptied(cluster)
+
+
+async def only_added_members_keep_their_data(cluster: Cluster) -> None:
+    """They call some of the listed members, and are stopped before the others start."""
+    rng, listed = cluster.rng, _listed(cluster)
+    added = [host for host in cluster.hosts if host not in listed]
+    await write(cluster, rng.choice(added))
+    crash(cluster, *listed)
+    volumes = {host: host.disk for host in listed}
+    for host in listed:
+        host.disk = cluster.disks.empty()
+
+    await _start_late(cluster, rng.sample(listed, rng.randint(1, len(listed))))
+    await asyncio.sleep(CALL_S)
+    for host in added:
+        await host.stop()
+        await pause(cluster, 6.0)
+    await _start_late(cluster, listed)
+    await asyncio.sleep(CREATION_S)
+
+    if created := [host.name for host in listed if (host.disk / "state").exists()]:
+        raise Violation("no second cluster is created", ", ".join(created))
+    for host in listed:
+        host.crash()
+        host.disk = volumes[host]
+    await _start_late(cluster, cluster.hosts)
 
 
 EMPTY_DISKS = (

@@ -15,8 +15,8 @@ from raftkv.startup import rebuilding
 from tests.sim.checkers import Violation
 from tests.sim.scenario import Result
 from tests.sim.schedule import Schedule
-from tests.sim.tier_three.cluster import AUTO_LAYOUTS, LAYOUTS, Cluster
-from tests.sim.tier_three.empty_disks import EMPTY_DISKS, start_in_any_order
+from tests.sim.tier_three.cluster import AUTO_LAYOUTS, GROWN_LAYOUTS, LAYOUTS, Cluster
+from tests.sim.tier_three.empty_disks import EMPTY_DISKS, only_added_members_keep_their_data, start_in_any_order
 from tests.sim.tier_three.episodes import MILD, Havoc, follow_the_manual, pause
 from tests.sim.tier_three.fakes import faked
 from tests.sim.tier_three.meetings import MEETINGS
@@ -30,6 +30,8 @@ RUN_MAX = 400_000_000
 SETTLE_S = 10.0
 FIRST_AUTO_SEED = 1_000_000
 """From this seed on, members have `--initial-cluster-state auto`. Lower ones keep their meaning, as tests name them."""
+FIRST_GROWN_SEED = 2_000_000
+"""From this seed on, every other cluster also has members that `--initial-cluster` does not list."""
 
 
 class Run:
@@ -167,6 +169,7 @@ class AutoRun(Run):
     """The members have `--initial-cluster-state auto`. Six in seven seeds empty disks while the data is away."""
 
     layouts = AUTO_LAYOUTS
+    episodes = EMPTY_DISKS
 
     async def _start(self) -> None:
         await start_in_any_order(self._cluster)
@@ -179,10 +182,17 @@ class AutoRun(Run):
         cluster = self._cluster
         rng = cluster.rng = random.Random(f"episodes {self.seed}")
         await self._start()
-        episode = rng.choice(EMPTY_DISKS)
+        episode = rng.choice(self.episodes)
         await self._strike(episode.__name__, lambda: episode(cluster))
         await cluster.heal(episode.__name__)
 
 
+class GrownRun(AutoRun):
+    layouts = GROWN_LAYOUTS
+    episodes = (only_added_members_keep_their_data,)
+
+
 def run_of(seed: int, **options: Any) -> Run:
+    if seed >= FIRST_GROWN_SEED and seed % 2 and seed % 7:
+        return GrownRun(seed, **options)
     return (AutoRun if seed >= FIRST_AUTO_SEED else Run)(seed, **options)

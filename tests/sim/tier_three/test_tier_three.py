@@ -9,7 +9,7 @@ import pytest
 from tests.sim.checkers import Violation
 from tests.sim.tier_three.cluster import AUTO_LAYOUTS
 from tests.sim.tier_three.episodes import all_volumes_are_mounted_late
-from tests.sim.tier_three.run import FIRST_AUTO_SEED, AutoRun, Run
+from tests.sim.tier_three.run import FIRST_AUTO_SEED, FIRST_GROWN_SEED, AutoRun, GrownRun, Run
 from tests.sim.tiers import Failure, run_seed
 
 pytestmark = pytest.mark.long
@@ -34,6 +34,11 @@ def test_empty_disks_create_no_second_cluster_with_auto(block):
     results = [run_seed(3, seed) for seed in range(first, first + 7)]
 
     assert [f"{one.what}\nreplay: {one.replay}" for one in results if isinstance(one, Failure)] == []
+
+
+@pytest.mark.parametrize("seed", range(FIRST_GROWN_SEED + 1, FIRST_GROWN_SEED + 5))
+def test_a_call_of_an_added_member_prevents_a_second_cluster_after_it_has_stopped(seed):
+    assert GrownRun(seed).run().acknowledged
 
 
 def test_the_same_seeds_create_a_second_cluster_with_new(monkeypatch):

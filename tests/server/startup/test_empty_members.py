@@ -1,0 +1,181 @@
+"""A node without data beside a cluster that has changed. It returns by itself, or its advice works as printed."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+import raftkv
+from tests.server.process import READY, WAIT_S, servers_in
+from tests.support import wait_for
+
+pytestmark = pytest.mark.long
+
+
+class Hosts:
+    """Nodes at named addresses. A node has the address with its own name, unless it is started `at` another one."""
+
+    def __init__(self, servers):
+        self.servers, self.nodes, self._ports = servers, {}, {}
+
+    def url(self, address, kind="peer"):
+        if (address, kind) not in self._ports:
+            (self._ports[address, kind],) = self.servers.ports(1)
+        return f"http://127.0.0.1:{self._ports[address, kind]}"
+
+    def listing(self, members):
+        """`n1 n2=new` lists n1 at its own address, and n2 at the address `new`."""
+        return ",".join(f"{one.split('=')[0]}={self.url(one.split('=')[-1])}" for one in members.split())
+
+    def start(self, name, members="", *flags, at="", state="auto"):
+        listed = ("--initial-cluster", self.listing(members), "--initial-cluster-state", state) if members else ()
+        urls = ("--listen-peer-urls", self.url(at or name), "--listen-client-urls", self.url(at or name, "client"))
+        self.nodes[name] = self.servers.run("--name", name, "--data-dir", name, *urls, *listed, *flags)
+        return self.nodes[name]
+
+    def create(self, members):
+        for node in [self.start(name, members, state="new") for name in members.split()]:
+            node.wait_for(READY)
+        self.run("raftkv put k v")
+
+    def empty(self, *names):
+        for name in names:
+            self.nodes[name].kill()
+            shutil.rmtree(self.nodes[name].data_dir)
+
+    def command(self, line):
+        program = [sys.executable, "-m", "raftkv", "--endpoints", self.url("n1", "client")]
+        patience = [f"--dial-timeout={WAIT_S}s", f"--command-timeout={WAIT_S}s"]
+        return [*program, *patience, *shlex.split(line)[1:]]
+
+    def run(self, line):
+        """Run a command at n1. The cluster refuses changes for some seconds after a member has connected."""
+
+        def is_done():
+            done = subprocess.run(self.command(line), capture_output=True, text=True, cwd=self.servers.directory)
+            assert done.returncode == 0 or "unhealthy cluster" in done.stderr, done.stderr
+            return done.returncode == 0
+
+        wait_for(is_done)
+
+    def has_data(self, name):
+        self.nodes[name].wait_for(READY)
+        with raftkv.connect(self.nodes[name].endpoint, timeout=WAIT_S) as kv:
+            return kv.get("k") is not None
+
+
+@pytest.fixture
+def hosts(tmp_path):
+    with servers_in(tmp_path) as servers:
+        yield Hosts(servers)
+
+
+def advice_in(line):
+    return re.search(r"raftkv member \w+ \w+ --peer-urls=\S+\d( --wait 10m)?", line)[0]
+
+
+def test_a_node_with_the_final_list_of_a_move_joins_the_cluster_that_has_added_it(hosts):
+    hosts.create("n1")
+    waiting = [hosts.start(name, "n4 n5 n6") for name in ("n5", "n6")]
+    hosts.run(f"raftkv member add n4 --peer-urls={hosts.url('n4')}")
+
+    hosts.start("n4", "n4 n5 n6")
+
+    assert hosts.has_data("n4")
+    hosts.run(advice_in(waiting[0].wait_for("another cluster id")))
+    assert hosts.has_data("n5")
+    assert not waiting[1].data_dir.exists()
+    assert not [line for line in hosts.nodes["n4"].lines if "is ignored" in line]
+
+
+@pytest.mark.parametrize("state", ["auto", "existing"])
+def test_a_moved_member_with_its_old_list_returns_with_an_empty_disk(hosts, state):
+    hosts.create("n1 n2 n3")
+    hosts.empty("n2")
+    hosts.run(f"raftkv member update n2 --peer-urls={hosts.url('new')}")
+
+    hosts.start("n2", "n1 n2 n3", "--initial-advertise-peer-urls", hosts.url("n2"), at="new", state=state)
+
+    assert hosts.has_data("n2")
+
+
+def test_the_advice_for_a_member_that_was_built_again_at_a_new_address_works(hosts):
+    hosts.create("n1 n2 n3")
+    hosts.empty("n3")
+
+    hosts.run(advice_in(hosts.start("n3", "n1 n2 n3=new", at="new").wait_for("member replace")))
+
+    assert hosts.has_data("n3")
+
+
+def test_the_advice_of_join_for_a_name_in_use_works_beside_one_voter(hosts):
+    hosts.create("n1")
+    join = ("--join", hosts.url("n1", "client"))
+    hosts.start("n2", "", *join).wait_for(READY)
+    advice = advice_in(
+        hosts.servers.start("--name", "n2", *join, "--initial-advertise-peer-urls", hosts.url("new")).refusal(2)
+    )
+
+    with subprocess.Popen(
+        hosts.command(advice), stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
+    ) as replacing:
+        try:
+            assert "waiting until member" in replacing.stderr.readline()
+            hosts.empty("n2")
+            hosts.start("n2", "", *join, at="new")
+            assert replacing.wait(WAIT_S) == 0
+        finally:
+            replacing.kill()
+    assert hosts.has_data("n2")
+
+
+def test_the_advice_for_an_empty_majority_works(hosts):
+    hosts.create("n1 n2 n3")
+    hosts.empty("n2", "n3")
+    hosts.nodes["n1"].wait_for("cannot reach a quorum")
+    line = hosts.start("n2", "n1 n2 n3").wait_for("waits for a quorum")
+    assert "--force-new-cluster" in line
+
+    hosts.nodes["n1"].stop()
+    hosts.start("n1", "n1 n2 n3", "--force-new-cluster")
+    hosts.run(advice_in(line))
+
+    assert hosts.has_data("n2")
+
+
+def test_the_advice_to_join_another_cluster_works_and_the_growing_cluster_warns_of_nothing(hosts):
+    hosts.create("n1")
+    hosts.run("raftkv snapshot save saved.db")
+    hosts.empty("n1")
+    flags = f"--name n1 --data-dir n1 --initial-cluster {hosts.listing('n1')} --initial-advertise-peer-urls {hosts.url('n1')}"
+    hosts.run(f"raftkv snapshot restore saved.db {flags}")
+    hosts.start("n1", "n1 n2 n3").wait_for(READY)
+    waiting = hosts.start("n2", "n1 n2 n3", state="new")
+    urls = re.search(r"--join (\S+)", waiting.wait_for("another cluster id"))[1]
+
+    waiting.kill()
+    hosts.start("n2", "", "--join", urls)
+
+    assert hosts.has_data("n2")
+    assert not [line for line in hosts.nodes["n1"].lines if "is ignored" in line]
+
+
+def test_an_empty_member_returns_although_a_listed_address_leads_to_another_cluster(hosts):
+    hosts.create("n1 n2 n3 n4")
+    hosts.empty("n4")
+    hosts.run("raftkv member remove n4")
+    with raftkv.connect(hosts.start("other", "other=n4", at="n4").ready().endpoint, timeout=WAIT_S) as kv:
+        for number in range(50):
+            kv.put("k", str(number))
+        kv.add_member(hosts.url("unused"), learner=True)
+
+    hosts.empty("n2")
+    hosts.start("n2", "n1 n2 n3 n4")
+
+    hosts.nodes["n2"].wait_for("returns as the new member")
+    assert hosts.has_data("n2")
