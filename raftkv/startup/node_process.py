@@ -150,7 +150,10 @@ async def _run_until(
     with stopped_by_errors(lambda error: server.node.inbox.post(Failed(error))):
         await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
     reporting.cancel()  # A node that stops must not report that it is ready.
-    systemd.tell("STOPPING=1", "STATUS=stopping")
+    error = server.node.stopped.exception() if server.node.stopped.done() else None
+    # A repair continues in this process. After STOPPING=1, systemd would kill it when the time for a stop is over.
+    if signalled.is_set() or not isinstance(error, REPAIRABLE):
+        systemd.tell("STOPPING=1", "STATUS=stopping")
     log.info("stopping%s", ": handing leadership over" if signalled.is_set() else "")
     await server.stop()
     for task in waiting:

@@ -18,7 +18,7 @@ import pytest
 from raftkv.startup.systemd import Systemd
 from tests.node.support import member
 from tests.server.process import READY, Servers, Serving
-from tests.support import eventually
+from tests.support import copy_data_dir, eventually
 
 pytestmark = pytest.mark.long
 
@@ -67,6 +67,33 @@ def test_a_node_notifies_systemd_of_start_status_and_stop(servers: Servers, syst
     assert pauses[len(pauses) // 2] < 0.6, "a busy machine makes for a long one now and then"
     assert serving.stop() == 0
     systemd.wait_for("STOPPING=1")
+
+
+def test_a_member_that_repairs_itself_does_not_report_a_stop(servers: Servers, systemd: Listener) -> None:
+    """After STOPPING=1, systemd kills a process that runs on."""
+    ports = servers.ports(3)
+    members = ",".join(f"n{number}=http://127.0.0.1:{port}" for number, port in enumerate(ports, 1))
+
+    def start(number: int, directory: str, variables: dict[str, str]) -> Serving:
+        url = f"http://127.0.0.1:{ports[number - 1]}"
+        flags = ("--name", f"n{number}", "--initial-cluster", members, "--listen-peer-urls", url)
+        data_dir = servers.directory / directory
+        return servers.start(*flags, "--initial-advertise-peer-urls", url, data_dir=data_dir, environment=variables)
+
+    nodes = [start(number, f"n{number}", {}) for number in (1, 2, 3)]
+    for node in nodes:
+        node.wait_for(READY)
+    nodes[2].stop()
+    copy_data_dir(servers.directory / "n3", servers.directory / "older")
+    later = start(3, "n3", {})
+    later.wait_for(READY)
+    later.stop()
+
+    older = start(3, "older", environment(systemd))
+
+    older.wait_for("an older copy")
+    systemd.wait_for("READY=1")
+    assert "STOPPING=1" not in systemd.heard
 
 
 def test_a_node_without_a_quorum_asks_systemd_for_more_time(servers: Servers, systemd: Listener) -> None:
