@@ -474,6 +474,20 @@ def test_a_damaged_snapshot_ends_the_thread(bench: Bench, tmp_path: Path) -> Non
     assert isinstance(bench.next(Failed).error, CorruptionError)
 
 
+def test_the_state_can_be_opened_again_after_a_failure(bench: Bench) -> None:
+    """A member that repairs itself does that. LMDB's refusal used to hide the first error."""
+
+    def fail(_machine: object) -> None:
+        raise CorruptionError("the tree is broken")
+
+    bench.applier.call(fail, lambda _: None)
+    bench.next(Failed)
+
+    assert bench.applier.close(WAIT_S)
+
+    open_machine(bench.path).close()
+
+
 def test_close_finishes_queued_jobs_and_commits(bench: Bench) -> None:
     for index in range(1, 11):
         bench.applier.apply([batch(index, put(b"%02d" % index))])
