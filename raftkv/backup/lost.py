@@ -19,6 +19,7 @@ from raftkv.state.auth import THE_NODE
 from raftkv.state.auth.users import UserTable
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.replay import replay_entries
+from raftkv.state.machine.skipping import NO_SKIPS, Skips
 from raftkv.state.mvcc.history import ChangeReader
 from raftkv.storage import DataDir
 
@@ -70,6 +71,7 @@ def find_loss(
     scratch: Path,
     opened: ExitStack,
     progress: Progress,
+    skips: Skips = NO_SKIPS,
 ) -> Loss:
     """Compare the data of stopped members with the archive, without changing either.
 
@@ -79,7 +81,7 @@ def find_loss(
     Raises:
         BackupError, StorageError
     """
-    disk = _latest_of(data_dirs, scratch, opened, progress)
+    disk = _latest_of(data_dirs, skips, scratch, opened, progress)
     old = disk.machine
     found = archive.spans()
     spans = [span for span in found if isinstance(span, Span)]
@@ -118,7 +120,7 @@ def find_loss(
     else:
         # A take-over also uses the spool, so it can reach further than the archive.
         is_beyond = target.index > span.end.index or target.revision > span.last_revision
-        replay = restored(archive, span, Target() if is_beyond else target, scratch / "new", progress)
+        replay = restored(archive, span, Target() if is_beyond else target, scratch / "new", progress, skips)
         new = opened.enter_context(replay).machine
         if new.revision < after_revision:
             warnings.append(
@@ -134,7 +136,7 @@ def find_loss(
     return Loss(after_revision=after_revision, writes=writes, users=users, warnings=warnings)
 
 
-def _latest_of(data_dirs: Sequence[Path], scratch: Path, opened: ExitStack, progress: Progress) -> _Disk:
+def _latest_of(data_dirs: Sequence[Path], skips: Skips, scratch: Path, opened: ExitStack, progress: Progress) -> _Disk:
     """Open a copy of the member with the most up-to-date log, which has every committed write (Raft paper §5.4.1)."""
     paths = list(dict.fromkeys(path.resolve() for path in data_dirs))
     best: StateMachine | None = None
@@ -142,7 +144,7 @@ def _latest_of(data_dirs: Sequence[Path], scratch: Path, opened: ExitStack, prog
     for number, path in enumerate(paths):
         progress(f"reading {path}", number, len(paths))
         with DataDir.held(path):
-            machine, entries, commit_index = copy_of_member(path, empty_directory(scratch / spare))
+            machine, entries, commit_index = copy_of_member(path, empty_directory(scratch / spare), skips)
         with ExitStack() as closer:
             closer.enter_context(closing(machine))
             if best is not None and _are_strangers(best, machine):

@@ -15,6 +15,7 @@ from raftkv.backup.errors import BackupError, Damage
 from raftkv.backup.moments import IDLE_S, Crossing, crossings
 from raftkv.backup.replay import Replay, Target, restored
 from raftkv.backup.times import shown
+from raftkv.state.machine.skipping import NO_SKIPS, Skips
 
 SILENT_MAX_S: Final = IDLE_S + 10
 """A running backup process writes to its archive at least this often."""
@@ -45,9 +46,9 @@ class Plan:
     complete_at: float = 0.0
 
     @contextmanager
-    def restored(self, state: Path, progress: Progress) -> Iterator[Replay]:
+    def restored(self, state: Path, progress: Progress, skips: Skips = NO_SKIPS) -> Iterator[Replay]:
         """See `raftkv.backup.replay.restored`."""
-        with restored(self.archive, self.span, self.target, state, progress) as replay:
+        with restored(self.archive, self.span, self.target, state, progress, skips) as replay:
             replay.complete_at = self.complete_at or replay.complete_at
             yield replay
 

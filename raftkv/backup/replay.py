@@ -16,6 +16,7 @@ from raftkv.pb.backup_pb2 import Segment, Stamp, Timeline
 from raftkv.raft.types import Entry
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.replay import replay_entries
+from raftkv.state.machine.skipping import NO_SKIPS, Skips
 from raftkv.wire import decode_entry
 
 
@@ -49,8 +50,14 @@ class Replay:
         self.timeline = timeline
         self.segment = segment
         self.complete_at = 0.0 if is_future(complete_at) else complete_at
+        self._skips = NO_SKIPS
+        self._is_compared = True
         self._held: list[Entry] = []
         """The entries of the current segment that are not applied yet."""
+
+    def skip(self, skips: Skips) -> None:
+        """Treat these entries as empty. Raises ConfigError if the state has applied one of them."""
+        self._skips = skips.for_state(self.machine.applied_index, self.machine.records.skipped)
 
     @property
     def reached(self) -> Stamp:
@@ -94,14 +101,18 @@ class Replay:
     def apply(self, segment: Segment, target: Target, name: str) -> bool:
         """Apply a segment that connects, and return whether the target is reached. `name` is for errors."""
         try:
-            self._held += map(decode_entry, segment.entries[self._last_index - segment.start.index :])
+            entries = [*map(decode_entry, segment.entries[self._last_index - segment.start.index :])]
         except ValueError as error:
             raise BackupError(f"the object {name} needs a newer raftkv: {error}") from None
+        emptied = self._skips.emptied(entries)
+        self._held += emptied
+        # The cluster has applied an entry that is skipped only here, so its later revisions can be higher.
+        self._is_compared = self._is_compared and emptied == entries
         machine = self.machine
         for stamp in segment.stamps:
             if self._apply_to(stamp.index, target):
                 return True
-            if machine.applied_index == stamp.index and machine.revision != stamp.revision:
+            if self._is_compared and machine.applied_index == stamp.index and machine.revision != stamp.revision:
                 raise Mismatch(
                     f"the replay of {name} has revision {machine.revision} at entry {stamp.index}, but the cluster had "
                     f"{stamp.revision}; the last match was at {shown(self.complete_at)}"
@@ -128,7 +139,9 @@ class Replay:
 
 
 @contextmanager
-def restored(archive: Archive, span: Span, target: Target, state: Path, progress: Progress) -> Iterator[Replay]:
+def restored(
+    archive: Archive, span: Span, target: Target, state: Path, progress: Progress, skips: Skips = NO_SKIPS
+) -> Iterator[Replay]:
     """Restore a timeline up to a target in the directory `state`, which is emptied first. The state is committed and
     closed at the end of the context. If the best base is damaged, an older one is used. If the log is damaged, a base with
     exactly the target's revision is used.
@@ -153,6 +166,7 @@ def restored(archive: Archive, span: Span, target: Target, state: Path, progress
             continue
         try:
             replay = Replay(machine, span.timeline, segment=base.segment, complete_at=base.stamp.begin)
+            replay.skip(skips)
             if (hole := _replay_to(target, replay, archive, span, progress)) is not None:
                 continue
             yield replay

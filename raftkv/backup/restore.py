@@ -17,6 +17,7 @@ from raftkv.errors import RaftkvError
 from raftkv.offline.restoring import NewDataDir, new_data_dir
 from raftkv.pb.backup_pb2 import Stamp, Timeline
 from raftkv.state.machine import StateMachine
+from raftkv.state.machine.skipping import Skips
 
 REVISIONS_PER_S: Final = 10**6
 EPOCH: Final = 1_735_689_600
@@ -87,7 +88,7 @@ def restore(
     with new_data_dir(config) as new:
         plan = plan_for(archive, target, progress, timeline=timeline)
         spans, span = plan.spans, plan.span
-        with plan.restored(new.state_path, progress) as replay:
+        with plan.restored(new.state_path, progress, Skips.parse(config.skip_entry)) as replay:
             reached, notes = replay.reached, notes_on(replay.machine)
         bump = fencing.bump(reached.revision, span.timeline, spans, time.time())
         cluster_id = fencing.make_cluster(new, bump)

@@ -25,6 +25,7 @@ from raftkv.pb import backup_pb2, rpc_pb2
 from raftkv.pb.backup_pb2 import Base
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import StateMachine
+from raftkv.state.machine.skipping import NO_SKIPS, EntryError, Skips
 
 BEHIND_SEGMENTS_MAX: Final = 3600
 """A standby that is further behind the newest base is replaced without a comparison."""
@@ -48,8 +49,8 @@ class Standby:
         self._replay: Replay | None = None
         self.note = work.note()
 
-    def open(self) -> Replay:
-        """Open the database, unless it is open. A damaged one is removed. Raises StorageError."""
+    def open(self, skips: Skips = NO_SKIPS) -> Replay:
+        """Open the database, unless it is open. A damaged one is removed. Raises StorageError, or as `Replay.skip`."""
         note = self.note
         assert note is not None, "there is no standby"
         if self._replay is None:
@@ -62,6 +63,8 @@ class Standby:
                     self.remove()
                 raise
             self._replay = Replay(machine, note.timeline, segment=note.segment, complete_at=note.stamp.begin)
+        if skips.names:
+            self._replay.skip(skips)
         return self._replay
 
     def save(self) -> None:
@@ -173,7 +176,9 @@ class StandbyKeeper:
         if is_current and not is_far:
             try:
                 old = self._follow(standby, span)
-            except (Damage, Mismatch) as error:
+            except (Damage, Mismatch, EntryError) as error:
+                if isinstance(error, EntryError):  # The cluster has applied the entry, so its next base contains it.
+                    standby.close(saves=False)
                 if isinstance(error, Mismatch):
                     self._note_mismatch(str(error))
                 if not switches:

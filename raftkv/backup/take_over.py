@@ -27,6 +27,7 @@ from raftkv.offline.restoring import check_free, new_data_dir
 from raftkv.pb import backup_pb2
 from raftkv.pb.backup_pb2 import Position, Stamp, Timeline
 from raftkv.state.machine import StateMachine
+from raftkv.state.machine.skipping import Skips
 from raftkv.storage.data_dir import FORMAT_FILE
 from raftkv.system.disk import sync_directory
 
@@ -55,6 +56,7 @@ def take_over(
         BackupError, StorageError
     """
     check_free(config.data_dir)
+    skips = Skips.parse(config.skip_entry)
     with _standby_of(work, progress, keeps_damaged=archive is None) as standby:
         if (note := standby.note) is not None and note.taken_to and Path(note.taken_to, FORMAT_FILE).exists():
             standby.remove()  # Its files are those of the new member.
@@ -64,7 +66,7 @@ def take_over(
             if archive is not None:
                 work.check_archive(archive)
             if note is None or not note.taken_to:
-                note = _catch_up(archive, spans, work, standby, progress)
+                note = _catch_up(archive, spans, work, standby, skips, progress)
         except BackupError as error:
             if archive is None or standby.note is None:
                 raise
@@ -113,7 +115,12 @@ def _standby_of(work: WorkDirectory, progress: Progress, *, keeps_damaged: bool)
 
 
 def _catch_up(
-    archive: Archive | None, spans: Sequence[Span | Damage], work: WorkDirectory, standby: Standby, progress: Progress
+    archive: Archive | None,
+    spans: Sequence[Span | Damage],
+    work: WorkDirectory,
+    standby: Standby,
+    skips: Skips,
+    progress: Progress,
 ) -> backup_pb2.Standby:
     """Apply everything that this site can reach to the standby, close it, and return its description."""
     if archive is not None:
@@ -132,16 +139,16 @@ def _catch_up(
                 standby.open()
         note = standby.note
         if note is None or note.timeline.id != span.timeline.id or note.segment < span.bases[-1].segment:
-            with restored(archive, span, LATEST, work.path / "next", progress) as replay:
+            with restored(archive, span, LATEST, work.path / "next", progress, skips) as replay:
                 note = note_on(replay, span.bases[-1].number)
             standby.replace(note)
         elif note.segment <= span.segment_count:
-            standby.open().follow(archive, span.segment_count, LATEST, progress)
+            standby.open(skips).follow(archive, span.segment_count, LATEST, progress)
     if (note := standby.note) is None:
         raise BackupError(f"{work.path} has no standby; allowed: the --work-dir of raftkv backup run, or the archive")
     for segment in work.spooled():
         is_new = segment.timeline_id == note.timeline.id and segment.end.index > note.stamp.index
-        if is_new and (replay := standby.open()).connects(segment):
+        if is_new and (replay := standby.open(skips)).connects(segment):
             replay.apply(segment, LATEST, "the spool")
     if not _is_trusted(note):
         standby.open()

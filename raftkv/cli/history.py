@@ -17,6 +17,7 @@ from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Integer, Settings, flag, wants_json
+from raftkv.cli.skip_entry import skip_entry_option
 from raftkv.pb import mvcc_pb2, paths, rpc_pb2
 from raftkv.pb.key_ranges import prefix_end
 
@@ -62,6 +63,7 @@ def history(settings: Settings, arguments: tuple[str, ...], prefix: bool) -> Non
 @click.option("--from", "archive", default="", metavar="ARCHIVE", help="Read a backup. REVISION can then be a time.")
 @key_file_option
 @click.option("--timeline", type=Integer(minimum=1), help="Timeline of the archive, if several contain the state.")
+@skip_entry_option
 @flag(
     "--force",
     help="Make a deleted key permanent that had a lease. With --from, accept the archive of another cluster, and a "
@@ -85,6 +87,7 @@ def revert(
     archive: str,
     key_file: str,
     timeline: int | None,
+    skip_entry: str,
     force: bool,
     with_leases: bool,
     overwrite: bool,
@@ -101,6 +104,8 @@ def revert(
     """
     if (timeline or (force and prefix)) and not archive:
         raise bad_arguments("--timeline, and --force with --prefix, are allowed only with --from")
+    if skip_entry and not archive:
+        raise bad_arguments("--skip-entry is allowed only with --from")
     if until:
         from raftkv.cli.keys.undo import undo
 
@@ -118,6 +123,7 @@ def revert(
             archive=archive,
             key_file=key_file,
             timeline=timeline or 0,
+            skip_entry=skip_entry,
             force=force,
             overwrite=overwrite,
             with_leases=with_leases,

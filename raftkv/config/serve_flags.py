@@ -208,6 +208,12 @@ GENERAL: Final = (
         "Start a new one-member cluster with this member's data. Use this flag only if the quorum is permanently lost.",
     ),
     ServeFlag(
+        "--skip-entry",
+        "INDEX:CHECKSUM,...",
+        'Treat a log entry as empty, because it stops every member with "cannot apply log entry". That error has the '
+        "value. Give it to all members.",
+    ),
+    ServeFlag(
         "--auto-rebuild",
         SWITCH,
         "If this member's data is damaged or lost, replace this member by a new one, which copies the data "

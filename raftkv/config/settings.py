@@ -100,6 +100,7 @@ class ServerConfig:
     tie_breaker_key_file: Path | None = None
     tie_breaker_login_file: Path | None = None
     force_new_cluster: bool = False
+    skip_entry: str = ""
     auto_rebuild: bool = True
     strict_reconfig_check: bool = True
     heartbeat_interval_ms: int = 50

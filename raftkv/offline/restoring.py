@@ -31,6 +31,7 @@ from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.state.machine.export import exported
 from raftkv.state.machine.replay import replay_entries
 from raftkv.state.machine.restoring import copy_state, make_new_cluster
+from raftkv.state.machine.skipping import FLAG, NO_SKIPS, Skips
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.state.mvcc.environment import LOCK_FILE as DATABASE_LOCK_FILE
 from raftkv.state.mvcc.lmdb_library import check_host
@@ -59,7 +60,7 @@ def restore(
 
     Args:
         path: a saved snapshot, or, with `skip_hash_check`, the data file in the data directory of a stopped member.
-        config: flags of the new member.
+        config: flags of the new member. Its `skip_entry` applies to the log of the stopped member.
         skip_hash_check: accept a file without a digest at its end.
         without_log: accept a data file whose log is lost or damaged. Without its log, a data file lacks the last writes.
         bump_revision: number that is added to the revision, and must be the same for every member (`make_new_cluster`).
@@ -72,9 +73,10 @@ def restore(
         ConfigError: the log that belongs to the data file is missing.
         StorageError: the disk failed.
     """
+    skips = Skips.parse(config.skip_entry)
     with new_data_dir(config) as new:
         _copy_with_log(
-            path, new.state_path, skip_hash_check=skip_hash_check, without_log=without_log, progress=progress
+            path, new.state_path, skips, skip_hash_check=skip_hash_check, without_log=without_log, progress=progress
         )
         progress("checking the restored data")
         return new.make_cluster(bump_revision=bump_revision)
@@ -205,14 +207,24 @@ def _undo(mark: Path, target: Path) -> None:
 
 
 def _copy_with_log(
-    path: Path, state: Path, *, skip_hash_check: bool, without_log: bool, progress: Callable[[str], object]
+    path: Path,
+    state: Path,
+    skips: Skips,
+    *,
+    skip_hash_check: bool,
+    without_log: bool,
+    progress: Callable[[str], object],
 ) -> None:
     """Copy a database to an empty directory, and apply its log if it belongs to a stopped member."""
     member = path.absolute().parent.parent
     is_member = skip_hash_check and path.name == DATA_FILE and (member / FORMAT_FILE).exists()
     with DataDir.held(member, advice=_SNAPSHOT_ADVICE) if is_member else nullcontext():
         if is_member and not without_log:
-            _open_copy(member, state).close()
+            _open_copy(member, state, skips).close()
+        elif skips.names:
+            raise ConfigError(
+                f"{FLAG}: no log is read; allowed: state/data.mdb of a stopped member, with --skip-hash-check"
+            )
         elif not copy_state(path, state, skip_hash_check=skip_hash_check, progress=progress) and not without_log:
             raise ConfigError(
                 f"{path} is the database of a member without its log, which has the last writes; allowed: the file in the data "
@@ -220,7 +232,7 @@ def _copy_with_log(
             )
 
 
-def copy_of_member(data_dir: Path, state: Path) -> tuple[StateMachine, Sequence[Entry], int]:
+def copy_of_member(data_dir: Path, state: Path, skips: Skips) -> tuple[StateMachine, Sequence[Entry], int]:
     """Copy the database of a stopped member to an empty directory, and open it. Also returns the entries of the member's
     log that remain to be applied, and its stored commit index.
     """
@@ -230,16 +242,17 @@ def copy_of_member(data_dir: Path, state: Path) -> tuple[StateMachine, Sequence[
         raise DataDirError(f"{data_dir / 'wal'} has lost the log, which has the last writes")
     machine = StateMachine.open(state)
     try:
-        entries = unapplied_entries(machine, log.state.base, log.state.entries) or ()
+        skips = skips.for_state(machine.applied_index, machine.records.skipped)
+        entries = skips.emptied(unapplied_entries(machine, log.state.base, log.state.entries) or ())
     except BaseException:
         machine.close(commit=False)
         raise
     return machine, entries, log.state.hard_state.commit_index
 
 
-def _open_copy(data_dir: Path, state: Path) -> StateMachine:
+def _open_copy(data_dir: Path, state: Path, skips: Skips) -> StateMachine:
     """Copy the database of a stopped member to an empty directory, and apply the member's log to the copy."""
-    machine, entries, _ = copy_of_member(data_dir, state)
+    machine, entries, _ = copy_of_member(data_dir, state, skips)
     try:
         replay_entries(machine, entries)
     except BaseException:
@@ -249,7 +262,7 @@ def _open_copy(data_dir: Path, state: Path) -> StateMachine:
 
 
 @contextmanager
-def snapshot_of_member(data_dir: Path, scratch: Path) -> Iterator[Iterator[bytes]]:
+def snapshot_of_member(data_dir: Path, scratch: Path, skips: Skips = NO_SKIPS) -> Iterator[Iterator[bytes]]:
     """Yield a snapshot of a stopped member in pieces, like `raftkv snapshot save`, without changing its data.
 
     `scratch` is an existing directory with room for a temporary copy of the database.
@@ -263,7 +276,7 @@ def snapshot_of_member(data_dir: Path, scratch: Path) -> Iterator[Iterator[bytes
     _remove_abandoned_copies(scratch)
     with _directory_for_copy(scratch) as copy:
         with DataDir.held(data_dir, advice=_SNAPSHOT_ADVICE):
-            machine = _open_copy(data_dir, copy)
+            machine = _open_copy(data_dir, copy, skips)
         with closing(machine), machine.prepare_snapshot() as prepared, closing(prepared.stream()) as sealed:
             yield exported(sealed)
 

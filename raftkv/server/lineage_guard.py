@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import zlib
 from collections.abc import Callable, Collection
 from typing import Final
 
@@ -26,6 +25,7 @@ from raftkv.raft.types import NodeId
 from raftkv.server.meeting import Differs, Meeting, Misses, Refuses, Removes, Report, Verdict, WasRemoved, decide
 from raftkv.server.other_histories import OtherHistories
 from raftkv.state.machine import MemberTable, StateMachine
+from raftkv.state.machine.skipping import original_checksum
 from raftkv.storage import DataDir, DataMark, PeerRecords
 from raftkv.storage.peer_records import PeerUrls, why_outdated
 from raftkv.system.log_once import LogOnce
@@ -358,7 +358,7 @@ class LineageGuard:
 
 def _checksum(raft: Raft, index: int) -> int:
     """Return a checksum of a log entry; 0 if the log does not contain the entry."""
-    return zlib.crc32(read_entry(raft.entry(index)).data) if raft.first_index <= index <= raft.last_index else 0
+    return original_checksum(read_entry(raft.entry(index))) if raft.first_index <= index <= raft.last_index else 0
 
 
 def _mark_of(message: peer_pb2.Hello | peer_pb2.DataMark) -> DataMark:

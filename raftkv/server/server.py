@@ -60,11 +60,13 @@ from raftkv.server.parts import Parts, Start
 from raftkv.server.profiles import Profiles
 from raftkv.server.readiness import wait_until_ready
 from raftkv.server.services.all_services import AllServices
+from raftkv.server.skipped_entries import skipping
 from raftkv.server.sources import MakeAnswers, Sources
 from raftkv.server.space.capacity import Capacity, OwnProfile
 from raftkv.server.tie_breakers import Credentials
 from raftkv.state.machine import Bootstrap, MemberTable, StateMachine
 from raftkv.state.machine.members import after_entries
+from raftkv.state.machine.skipping import Skips
 from raftkv.state.machine.snapshot import verify_snapshot
 from raftkv.state.mvcc.lmdb_library import check_host
 from raftkv.storage import DataDir, FlightFile, PeerRecords, Wal, WalWriter
@@ -113,6 +115,7 @@ class Server:
             raise ConfigError("python -O, PYTHONOPTIMIZE: a node needs its assertions, which protect the data")
         check_host()
         self._config = config
+        self._skips = Skips.parse(config.skip_entry)
         self._tls, self.peer_tls = open_tls(config), open_peer_tls(config)
         self._make_answers = answers
         self._is_stopping = False
@@ -258,7 +261,7 @@ class Server:
             cluster_id=self.node.cluster_id,
             snapshot_dir=snapshot_dir,
             dial_overrides=dial_overrides(config),
-            report=from_peers(self._drill, reports_to(self.node.inbox, data_dir.path)),
+            report=from_peers(self._drill, skipping(self._skips, reports_to(self.node.inbox, data_dir.path))),
             own_hello=_own_hello(data_dir, config, start),
             identities=guard,
             histories=guard,
@@ -394,6 +397,7 @@ class Server:
                 data_dir.state_path, create=bootstrap, on_memory_index=data_dir.raise_format
             )
             opened.callback(self._machine.close, commit=False)
+            skips = self._skips.for_state(self._machine.applied_index, self._machine.records.skipped)
             self._machine.slow_writes.limit_s = self._config.warning_apply_duration_s
             if self._machine.has_memory_index:  # It was restored, or a crash came directly after a snapshot.
                 data_dir.raise_format()
@@ -402,7 +406,7 @@ class Server:
             raft = recover_raft(
                 _raft_config(self._config, data_dir),
                 self._wal,
-                recovered,
+                replace(recovered, entries=skips.emptied(recovered.entries)),
                 self._machine,
                 random.Random(),
             )

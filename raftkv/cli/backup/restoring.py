@@ -25,6 +25,7 @@ from raftkv.cli.clients import await_names, caller_of
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import ENVIRONMENT_PREFIXES, Integer, Settings, flag, given, wants_json
+from raftkv.cli.skip_entry import skip_entry_option
 
 if TYPE_CHECKING:
     from raftkv.backup.lost import LostWrite
@@ -57,13 +58,16 @@ class _NewMember:
     peer_urls: str
     keep_revision: bool
     keep_leases: bool
+    skip_entry: str
 
     def config(self) -> ServerConfig:
         from raftkv.config import DEFAULT_PEER_URL, ServerConfig, parse_urls
 
         urls = parse_urls(self.peer_urls or DEFAULT_PEER_URL, flag="--initial-advertise-peer-urls")
         data_dir = Path(self.data_dir or f"{self.name}.raftkv")
-        return ServerConfig(name=self.name, data_dir=data_dir, initial_advertise_peer_urls=urls)
+        return ServerConfig(
+            name=self.name, data_dir=data_dir, initial_advertise_peer_urls=urls, skip_entry=self.skip_entry
+        )
 
     def fencing(self) -> Fencing:
         from raftkv.backup.restore import Fencing
@@ -91,6 +95,7 @@ def _new_member_options(function: Callable[..., None]) -> Callable[..., None]:
         ),
         flag("--keep-revision", help="Do not raise the revision. Revisions and fencing tokens can then repeat."),
         flag("--keep-leases", help="Let clients renew their leases, even those of locks that were released later."),
+        skip_entry_option,
     )
     return functools.reduce(lambda inner, option: option(inner), reversed(options), collected)
 
@@ -273,7 +278,10 @@ def _show(result: Restored, config: ServerConfig, is_json: bool, serve_flags: Se
     help="The revision that was restored.  [default: that of the take-over]",
 )
 @key_file_option
-def lost(settings: Settings, arguments: tuple[str, ...], after_revision: int | None, key_file: str) -> None:
+@skip_entry_option
+def lost(
+    settings: Settings, arguments: tuple[str, ...], after_revision: int | None, key_file: str, skip_entry: str
+) -> None:
     """List the writes that the stopped members of the old cluster have, and that a take-over or a restore lacks.
 
     The list is complete with the disks of a majority. It can contain writes whose response never reached a client. A
@@ -282,8 +290,9 @@ def lost(settings: Settings, arguments: tuple[str, ...], after_revision: int | N
     """
     from raftkv.backup.archive import Archive
     from raftkv.backup.lost import find_loss
+    from raftkv.state.machine.skipping import Skips
 
-    is_json = wants_json(settings)
+    is_json, skips = wants_json(settings), Skips.parse(skip_entry)
     with (
         closing(Archive.at(arguments[0], key_file)) as archive,
         tempfile.TemporaryDirectory(prefix="raftkv-lost-") as scratch,
@@ -291,7 +300,7 @@ def lost(settings: Settings, arguments: tuple[str, ...], after_revision: int | N
     ):
         with steps_shown() as progress:
             data_dirs = [Path(path) for path in arguments[1:]]
-            loss = find_loss(archive, data_dirs, after_revision or 0, Path(scratch), opened, progress)
+            loss = find_loss(archive, data_dirs, after_revision or 0, Path(scratch), opened, progress, skips)
         count = 0
         for write in loss.writes:
             count += 1

@@ -47,6 +47,7 @@ def revert_prefix(
     archive: str,
     key_file: str,
     timeline: int,
+    skip_entry: str,
     force: bool,
     overwrite: bool,
     with_leases: bool,
@@ -70,6 +71,7 @@ def revert_prefix(
                 archive,
                 key_file,
                 timeline=timeline,
+                skip_entry=skip_entry,
                 cluster_id=cluster_id,
                 force=force,
             )
@@ -119,6 +121,7 @@ def _plan_from_archive(
     key_file: str,
     *,
     timeline: int,
+    skip_entry: str,
     cluster_id: int,
     force: bool,
 ) -> tuple[int, Plan]:
@@ -126,7 +129,9 @@ def _plan_from_archive(
     from raftkv.backup.plan import UnknownState, plan_for
     from raftkv.backup.replay import Target
     from raftkv.backup.times import parse_moment, shown
+    from raftkv.state.machine.skipping import Skips
 
+    skips = Skips.parse(skip_entry)
     target = Target(revision=when) if isinstance(when, int) else Target(time=parse_moment(when, time.time()))
     with (
         closing(Archive.at(address, key_file)) as archive,
@@ -139,7 +144,7 @@ def _plan_from_archive(
             raise Failure(f"{error}, or pass --force for the first one") from None
         if not force and all(one.timeline.cluster_id != cluster_id for one in plan.spans if isinstance(one, Span)):
             raise Failure(f"{archive} has no backup of the cluster {cluster_id:x}; use its archive, or --force")
-        with plan.restored(Path(scratch, "state"), progress) as replay:
+        with plan.restored(Path(scratch, "state"), progress, skips) as replay:
             reached = f"revision {replay.machine.revision}, with every write from before {shown(replay.complete_at)}"
             progress("", 0, 0)
             click.echo(f"read from the archive: {reached}", err=True)

@@ -25,6 +25,7 @@ from raftkv.cli.exits import Exit, Failure, bad_arguments
 from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import Integer, Settings, flag, settings_of
 from raftkv.cli.progress import Progress
+from raftkv.cli.skip_entry import skip_entry_option
 from raftkv.errors import DataLoss, DeadlineExceeded, RequestError
 from raftkv.pb import paths
 
@@ -57,7 +58,8 @@ snapshot = LazyGroup(
     metavar="DIR",
     help="Save a snapshot from DIR, the data directory of a stopped server, instead of a running server.",
 )
-def save(settings: Settings, arguments: tuple[str, ...], data_dir: str) -> None:
+@skip_entry_option
+def save(settings: Settings, arguments: tuple[str, ...], data_dir: str, skip_entry: str) -> None:
     """Save a snapshot of one server to FILE, and check its digest. An incomplete file is removed. If FILE is -, the
     snapshot is written to stdout, and only the exit code tells whether it is complete.
 
@@ -68,11 +70,13 @@ def save(settings: Settings, arguments: tuple[str, ...], data_dir: str) -> None:
     path = Path(arguments[0])
     if path == STDOUT and sys.stdout.isatty():
         raise bad_arguments("a snapshot is not written to a terminal; allowed: a file name, or - with a pipe")
+    if skip_entry and not data_dir:
+        raise bad_arguments("--skip-entry is given without --data-dir; allowed: with the data of a stopped server")
     version = ""
     with nullcontext() if path == STDOUT else _file_errors(path), Progress() as progress:
         if data_dir:
             progress.show(f"copying the data in {data_dir}")
-            _save_stopped(path, Path(data_dir))
+            _save_stopped(path, Path(data_dir), skip_entry)
         else:
             version = _save_running(path, settings, progress)
     if path == STDOUT:
@@ -160,12 +164,14 @@ def _pieces(settings: Settings) -> Generator[Any, None, None]:
         raise summary(settings.endpoints, [refusal]) from None
 
 
-def _save_stopped(path: Path, data_dir: Path) -> None:
+def _save_stopped(path: Path, data_dir: Path, skip_entry: str) -> None:
     """Save a snapshot from the files of a stopped server."""
     from raftkv.offline.restoring import snapshot_of_member
+    from raftkv.state.machine.skipping import Skips
 
+    skips = Skips.parse(skip_entry)
     scratch = Path(tempfile.gettempdir()) if path == STDOUT else path.parent
-    with _destination(path) as file, snapshot_of_member(data_dir, scratch) as pieces:
+    with _destination(path) as file, snapshot_of_member(data_dir, scratch, skips) as pieces:
         file.writelines(pieces)
 
 
@@ -220,6 +226,7 @@ def _file_errors(path: Path) -> Iterator[None]:
     "--without-log",
     help="Accept a data.mdb whose log is missing or damaged, and lose the writes of about the last second.",
 )
+@skip_entry_option
 @click.option(
     "--bump-revision",
     type=Integer(),
@@ -242,6 +249,7 @@ def restore(
     initial_advertise_peer_urls: str,
     skip_hash_check: bool,
     without_log: bool,
+    skip_entry: str,
     bump_revision: int,
     mark_compacted: bool,
 ) -> None:
@@ -275,6 +283,7 @@ def restore(
         initial_advertise_peer_urls=peer_urls,
         initial_cluster=parse_initial_cluster(initial_cluster) if initial_cluster else {},
         initial_cluster_token=initial_cluster_token or DEFAULT_TOKEN,
+        skip_entry=skip_entry,
     )
     config.check_first_start()
     with Progress() as progress:

@@ -26,6 +26,7 @@ from raftkv.offline.restoring import refuse_start_beside_etcd
 from raftkv.startup import join as joining
 from raftkv.startup.reachable import are_same_places
 from raftkv.startup.stored_addresses import recall_addresses
+from raftkv.state.machine.skipping import Skips
 
 HEARTBEATS_A_TIMEOUT = 6
 """Ratio of the default election timeout to the default heartbeat interval."""
@@ -39,6 +40,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
         ConfigError: a value is wrong; the message names the flag and the allowed values.
         DataDirError: --data-dir is not set, and only etcd's default directory exists.
     """
+    Skips.parse(flags["skip_entry"])
     flags = flags | _fitting_times(flags, given)
     if flags["join"]:
         flags |= {name: urls for name, urls in joining.listen_defaults(flags).items() if name not in given}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftkv.errors import CorruptionError, RequestError, as_result
+from raftkv.errors import RequestError, as_result
 from raftkv.immutable import immutable
 from raftkv.pb import rpc_pb2, settings_pb2, store_pb2
 from raftkv.pb.txns import Txn
@@ -105,6 +105,6 @@ def apply_command(
                 lease_commands.advance(store, command.clock_advance, entry_term=entry_term)
                 return None  # The leader itself creates this command, so no client waits for a response.
             case unknown:
-                raise CorruptionError(f"unsupported kind of command in the log: {unknown}")
+                raise ValueError(f"unsupported kind of command, perhaps of a newer release: {unknown}")
     except RequestError as error:
         return as_result(error)

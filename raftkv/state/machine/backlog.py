@@ -32,6 +32,7 @@ from raftkv.state.auth.changes import names_in
 from raftkv.state.machine.application import callers_of, parse_batch
 from raftkv.state.machine.origins import Origins
 from raftkv.state.machine.records import Records
+from raftkv.state.machine.skipping import blame
 from raftkv.state.machine.users import lease_is_in
 from raftkv.state.mvcc.leases import Lease, Leases
 from raftkv.state.mvcc.store import Store
@@ -80,11 +81,18 @@ class Backlog:
         """The entry of each wanted batch, by its sequence number."""
 
     def add(self, entry: Entry) -> None:
-        """Read the next committed entry. Raises CorruptionError."""
+        """Read the next committed entry. Raises EntryError."""
         assert entry.index == self.index + 1, f"entry {entry} after {self.index}"
         self.index = entry.index
         if entry.kind is not EntryKind.COMMANDS:
             return
+        try:
+            self._add_batch(entry)
+        except Exception as error:
+            blame(entry, error)
+            raise
+
+    def _add_batch(self, entry: Entry) -> None:
         batch = parse_batch(entry)
         if batch.origin == self._wanted[0]:
             is_new = self._origins.admit(batch.origin, batch.incarnation, batch.sequence, batch.settled_below)

@@ -151,14 +151,19 @@ def after_change(table: MemberTable, data: bytes) -> MemberTable:
 def after_entries(table: MemberTable, entries: Iterable[Entry]) -> MemberTable:
     """Return the table that unapplied entries would lead to, for checks at the start. Permissions are not checked."""
     for entry in entries:
-        if entry.kind is EntryKind.MEMBERSHIP and entry.data:
-            table = after_change(table, entry.data)
-        elif entry.kind is EntryKind.COMMANDS:
-            with suppress(DecodeError):  # Applying the entry reports this.
-                for command in store_pb2.CommandBatch.FromString(entry.data).commands:
-                    if command.HasField("member_update"):
-                        after = updated(table, command.member_update)
-                        table = after if isinstance(after, MemberTable) else table
+        with suppress(Exception):  # Applying the entry reports this, unless the entry is skipped or never committed.
+            table = _after_entry(table, entry)
+    return table
+
+
+def _after_entry(table: MemberTable, entry: Entry) -> MemberTable:
+    if entry.kind is EntryKind.MEMBERSHIP and entry.data:
+        return after_change(table, entry.data)
+    if entry.kind is EntryKind.COMMANDS:
+        for command in store_pb2.CommandBatch.FromString(entry.data).commands:
+            if command.HasField("member_update"):
+                after = updated(table, command.member_update)
+                table = after if isinstance(after, MemberTable) else table
     return table
 
 

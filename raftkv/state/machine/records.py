@@ -6,6 +6,7 @@
     "applied"         SnapshotMeta: applied index and term, and the membership at that point
     "lineage"         the terms of the applied entries (`raftkv.lineage`)
     "lineage-at"      applied index up to which "lineage" was kept, and the index of the last write
+    "skipped"         index and checksum of each entry that was treated as empty (`skipping`), if any
     "members"         MemberTable
     "alarms"          active alarms (`alarms`)
     "settings"        cluster settings (`settings`), if any were set
@@ -37,6 +38,7 @@ from raftkv.state.machine.config import Bootstrap
 from raftkv.state.machine.members import MemberTable
 from raftkv.state.machine.origins import OriginRecord, Origins
 from raftkv.state.machine.sessions import Session, Sessions
+from raftkv.state.machine.skipping import EntryName
 from raftkv.state.machine.users import delete_tokens, load_tokens, load_users, write_tokens
 from raftkv.state.mvcc import meta
 from raftkv.state.mvcc.leases import Leases
@@ -58,12 +60,14 @@ _CLUSTER_KEY = b"cluster"
 _APPLIED_KEY = b"applied"
 _LINEAGE_KEY = b"lineage"
 _LINEAGE_AT_KEY = b"lineage-at"
+_SKIPPED_KEY = b"skipped"
 _MEMBERS_KEY = b"members"
 _ORIGIN_PREFIX = b"origin/"
 _SESSIONS_KEY = b"sessions"
 _SESSION_PREFIX = b"session/"
 _U64 = struct.Struct(">Q")
 _LINEAGE_AT = struct.Struct(">QQ")
+_SKIPPED = struct.Struct(">QI")
 
 
 @dataclass(slots=True)
@@ -90,6 +94,8 @@ class Records:
     """Index of the last entry that changed keys or users. Releases before 0.4 did not record it, so the last entry that
     such a release has applied counts as a write.
     """
+    skipped: tuple[EntryName, ...] = ()
+    """The entries that were treated as empty."""
 
     def clock_view(self, leases: Leases) -> ClockView:
         """Return the replicated clock, and whether leases, sessions or tokens need it to advance."""
@@ -155,6 +161,7 @@ def load(store: Store) -> Records | None:
             users=load_users(store),
             tokens=load_tokens(store),
             settings=settings.load(store),
+            skipped=tuple(map(EntryName._make, _SKIPPED.iter_unpack(meta.get(store, _SKIPPED_KEY) or b""))),
         )
         _load_lineage(store, records)
     except (ValueError, struct.error) as error:
@@ -237,6 +244,8 @@ def write_changed(store: Store, records: Records) -> None:
     lineage = struct.pack(f">{3 * len(records.lineage.terms)}Q", *records.lineage.numbers())
     if lineage != meta.get(store, _LINEAGE_KEY):
         meta.put(store, _LINEAGE_KEY, lineage)
+    if records.skipped:
+        meta.put(store, _SKIPPED_KEY, b"".join(_SKIPPED.pack(*name) for name in records.skipped))
     for origin, record in records.origins.take_changed():
         meta.put(store, _ORIGIN_PREFIX + _U64.pack(origin), record.encode())
     meta.put(store, _SESSIONS_KEY, _U64.pack(records.sessions.opened))

@@ -18,8 +18,8 @@ def replay_entries(machine: StateMachine, entries: Sequence[Entry], *, last_revi
     state must not be continued with the same log.
 
     Raises:
-        CorruptionError, DataDirError: an entry needs a newer version of raftkv.
-        DiskFullError, StorageError
+        EntryError: an entry needs a newer version of raftkv, or has met a bug.
+        CorruptionError, DiskFullError, StorageError
     """
     machine.stop_at(last_revision)
     step = 1 if last_revision else ENTRIES_AT_ONCE

@@ -102,6 +102,9 @@ TRIED: dict[str, dict[str, str]] = {
         "test_after_force_new_cluster_returning_old_members_stop": "--force-new-cluster",
     },
     "server/startup/test_new_addresses.py": {"test_all_members_can_change_their_addresses_at_once": "--peer-dial"},
+    "server/startup/test_skip_entry.py": {
+        "test_the_manual_leads_out_of_an_entry_that_stops_three_members": "--skip-entry",
+    },
     "server/test_flags.py": {"test_a_configuration_file_alone_configures_a_node": "--config-file"},
     "server/test_peer_tls.py": {
         "test_members_refuse_peers_without_a_valid_certificate": "--peer-cert-file --peer-key-file --peer-trusted-ca-file",

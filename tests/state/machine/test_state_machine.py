@@ -10,7 +10,6 @@ from raftkv.errors import (
     KEY_TOO_LONG,
     LEASE_NOT_FOUND,
     Compacted,
-    CorruptionError,
     DataDirError,
     FutureRevision,
     InvalidArgument,
@@ -21,6 +20,7 @@ from raftkv.pb import store_pb2
 from raftkv.pb.txns import Txn
 from raftkv.raft.types import Entry, EntryKind, Membership
 from raftkv.state.machine import StateMachine
+from raftkv.state.machine.skipping import EntryError
 from tests.state.machine.support import (
     BOOTSTRAP,
     CLUSTER,
@@ -185,7 +185,7 @@ def test_an_unknown_entry_or_command_stops_the_node(tmp_path: Path, entry: Entry
     """If it were skipped, this node's state would differ from the others'."""
     machine = open_machine(tmp_path)
 
-    with pytest.raises(CorruptionError):
+    with pytest.raises(EntryError, match="cannot apply log entry 1 "):
         machine.apply([entry])
     machine.close(commit=False)
 
