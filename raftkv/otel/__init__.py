@@ -8,7 +8,7 @@
 imports this package, so it pays nothing while tracing is off.
 
 `methods.py` lists the wrapped methods. `calls.py` records the span and the duration of a call, and `work.py` the spans
-of jobs and scheduled runs.
+of jobs and scheduled runs. Both use the SDK through `reentry.py`, so that a signal handler or a finalizer cannot hang.
 
 Not implemented: passing a trace to the servers, or from the producer of a job to its worker.
 

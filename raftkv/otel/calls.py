@@ -21,8 +21,9 @@ from opentelemetry.trace import Span, SpanKind, StatusCode
 
 from raftkv.client.operation import Operation
 from raftkv.client.transport.access import Access
-from raftkv.errors import Outcome, RequestError
+from raftkv.errors import Outcome, RaftkvError, RequestError
 from raftkv.net.endpoints import target_of
+from raftkv.otel.reentry import finish_span, is_deferred_step, start_span
 
 Function = Callable[..., Any]
 Attributes = dict[str, str | int]
@@ -65,6 +66,7 @@ class Traced:
         is_parent: the call runs code of the program, whose spans belong below its own.
         calls_itself: other traced methods of the same object that it calls are a part of it.
         is_key_error_a_result: a KeyError only reports a missing key.
+        queue: returns the name of the job queue.
     """
 
     name: str | Callable[[Any], str | None]
@@ -73,6 +75,7 @@ class Traced:
     is_parent: bool = False
     calls_itself: bool = False
     is_key_error_a_result: bool = False
+    queue: Callable[[Any], str] | None = None
 
 
 class Call:
@@ -85,13 +88,14 @@ class Call:
         "_labels",
         "_retries",
         "_retry_count",
+        "_span",
         "_telemetry",
         "_tokens",
         "_traced",
+        "details",
         "has_write",
         "is_open",
         "owner_id",
-        "span",
     )
 
     def __init__(self, telemetry: Telemetry, traced: Traced, name: str, owner: object) -> None:
@@ -106,9 +110,11 @@ class Call:
         self._retry_count = 0
         self._retries: list[tuple[int, str, str]] = []
         """The time, the endpoint and the reason of each. The client's thread leaves the SDK to the caller."""
-        self.span = telemetry.tracer.start_span(name, kind=SpanKind.CLIENT, attributes=self._labels)
+        self.details: dict[str, str | int | bool] = {}
+        """Attributes of the span that would give the metric too many values."""
+        self._span = start_span(telemetry.tracer, name, kind=SpanKind.CLIENT, attributes=self._labels)
         self._began = time.perf_counter()
-        parent = context.attach(trace.set_span_in_context(self.span)) if traced.is_parent else None
+        parent = context.attach(trace.set_span_in_context(self._span)) if traced.is_parent else None
         self._tokens = _current.set(self), parent
 
     def sending(self, operation: Operation[Any], address: str, access: Access) -> None:
@@ -125,16 +131,25 @@ class Call:
         self.is_open = False
         if not isinstance(error, GeneratorExit):  # The garbage collector closes a coroutine in another context.
             self._restore_context()
+        has_same_stack = error is None  # Only an exception lets a finalizer end the call of a coroutine.
         if isinstance(error, KeyError) and self._traced.is_key_error_a_result:
             error = None
-        access, span = self._access, self.span
+        access = self._access
         labels = {} if access is None or access.channels is not None else _server(self._address)
         if error is not None:
             labels = labels | failure_labels(error)
+        self._add_details(error)
+        finish_span(self._span, partial(self._record, seconds, labels), has_same_stack=has_same_stack)
+
+    def _record(self, seconds: float, labels: Attributes, span: Span, end_ns: int) -> None:
         if span.is_recording():
-            span.set_attributes(labels)
-            self._describe(error)
-        span.end()
+            span.set_attributes(labels | self.details)
+            for at_ns, address, reason in self._retries:
+                event = {"raftkv.endpoint": address, "raftkv.reason": reason or "no answer"}
+                span.add_event("raftkv.retry", event, at_ns)
+            if "error.type" in labels:
+                span.set_status(StatusCode.ERROR)
+        span.end(end_ns)
         if not self._traced.is_wait:
             self._telemetry.durations.record(seconds, self._labels | labels)
 
@@ -145,21 +160,16 @@ class Call:
             context.detach(parent)
         del self._tokens  # They refer to the caller's context, which background tasks must not keep alive.
 
-    def _describe(self, error: BaseException | None) -> None:
-        """Add the details that would give the metric too many values."""
-        span = self.span
+    def _add_details(self, error: BaseException | None) -> None:
+        details = self.details
         if self._access is not None and self._access.namespace is not None:
-            span.set_attribute("db.namespace", str(self._access.namespace))
+            details["db.namespace"] = str(self._access.namespace)
         if self._retry_count:
-            span.set_attribute("raftkv.retry.count", self._retry_count)
-        for at_ns, address, reason in self._retries:
-            span.add_event("raftkv.retry", {"raftkv.endpoint": address, "raftkv.reason": reason or "no answer"}, at_ns)
-        if error is not None:
-            span.set_status(StatusCode.ERROR)
+            details["raftkv.retry.count"] = self._retry_count
         if isinstance(error, RequestError):
-            span.set_attribute("raftkv.outcome", error.outcome.name.lower())
-        elif error is not None and self.has_write:  # For example, the task was cancelled.
-            span.set_attribute("raftkv.outcome", Outcome.UNKNOWN.name.lower())
+            details["raftkv.outcome"] = error.outcome.name.lower()
+        elif error is not None and self.has_write and not isinstance(error, RaftkvError):  # Such as a cancellation.
+            details["raftkv.outcome"] = Outcome.UNKNOWN.name.lower()
 
 
 def traced_calls(function: Function, traced: Traced, telemetry: Telemetry) -> Function:
@@ -171,13 +181,17 @@ def traced_calls(function: Function, traced: Traced, telemetry: Telemetry) -> Fu
         if name is None or is_suppressed() or (outer is not None and outer.is_open and outer.owner_id == id(owner)):
             return None
         call = Call(telemetry, traced, name, owner)
+        if traced.queue is not None:
+            call.details["messaging.destination.name"] = traced.queue(owner)
+        if args and isinstance(args[0], Operation):  # The request for the page of a range is older than its call.
+            args[0].trace = call
         if telemetry.records_keys and traced.key is not None:
-            _record_key(call.span, traced.key(owner, args, kwargs))
+            _record_key(call, traced.key(owner, args, kwargs))
         return call
 
     def end(call: Call, result: object) -> None:
         if traced.is_wait and isinstance(result, bool):
-            call.span.set_attribute("raftkv.acquired", result)
+            call.details["raftkv.acquired"] = result
         call.end(None)
 
     @wraps(function)
@@ -227,12 +241,12 @@ def note_attempt(operation: Operation[Any], address: str, access: Access) -> Non
 
 
 def is_suppressed() -> bool:
-    return bool(context.get_value(_SUPPRESSED))
+    return bool(context.get_value(_SUPPRESSED)) or is_deferred_step.get()
 
 
-def _record_key(span: Span, key: object) -> None:
+def _record_key(call: Call, key: object) -> None:
     if isinstance(key, str | bytes):
-        span.set_attribute("raftkv.key", key if isinstance(key, str) else key.decode(errors="backslashreplace"))
+        call.details["raftkv.key"] = key if isinstance(key, str) else key.decode(errors="backslashreplace")
 
 
 def failure_labels(error: BaseException) -> Attributes:
@@ -253,4 +267,6 @@ def _is_internal(kind: type) -> bool:
 @cache
 def _server(address: str) -> Attributes:
     target = target_of(address)
+    if target.path:
+        return {"server.address": target.path}
     return {"server.address": target.host, "server.port": target.port}

@@ -114,7 +114,7 @@ def _of_coordination() -> Iterator[tuple[object, str, Traced]]:
 
 def _of_queues() -> Iterator[tuple[object, str, Traced]]:
     def of_queue(name: str) -> Traced:
-        return Traced(f"queue.{name}", lambda queue, *_: queue._store.label, calls_itself=True)
+        return Traced(f"queue.{name}", _label_of, calls_itself=True, queue=_label_of)
 
     for queue in JobQueue, AsyncJobQueue:
         for name in "put", "put_many", "create", "count", "counts", "find", "failed", "retry", "delete":
@@ -124,6 +124,10 @@ def _of_queues() -> Iterator[tuple[object, str, Traced]]:
     for job in Job, AsyncJob:
         yield from ((job, name, Traced(f"job.{name}")) for name in ("fail", "postpone"))
     yield from ((run, "done", Traced("run.done")) for run in (Run, AsyncRun))
+
+
+def _label_of(queue: Jobs, *_: object) -> str:
+    return queue._store.label
 
 
 def _first_argument(_: object, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> object:

@@ -6,7 +6,7 @@ import os
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
-from functools import wraps
+from functools import partial, wraps
 from inspect import iscoroutinefunction
 from typing import Any, Final
 
@@ -20,6 +20,7 @@ from raftkv.client.scheduling.jobs import TakenJob
 from raftkv.client.scheduling.periods import RunState
 from raftkv.client.scheduling.running import TimeLimitExceeded
 from raftkv.otel.calls import Attributes, Function, Telemetry, failure_labels, is_suppressed
+from raftkv.otel.reentry import finish_span, start_span
 
 _SPAN: Final = "_span"
 """The attribute of a job that holds its open `JobSpan`."""
@@ -39,8 +40,8 @@ class JobSpan:
         }
         if telemetry.records_keys:
             attributes["messaging.message.id"] = job.id
-        self._span = telemetry.tracer.start_span(
-            f"process {queue}", kind=SpanKind.CONSUMER, attributes=attributes, start_time=began_ns
+        self._span = start_span(
+            telemetry.tracer, f"process {queue}", kind=SpanKind.CONSUMER, attributes=attributes, start_time=began_ns
         )
         self._token = context.attach(trace.set_span_in_context(self._span))
         self._process = os.getpid()
@@ -51,7 +52,7 @@ class JobSpan:
         if not is_abandoned:  # The garbage collector closes a coroutine in another context.
             context.detach(self._token)
         if self._process == os.getpid():
-            _end(self._span, "time_limit" if is_timed_out else self.error_type)
+            finish_span(self._span, partial(_end, "time_limit" if is_timed_out else self.error_type))
 
 
 def _enter(job: TakenJob, telemetry: Telemetry, began_ns: int | None = None) -> None:
@@ -80,11 +81,11 @@ def _type_of(error: BaseException | None) -> str:
     return "" if error is None or is_orderly(error) else str(failure_labels(error)["error.type"])
 
 
-def _end(span: Span, error_type: str) -> None:
+def _end(error_type: str, span: Span, end_ns: int) -> None:
     if error_type:
         span.set_attribute("error.type", error_type)
         span.set_status(StatusCode.ERROR)
-    span.end()
+    span.end(end_ns)
 
 
 def _around(function: Function, block: Function) -> Function:
@@ -155,7 +156,7 @@ def running_schedule(function: Function, telemetry: Telemetry) -> Function:
             "raftkv.run.id": schedule.id_of(state),
             "raftkv.attempt": state.attempt,
         }
-        span = telemetry.tracer.start_span(f"run {schedule.name}", Context(), attributes=attributes)
+        span = start_span(telemetry.tracer, f"run {schedule.name}", context=Context(), attributes=attributes)
         token = context.attach(trace.set_span_in_context(span, Context()))
         error_type = ""
         try:
@@ -165,6 +166,6 @@ def running_schedule(function: Function, telemetry: Telemetry) -> Function:
             raise
         finally:
             context.detach(token)
-            _end(span, error_type)
+            finish_span(span, partial(_end, error_type))
 
     return _around(function, block)

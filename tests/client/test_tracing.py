@@ -7,6 +7,7 @@ import threading
 import time
 from collections import Counter
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 import pytest
 from opentelemetry.instrumentation.utils import suppress_instrumentation
@@ -275,7 +276,26 @@ async def test_errors_record_no_text_and_a_missing_key_is_no_error(recorded, kv)
         await settled(kv.require("secret-none"))
 
     assert [span.attributes.get("error.type") for span in recorded.spans] == [None, "raftkv.ConfigError", None]
+    assert "raftkv.outcome" not in recorded.spans[1].attributes
     assert "secret" not in recorded.text
+
+
+async def test_each_span_names_its_server_its_namespace_and_its_queue(recorded, kv):
+    for call in CALLS.values():
+        await settled(call(kv))
+
+    assert [span.name for span in recorded.spans if {"server.port", "db.namespace"} - set(span.attributes)] == []
+    of_queues = [span for span in recorded.spans if span.name.startswith("queue.")]
+    assert {span.attributes["messaging.destination.name"] for span in of_queues} == {"mails"}
+
+
+def test_the_server_of_an_embedded_member_is_its_socket(recorded, tmp_path):
+    with raftkv.member(tmp_path, linger=0) as kv:
+        kv.put("k", "v")
+
+        (span,) = recorded.named("put")
+        assert Path(span.attributes["server.address"]).is_socket()
+        assert "server.port" not in span.attributes
 
 
 async def test_calls_within_a_transaction_are_below_it(recorded, kv):
