@@ -104,7 +104,7 @@ class Inventory:
         found, spent_s = await _search(self._node, partial(_queues, namespaces))
         self._namespaces = namespaces
         # A search can miss a queue whose jobs are short every time, so the store also records the queues in use.
-        take_used = partial(StateMachine.inspect, read=lambda store: store.free_jobs.take_used_queues())
+        take_used = partial(StateMachine.inspect, read=lambda store: store.derived.free_jobs.take_used_queues())
         used = await self._node.read_local(take_used, timeout_s=STEP_S)
         known = list(dict.fromkeys([*found.names, *used, *self._known_queues]))
         self._known_queues = known[: max(KNOWN_QUEUES_MAX, len(found.names))]

@@ -88,7 +88,7 @@ def lock(store: Store, request: store_pb2.LockRequest) -> store_pb2.LockResponse
 
 def queue_length(store: Store, request: store_pb2.LockRequest, created: int) -> int:
     """Return `LockResponse.key_count`. It depends on this node's caches, so no session may store it."""
-    prefix, orders = request.prefix, store.creation_orders
+    prefix, orders = request.prefix, store.derived.creation_orders
     if not created or _created_on(store, key_of(prefix, request.lease), request.lease) != created:
         return 0  # The response to a repeated request can name a key that was deleted since.
     if count := orders.child_count(prefix):

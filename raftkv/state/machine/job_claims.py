@@ -42,8 +42,8 @@ def first_jobs(store: Store, prefix: bytes, count: int) -> tuple[list[bytes], in
     Call it only between two writes.
     """
     store.begin()
-    due = store.free_jobs.first(prefix + DUE, 1)
-    return store.free_jobs.first(prefix + JOBS, count), due_ns_of(due[0]) if due else 0
+    due = store.derived.free_jobs.first(prefix + DUE, 1)
+    return store.derived.free_jobs.first(prefix + JOBS, count), due_ns_of(due[0]) if due else 0
 
 
 def _is_held(store: Store, request: store_pb2.ClaimRequest) -> bool:

@@ -115,7 +115,7 @@ def _of_deleted_range(store: Store, key: bytes, range_end: bytes) -> float:
     needs a page that might be on the disk.
     """
     end = None if range_end == FROM_KEY else range_end
-    if store.disk_waits.must_stop() or store.sparse_ranges.at(key, end) != (None, end):
+    if store.disk_waits.must_stop() or store.derived.sparse_ranges.at(key, end) != (None, end):
         return math.inf
     found = select_whole(store, key, end, store.revision, RANGE_KEYS_MAX + 1)
     return math.inf if found is None or found.has_leases else RANGE + 2 * found.looked_at
@@ -180,7 +180,7 @@ def _fits_into_commit(store: Store, command: store_pb2.Command, kind: str | None
             return len(key_of(command.lock.prefix, command.lock.lease)) <= KEY_BYTES_MAX
         case "claim" if is_first and store.leases.is_readable:
             claim = command.claim
-            names = store.free_jobs.first(claim.prefix + JOBS, min(COUNTED_MAX, claim.count + claim.ahead))
+            names = store.derived.free_jobs.first(claim.prefix + JOBS, min(COUNTED_MAX, claim.count + claim.ahead))
             return all(len(claim.prefix + NOTES + name) <= KEY_BYTES_MAX for name in names)
         case "clock_advance":
             return is_first and ends_no_lease(store, command.clock_advance)

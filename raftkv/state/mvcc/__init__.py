@@ -22,8 +22,8 @@ A read at revision R returns a key's last version at or below R. A value is stor
 in which it is sent to clients, so a range response only concatenates stored values. All versions of a frequently
 written key are in a separate tree in LMDB, so the last of a million versions is found as quickly as the last of three.
 
-Besides the index, only some counters, a round of compaction, `free_jobs` and the caches of `key_blocks`,
-`sparse_ranges` and `creation_order` use memory.
+Besides the index, only some counters, a round of compaction, and the structures of `derived` use memory:
+`free_jobs`, and the caches of `key_blocks`, `sparse_ranges` and `creation_order`.
 LMDB's write transaction stays open between commits, and reads use it. Reads therefore see all applied changes, even
 uncommitted ones.
 
@@ -34,6 +34,7 @@ uncommitted ones.
     comparisons     the comparisons of a txn     read_txns       txns that only read
     short_ranges    a range in one step          range_options   filters and orders of ranges
     creation_order  keys by create revision, for the queues behind locks
+    derived         keeps the caches and the free jobs current
     free_jobs       the free jobs of queues      sorted_keys     a large sorted set
     compaction      physical removal             hashing         HashKV
     history         changes for watches          bulk_deletions  key ranges of large deletions

@@ -201,6 +201,8 @@ class CreationOrders:
 
     def change(self, key: bytes, created: int) -> None:
         """Update the cached ranges after a key was created at revision `created`, or deleted (0)."""
+        if not (self._child_counts or self._complete or self._incomplete):
+            return
         self._unread_changes += 1
         if self._unread_changes == UNREAD_CHANGES_MAX:
             for range_ in [one for one, order in self._complete.items() if len(order) < RANGE_KEYS_MIN]:

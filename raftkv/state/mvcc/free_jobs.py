@@ -18,7 +18,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import compress, islice
 from typing import Final
@@ -45,6 +45,12 @@ _RUN_BEGINS: Final = re.compile(b"\0\1")
 
 is_of_queue = _PART.search
 """Returns a true value for the keys whose creation and deletion `FreeJobs.change` must get."""
+
+
+def has_any_of_queue(keys: Iterable[bytes]) -> bool:
+    """Like `is_of_queue` for many keys, and faster. It can also be true if none is of a queue."""
+    joined = b"".join(keys)
+    return _JOBS in joined or _TAKEN in joined or _DUE in joined
 
 
 class FreeJobs:

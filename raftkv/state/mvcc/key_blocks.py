@@ -68,7 +68,7 @@ class KeyBlocks:
     """All blocks of a store, which do not overlap."""
 
     def __init__(self) -> None:
-        self._starts: list[bytes] = []
+        self.starts: list[bytes] = []
         """The first keys of all blocks, in ascending order."""
         self._blocks: dict[bytes, Block] = {}
         """Maps the first key of each block to the block."""
@@ -77,10 +77,10 @@ class KeyBlocks:
         self._answer_bytes = 0
 
     def __len__(self) -> int:
-        return len(self._starts)
+        return len(self.starts)
 
     def clear(self) -> None:
-        self._starts.clear()
+        self.starts.clear()
         self._blocks.clear()
         self._answered.clear()
         self._answer_bytes = 0
@@ -113,8 +113,8 @@ class KeyBlocks:
 
     def has_at_least(self, start: bytes, end: bytes | None, keys: int, size: int) -> bool:
         """Return whether the first few blocks inside a range show that it has this many keys or bytes now."""
-        position = bisect_left(self._starts, start)
-        for first in self._starts[position : position + 4]:
+        position = bisect_left(self.starts, start)
+        for first in self.starts[position : position + 4]:
             block = self._blocks[first]
             if end is not None and (block.end is None or block.end > end):
                 break
@@ -124,9 +124,9 @@ class KeyBlocks:
 
     def next_border(self, start: bytes, end: bytes | None) -> bytes | None:
         """Return where a read from `start` must end: at the next start or end of a block, or at `end` if that is first."""
-        position = bisect_right(self._starts, start)
+        position = bisect_right(self.starts, start)
         around = self._around(start)
-        border = around.end if around else self._starts[position] if position < len(self._starts) else None
+        border = around.end if around else self.starts[position] if position < len(self.starts) else None
         return end if border is None or (end is not None and end < border) else border
 
     def learn(self, start: bytes, end: bytes | None, count: int, revision: int, entries: int = 0) -> Block | None:
@@ -144,7 +144,7 @@ class KeyBlocks:
             around.entries = max(entries, count)
             return around
         block = Block(start, end, count, revision, entries)
-        if len(self._starts) >= BLOCKS_MAX:
+        if len(self.starts) >= BLOCKS_MAX:
             self.clear()
         elif around is not None and (around.start == start or around.end == end):
             self._split(around, block)
@@ -174,8 +174,8 @@ class KeyBlocks:
 
     def join_small(self, key: bytes, entries_max: int, borders: tuple[bytes | None, ...]) -> None:
         """Join adjacent blocks near `key` that have fewer than `entries_max` entries together, except at `borders`."""
-        position = bisect_left(self._starts, key)
-        before, *others = map(self._blocks.__getitem__, self._starts[max(0, position - 2) : position + 3])
+        position = bisect_left(self.starts, key)
+        before, *others = map(self._blocks.__getitem__, self.starts[max(0, position - 2) : position + 3])
         for block in others:
             is_small = before.entries + block.entries < entries_max
             if is_small and before.end == block.start and block.start not in borders:
@@ -254,9 +254,9 @@ class KeyBlocks:
         """Merge an empty block with an empty block directly before it. Otherwise, empty blocks would accumulate where
         clients use keys as a queue, deleting the oldest keys and appending new ones.
         """
-        position = bisect_left(self._starts, block.start)
+        position = bisect_left(self.starts, block.start)
         if position:
-            before = self._blocks[self._starts[position - 1]]
+            before = self._blocks[self.starts[position - 1]]
             if not before.count and before.end == block.start:
                 self._join(before, block)
 
@@ -287,14 +287,14 @@ class KeyBlocks:
 
     def _around(self, key: bytes) -> Block | None:
         """Return the cached block whose range contains a key, or None if there is no such block."""
-        position = bisect_right(self._starts, key)
+        position = bisect_right(self.starts, key)
         if not position:
             return None
-        block = self._blocks[self._starts[position - 1]]
+        block = self._blocks[self.starts[position - 1]]
         return block if block.end is None or key < block.end else None
 
     def _add(self, block: Block) -> None:
-        insort(self._starts, block.start)
+        insort(self.starts, block.start)
         self._blocks[block.start] = block
         if not block.count:
             self._merge_empty(block)
@@ -302,5 +302,5 @@ class KeyBlocks:
     def _remove(self, block: Block) -> None:
         if block.answers:
             self._drop_answers(block)
-        del self._starts[bisect_left(self._starts, block.start)]
+        del self.starts[bisect_left(self.starts, block.start)]
         del self._blocks[block.start]

@@ -124,7 +124,7 @@ def select_slice(store: Store, start: bytes, end: bytes | None, revision: int, k
     versions: list[bytes] = []
     looked_at = 0
     while True:
-        sparse, border = store.sparse_ranges.at(start, end)
+        sparse, border = store.derived.sparse_ranges.at(start, end)
         if sparse is not None and sparse.since <= revision:
             entries = _listed(store, sparse, start, border or b"", revision, keys - looked_at)
         else:
@@ -148,7 +148,7 @@ def select_whole(
 ) -> Slice | None:
     """Like `select_slice`, but return None unless the slice is the whole range, and has no long keys."""
     store.begin()
-    sparse, border = (None, end) if with_deleted else store.sparse_ranges.at(start, end)
+    sparse, border = (None, end) if with_deleted else store.derived.sparse_ranges.at(start, end)
     if sparse is None and border == end:
         entries = walk_whole(store, start, end, keys)
         if entries is None:
@@ -183,11 +183,11 @@ def _note_deleted(store: Store, start: bytes, end: bytes | None, entries: Entrie
     names, versions, count, next_start = entries
     existing, current, deleted, tombstones = _separate(names, versions)
     is_sparse = len(deleted) >= max(len(existing), 1 if next_start else FEW_KEYS)
-    is_short_rest = not next_start and len(existing) < FEW_KEYS and store.sparse_ranges.touches(start, end)
+    is_short_rest = not next_start and len(existing) < FEW_KEYS and store.derived.sparse_ranges.touches(start, end)
     if is_sparse or is_short_rest:
         reached = next_start or end or (names[-1] + b"\0" if names else start)
         if start < reached:
-            store.sparse_ranges.add(start, reached, existing, deleted, tombstones, store.revision)
+            store.derived.sparse_ranges.add(start, reached, existing, deleted, tombstones, store.revision)
             store.operation_counts.first_scanned += len(deleted)
     return entries if _has_later(tombstones, revision) else (existing, current, count, next_start)
 
@@ -204,11 +204,11 @@ def _listed(store: Store, sparse: SparseRange, start: bytes, end: bytes, revisio
     versions = look_up(store, names)
     existing, current, deleted, tombstones = _separate(names, versions)
     if deleted and revision >= sparse.last_retired:  # Otherwise, some of them are retired already.
-        store.sparse_ranges.retire(sparse, deleted, tombstones)
+        store.derived.sparse_ranges.retire(sparse, deleted, tombstones)
     elif len(existing) >= FEW_KEYS and sparse.checked_at != store.compactor.swept_revision:
         # After a compaction or many new keys, a walk can be faster again.
         is_sparse = walk_whole(store, sparse.start, sparse.end, len(sparse.keys) * 3 // 2 + 1) is None
-        store.sparse_ranges.checked(sparse, store.compactor.swept_revision, is_sparse=is_sparse)
+        store.derived.sparse_ranges.checked(sparse, store.compactor.swept_revision, is_sparse=is_sparse)
     if _has_later(tombstones, revision):
         return names, versions, len(names), next_start
     return existing, current, len(names), next_start

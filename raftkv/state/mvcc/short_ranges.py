@@ -53,15 +53,15 @@ def select_short(store: Store, request: RangeRequest, revision: int, keys: int =
         return Slice([], [], [], 1) if packed is None else Slice([start], [packed], [], 1)
     end = None if range_end == FROM_KEY else range_end
     if is_search_by_creation(request):
-        if store.creation_orders.find((start, range_end)) is not None:
+        if store.derived.creation_orders.find((start, range_end)) is not None:
             return None
         keys = min(keys, SHORT_QUEUE_KEYS)
-    elif store.blocks:
-        _, after_deleted = store.blocks.count(start, end, revision, only_empty=True)
+    elif store.derived.blocks:
+        _, after_deleted = store.derived.blocks.count(start, end, revision, only_empty=True)
         if after_deleted is None:
             return Slice([], [], [], 0)
         start = after_deleted
-        if store.blocks.has_at_least(start, end, keys, SHORT_BYTES):
+        if store.derived.blocks.has_at_least(start, end, keys, SHORT_BYTES):
             return None
     return select_whole(store, start, end, revision, keys)
 
@@ -94,7 +94,7 @@ def response_from_blocks(store: Store, request: RangeRequest, revision: int, key
     if request.limit >= keys:
         return None  # Probably a page, whose blocks would be added up twice.
     end = None if request.range_end == FROM_KEY else request.range_end
-    count, uncounted = store.blocks.count(request.key, end, revision, blocks_max=SHORT_BLOCKS)
+    count, uncounted = store.derived.blocks.count(request.key, end, revision, blocks_max=SHORT_BLOCKS)
     if uncounted is not None:
         return None
     if request.count_only or not count:
@@ -108,9 +108,9 @@ def _first_fields(
     store: Store, request: RangeRequest, end: bytes | None, revision: int, wanted: int, keys: int
 ) -> bytes | None:
     """Return the first `wanted` keys of a range that has so many, serialized."""
-    _, start = store.blocks.count(request.key, end, revision, only_empty=True)
+    _, start = store.derived.blocks.count(request.key, end, revision, only_empty=True)
     assert start is not None, f"no block from {request.key!r} on has a key"
-    cached, cached_count, _ = store.blocks.answer(
+    cached, cached_count, _ = store.derived.blocks.answer(
         start, end, revision, keys_only=request.keys_only, keys_max=wanted, bytes_max=SHORT_BYTES
     )
     if len(cached) > SHORT_BYTES:

@@ -20,11 +20,11 @@ async def test_a_member_scans_its_index_only_after_many_deletions(tmp_path, monk
 
         await node.submit(commands(*writes), len(writes), timeout_s=TIMEOUT_S, caller=NOBODY)
         await asyncio.sleep(0.05)
-        assert machine.inspect(lambda store: store.sparse_ranges.starts) == []
+        assert machine.inspect(lambda store: store.derived.sparse_ranges.starts) == []
         await node.submit(commands(delete(b"k00")), 1, timeout_s=TIMEOUT_S, caller=NOBODY)
 
         await eventually(lambda: machine.deletions_unscanned == 0)
-        assert machine.inspect(lambda store: store.sparse_ranges.starts) == [b""]
+        assert machine.inspect(lambda store: store.derived.sparse_ranges.starts) == [b""]
         finding.cancel()
 
 

@@ -150,8 +150,8 @@ def test_earlier_holders_do_not_slow_the_search_for_the_owners(store: Store, slo
 
     assert (looked_at(store, request), read_range(store, request)) == (0, uncached)
     for _ in range(creation_order.UNREAD_CHANGES_MAX):
-        store.creation_orders.change(b"elsewhere", 1)
-    assert not store.creation_orders
+        store.derived.creation_orders.change(b"elsewhere", 1)
+    assert not store.derived.creation_orders
 
 
 def test_searches_that_began_together_share_one_scan_and_keep_their_revisions(store: Store) -> None:

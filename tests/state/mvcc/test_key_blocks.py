@@ -56,7 +56,7 @@ def test_a_range_that_ends_after_a_full_slice_creates_no_empty_block(store: Stor
     answer = b"".join(read_range_slices(store, request, slice_keys=2))
 
     assert len(rpc.RangeResponse.FromString(answer).kvs) == 2
-    assert len(store.blocks) == 1
+    assert len(store.derived.blocks) == 1
 
 
 def looked_at(store: Store, request: rpc.RangeRequest) -> int:
@@ -166,7 +166,7 @@ def test_earlier_listings_at_most_double_the_steps_of_a_later_one(store, width, 
     for first in random.Random(0).sample(range(2000), 300):
         steps_of(store, first, first + width, limit=limit)
 
-    assert len(store.blocks) <= blocks_max
+    assert len(store.derived.blocks) <= blocks_max
     assert steps_of(store, 0, 2000) <= 42
 
 

@@ -213,7 +213,7 @@ def test_a_long_key_makes_only_its_own_ranges_long(tmp_path, limit):
 
     def is_short(start, end):
         request = rpc.RangeRequest(key=start, range_end=end, limit=limit)
-        store.blocks.clear()  # Keys that an earlier range has read, too, would be answered from the cache.
+        store.derived.blocks.clear()  # Keys that an earlier range has read, too, would be answered from the cache.
         list(read_range_slices(store, request))
         return read_short_range(store, request) is not None
 

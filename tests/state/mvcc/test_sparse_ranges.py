@@ -148,7 +148,7 @@ def test_a_range_whose_keys_have_all_returned_frees_its_memory(used):
     put(used, *map(key, range(DELETED)))
 
     assert len(listed(used)) == DELETED
-    assert used.sparse_ranges.size < 10_000
+    assert used.derived.sparse_ranges.size < 10_000
 
 
 def test_new_keys_neither_exceed_the_memory_limit_nor_displace_a_short_list(monkeypatch):
@@ -203,5 +203,5 @@ def test_skipping_finds_the_same_keys_as_a_walk_at_any_revision(store, monkeypat
                 change()
         assert found == expected.found
         assert whole is None or whole.found == found
-    store.sparse_ranges.clear()
-    assert store.sparse_ranges.size == 0
+    store.derived.sparse_ranges.clear()
+    assert store.derived.sparse_ranges.size == 0

@@ -1,0 +1,84 @@
+"""The structures in memory that are derived from the store's keys. The store reports each change here, and only here.
+
+A missing update would give wrong responses on some members only, because each member caches what its own clients read.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
+
+from raftkv.state.mvcc.creation_order import CreationOrders
+from raftkv.state.mvcc.deferred_deletions import DeferredDeletions
+from raftkv.state.mvcc.free_jobs import FreeJobs, has_any_of_queue, is_of_queue
+from raftkv.state.mvcc.key_blocks import KeyBlocks
+from raftkv.state.mvcc.long_keys import LongKeys, VersionIndex
+from raftkv.state.mvcc.sparse_ranges import SparseRanges
+
+
+class DerivedStructures:
+    """Three caches, which reads fill, and the free jobs. Reads must already see each change that is reported.
+
+    Attributes:
+        blocks: the number of keys in ranges, and responses to range requests.
+        creation_orders: the keys in the order of their creation, for ranges that were searched by create revision.
+        sparse_ranges: the existing keys between many deleted ones.
+        free_jobs: the jobs that a worker can claim. Unlike the caches, it is always complete.
+    """
+
+    def __init__(self, deletions: DeferredDeletions) -> None:
+        self.blocks = KeyBlocks()
+        self.creation_orders = CreationOrders()
+        self.sparse_ranges = SparseRanges()
+        self.free_jobs = FreeJobs(deletions)
+
+    def begin(self, index: VersionIndex, long_keys: LongKeys | None) -> None:
+        """Use the cursors of a new transaction."""
+        self.free_jobs.begin(index, long_keys)
+
+    def load(self) -> None:
+        """Begin anew from the index, after changes that were not reported."""
+        self.blocks.clear()
+        self.creation_orders.clear()
+        self.sparse_ranges.clear()
+        self.free_jobs.load()
+
+    # A batch of puts can leave out the calls of `put` that would change nothing. These answers hold until the next read.
+
+    def follows_overwrites(self) -> bool:
+        return bool(self.blocks.starts)
+
+    def follows_creation_of(self, keys: Iterable[bytes]) -> bool:
+        return bool(self.blocks.starts or self.sparse_ranges.starts or self.creation_orders) or has_any_of_queue(keys)
+
+    def put(self, key: bytes, revision: int, is_new: bool) -> None:
+        """Follow a put. `is_new` says that it has created the key."""
+        if self.blocks.starts:
+            self.blocks.change(key, int(is_new), revision)
+        if not is_new:
+            return
+        if self.sparse_ranges.starts:
+            self.sparse_ranges.created(key)
+        self.creation_orders.change(key, revision)
+        if is_of_queue(key):
+            self.free_jobs.change(key)
+
+    def delete(self, key: bytes, revision: int) -> None:
+        """Follow the deletion of one key."""
+        if self.blocks.starts:
+            self.blocks.change(key, -1, revision)
+        self.creation_orders.change(key, 0)
+        if is_of_queue(key):
+            self.free_jobs.change(key)
+
+    def delete_all(self, keys: Sequence[bytes], revision: int, *, is_range: bool) -> None:
+        """Follow the deletion of keys, given in ascending order. With `is_range`, no key between them exists any more."""
+        start = 0
+        while self.blocks.starts and start < len(keys):
+            border = self.blocks.next_border(keys[start], None)
+            end = len(keys) if border is None else bisect_left(keys, border, start)
+            self.blocks.change(keys[start], start - end, revision)
+            start = end
+        if self.creation_orders:
+            self.creation_orders.delete_all(keys)
+        self.free_jobs.delete_all(keys, is_range=is_range)
