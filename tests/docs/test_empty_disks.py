@@ -120,3 +120,11 @@ def test_every_command_of_the_manual_that_lists_members_says_what_an_empty_disk_
 
     assert listing
     assert [one for one in listing if not re.search("--initial-cluster-state (auto|existing)", one)] == []
+
+
+def test_every_configuration_file_of_the_manual_that_lists_members_says_what_an_empty_disk_does():
+    files = [block.text for page in pages() for block in page.blocks if block.language == "yaml"]
+    listing = [one for one in files if "initial-cluster:" in one]
+
+    assert listing
+    assert [one for one in listing if not re.search("initial-cluster-state: (auto|existing)", one)] == []

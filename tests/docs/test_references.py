@@ -99,3 +99,16 @@ def test_broken_references_are_found(tmp_path: Path) -> None:
         "there is no `make gone`",
         "there is no cluster/gone.py",
     ]
+
+
+def test_every_row_of_a_table_has_as_many_cells_as_its_header() -> None:
+    wrong = []
+    for page in *pages(), *GUIDES:
+        width, lines = 0, dict(page.prose)
+        for line, cells in page.table_rows:
+            if not lines.get(line - 1, "").startswith("|"):
+                width = len(cells)
+            if len(cells) != width:
+                wrong.append(f"{page.name}:{line}: {len(cells)} cells instead of {width}")
+
+    assert not wrong
