@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from copy import deepcopy
 from dataclasses import dataclass
 from shlex import quote
 from typing import Final
@@ -92,9 +93,14 @@ class Add:
 
 @dataclass(frozen=True, slots=True)
 class Rebuild:
-    """Ask the other members to replace this member, set its data aside, and decide again."""
+    """Ask the other members to replace this member, set its data aside, and decide again.
+
+    With `without_quorum`, the node does not end if they have no quorum, but decides again with these facts. After a
+    restart, it would no longer know that its cluster exists.
+    """
 
     damage: RaftkvError
+    without_quorum: Facts | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,7 +206,11 @@ def _with_used_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.Rost
         return Wait(_waits_for_quorum(config, roster, member))
     if member.ID == config.member_id and not _has_started(member):
         return Create(first_member(config, roster))
-    return _repair(facts, _lost_data(config, roster))
+    if facts.was_rebuilt:
+        return Refuse(_lost_data(config, roster))
+    leaderless = deepcopy(roster)
+    leaderless.claim.is_serving = False
+    return Rebuild(_lost_data(config, roster), without_quorum=Facts(caller=leaderless))
 
 
 def _is_used(roster: peer_pb2.Roster) -> bool:

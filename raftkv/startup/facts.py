@@ -72,7 +72,7 @@ async def next_step(config: ServerConfig, known: Facts, waits_for: Callable[[str
     if facts.damage or facts.has_data or facts.must_be_added or facts.set_aside:
         return decide(config, facts)  # No answer of another host could change this.
     now, tls = asyncio.get_running_loop().time, open_peer_tls(config)
-    began, calls = now(), _Calls(config)
+    began, calls = now(), _Calls(config, known.caller)
     told, told_at, read_at = "", -math.inf, -math.inf
 
     async def with_answers(earlier: Facts) -> Facts:
@@ -114,11 +114,11 @@ async def next_step(config: ServerConfig, known: Facts, waits_for: Callable[[str
 class _Calls:
     """The last call from a member of this node's cluster. A running member calls those to which it is not connected."""
 
-    def __init__(self, config: ServerConfig) -> None:
+    def __init__(self, config: ServerConfig, earlier: peer_pb2.Roster | None) -> None:
         self._config = config
         self._now = asyncio.get_running_loop().time
-        self._roster: peer_pb2.Roster | None = None
-        self._valid_until = -math.inf
+        self._roster = earlier
+        self._valid_until = math.inf
         self._opened_at = math.inf
 
     @property

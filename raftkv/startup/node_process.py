@@ -30,7 +30,7 @@ from raftkv.startup.decision import Add, Create, Facts, Join, Rebuild, Refuse, R
 from raftkv.startup.facts import check_start, next_step
 from raftkv.startup.opening import start_server
 from raftkv.startup.promotion import vote_when_ready
-from raftkv.startup.rebuilding import REPAIRABLE, rebuilt
+from raftkv.startup.rebuilding import REPAIRABLE, NoQuorum, rebuilt
 from raftkv.startup.stored_addresses import keep_addresses
 from raftkv.startup.systemd import Systemd
 from raftkv.startup.unhandled_errors import errors_caught, stopped_by_errors
@@ -110,11 +110,15 @@ async def run(
             case Add():
                 with systemd.starting():
                     config, known = await joining.added(config, join), Facts()
-            case Rebuild(damage):
+            case Rebuild(damage, without_quorum):
                 with systemd.starting():
                     if join and not config.initial_cluster:
                         config = await joining.with_members(config, join)
-                    config, known, data_lost = await rebuilt(config, damage), Facts(was_rebuilt=True), str(damage)
+                    try:
+                        config = await rebuilt(config, damage, waits_for_quorum=without_quorum is None)
+                        known, data_lost = Facts(was_rebuilt=True), str(damage)
+                    except NoQuorum:
+                        known = without_quorum or known
             case Resume(origin) | Create(origin) | Join(origin):
                 for number in STOP_SIGNALS:
                     loop.add_signal_handler(number, signalled.set)

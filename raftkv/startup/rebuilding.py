@@ -93,11 +93,16 @@ ADVICE = {
 log = logging.getLogger("raftkv.server")
 
 
-async def rebuilt(config: ServerConfig, damage: RaftkvError) -> ServerConfig:
+class NoQuorum(Exception):
+    """The other members cannot replace this one now."""
+
+
+async def rebuilt(config: ServerConfig, damage: RaftkvError, *, waits_for_quorum: bool = True) -> ServerConfig:
     """Replace this member, which `damage` has stopped, by a new one without data. Returns the flags for its start.
 
     Raises:
         RaftkvError: `damage` again, if the other members cannot replace this one. The data is unchanged.
+        NoQuorum: only without `waits_for_quorum`.
         StorageError: the disk failed. The next start continues the replacement.
     """
     peer_tls = open_peer_tls(config)
@@ -113,7 +118,9 @@ async def rebuilt(config: ServerConfig, damage: RaftkvError) -> ServerConfig:
         if not config.auto_rebuild:
             raise _with_advice(damage, AUTO_REBUILD_OFF, config.data_dir)
         log.error("%s", damage)
-        member, roster = await _Replacement(config, stored, addresses, tls).find(damage)
+        member, roster = await _Replacement(config, stored, addresses, tls).find(
+            damage, waits_for_quorum=waits_for_quorum
+        )
         directory.check()
         kind = "damaged" if isinstance(damage, CorruptionError) else "outdated"
         kept = set_aside(config.data_dir, kind=kind, reason=str(damage))
@@ -150,7 +157,7 @@ class _Replacement:
         self._tls = tls
         self._moved_urls: Collection[str] = ()
 
-    async def find(self, damage: RaftkvError) -> tuple[rpc_pb2.Member, peer_pb2.Roster]:
+    async def find(self, damage: RaftkvError, *, waits_for_quorum: bool) -> tuple[rpc_pb2.Member, peer_pb2.Roster]:
         """Return the member that replaces this one, and the newest member table. Raises `damage` if there is none."""
         now = asyncio.get_running_loop().time
         end, is_told = now() + QUORUM_WAIT_S, False
@@ -169,10 +176,13 @@ class _Replacement:
                 reason = REMOVED if member is None else await self._replace(member, roster.cluster_id, heirs)
             if not reason:
                 continue
+            is_late = now() > end - QUORUM_WAIT_S + TELL_AFTER_S
+            if is_late and reason in (NO_ANSWER, NO_LEADER) and not waits_for_quorum:
+                raise NoQuorum
             has_conflict = any(_serves(one) and conflict(self._claim, Claim.of(one.claim)) for one in ours.values())
             if reason in (REMOVED, STILL_RUNS) or (reason == OTHER_HISTORY and has_conflict) or now() > end:
                 raise _with_advice(damage, reason, self._config.data_dir)
-            if not is_told and now() > end - QUORUM_WAIT_S + TELL_AFTER_S:
+            if is_late and not is_told:
                 advice = _advice(reason, self._config.data_dir)
                 log.warning("waits up to %.0f s for the other members: %s; %s", end - now(), reason, advice)
                 is_told = True

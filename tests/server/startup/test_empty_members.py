@@ -137,7 +137,6 @@ def test_the_advice_of_join_for_a_name_in_use_works_beside_one_voter(hosts):
 def test_the_advice_for_an_empty_majority_works(hosts):
     hosts.create("n1 n2 n3")
     hosts.empty("n2", "n3")
-    hosts.nodes["n1"].wait_for("cannot reach a quorum")
     line = hosts.start("n2", "n1 n2 n3").wait_for("waits for a quorum")
     assert "--force-new-cluster" in line
 

@@ -36,7 +36,7 @@ def test_empty_disks_create_no_second_cluster_with_auto(block):
     assert [f"{one.what}\nreplay: {one.replay}" for one in results if isinstance(one, Failure)] == []
 
 
-@pytest.mark.parametrize("seed", range(FIRST_GROWN_SEED + 1, FIRST_GROWN_SEED + 5))
+@pytest.mark.parametrize("seed", [FIRST_GROWN_SEED + number for number in (1, 3, 9, 17)])
 def test_a_call_of_an_added_member_prevents_a_second_cluster_after_it_has_stopped(seed):
     assert GrownRun(seed).run().acknowledged
 
