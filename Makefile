@@ -8,7 +8,7 @@ DEMO_STAMP := $(VENV)/.installed-demo
 WORKERS ?= 3
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled demo test test-long test-release test-all keep-times hunt coverage sim mutants check format bench figures series nemesis nemesis-production reach year proto lock reference docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
+.PHONY: help setup compiled demo test test-long test-release test-all keep-times hunt coverage sim mutants fuzz check format bench figures series nemesis nemesis-production reach year proto lock reference docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*?## ' $(MAKEFILE_LIST) | awk -F':.*?## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -87,6 +87,13 @@ figures: compiled ## Measure the figures of the manual and write them into it, w
 series: compiled ## Measure a release once, for the manual and for the comparison with the last one; resumes (needs root, etcd)
 	@$(BIN)/python -m benchmarks.figures --series; figures=$$?; \
 	$(BIN)/python -m benchmarks.compare --series && exit $$figures
+
+ATHERIS := .raftkv/atheris
+fuzz: $(STAMP) ## Fuzz each family of parsers of network input: TIME_S=600 TARGETS="http2 json" (downloads atheris)
+	@test -d $(ATHERIS) || $(BIN)/pip install --quiet --disable-pip-version-check --target $(ATHERIS) atheris==3.0.0
+	@for target in $(or $(TARGETS),http2 headers http1 json protobuf peers); do \
+		PYTHONPATH=$(ATHERIS) $(BIN)/python -m tests.fuzz $$target $(or $(TIME_S),600) || exit; \
+	done
 
 nemesis: $(STAMP) ## Break three real nodes at random and check the histories of clients: ROUNDS=20 SEED=1
 	$(BIN)/python -m tests.nemesis --rounds $(or $(ROUNDS),20) --seed $(or $(SEED),1) $(ARGS)
