@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
-from typing import cast
+from typing import Final, cast
 
+from raftkv.errors import Outcome, ResourceExhausted
 from raftkv.pb import rpc_pb2
 from raftkv.pb.encode_responses import result_head, txn_start
 from raftkv.pb.txns import Txn
-from raftkv.replicated_limits import COMPARED_BYTES_MAX
+from raftkv.replicated_limits import BYTES_MAX, COMPARED_BYTES_MAX
 from raftkv.state.mvcc.commands import check_range
 from raftkv.state.mvcc.comparisons import all_hold, holds
 from raftkv.state.mvcc.reading import pinned, read_range_slices, read_short_range
@@ -17,6 +18,10 @@ from raftkv.state.mvcc.responses import PART_BYTES
 from raftkv.state.mvcc.selection import SLICE_KEYS
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import Allowance
+
+TOO_LARGE: Final = (
+    f"raftkv: the ranges of the txn return more than {BYTES_MAX >> 20} MiB; read them in separate requests"
+)
 
 
 def read_txn_slices(
@@ -82,7 +87,7 @@ def _answers(
         parts, pieces, size = list[bytes](), list[bytes](), 0
         for piece in read_range_slices(store, one, slice_keys=slice_keys, present=revision):
             if not allowance.has_room(len(piece)):
-                allowance.check_answer()
+                raise ResourceExhausted(TOO_LARGE, outcome=Outcome.NOT_APPLIED)
             pieces.append(piece)
             size += len(piece)
             if size >= PART_BYTES:
