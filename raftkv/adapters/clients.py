@@ -67,7 +67,9 @@ class Store:
         elif isinstance(self._client, str):
             self._client = _imported(self._client)
         if not isinstance(self._client, Client):
-            raise ConfigError(f"client is {self._client!r}; allowed: a result of raftkv.connect or raftkv.member")
+            raise ConfigError(
+                f"client has the type {type(self._client).__name__}; allowed: a result of raftkv.connect or raftkv.member"
+            )
         return self._client
 
     def with_lease(self, ttl: int, write: Callable[[int], T], *, is_evictable: bool, keys: int = 1) -> T:
@@ -103,6 +105,8 @@ def close_all() -> None:
 
 
 def _imported(name: str) -> object:
+    if "@" in name:  # It might be a URL with a password.
+        raise ConfigError("client is not a dotted name; for an address, use the option endpoints")
     try:
         return resolve_name(name)
     except (ImportError, AttributeError, ValueError) as error:

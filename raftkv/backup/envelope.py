@@ -25,6 +25,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from raftkv.backup.errors import BackupError, Damage, MissingKey
 from raftkv.errors import ConfigError
+from raftkv.net.credentials import refuse_key_as_path
 
 FORMAT: Final = 1
 _MAGIC: Final = b"RKVARCH"
@@ -40,6 +41,7 @@ _KEY_FILE_BYTES_MAX: Final = 1 << 16
 
 def read_keys(path: Path) -> tuple[bytes, ...]:
     """Return the keys in a file, one per line. Raises ConfigError, which never quotes the file."""
+    refuse_key_as_path(path, "the key file")
     try:
         with path.open("rb") as file:
             words = file.read(_KEY_FILE_BYTES_MAX).split()

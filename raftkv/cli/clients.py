@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 import click
 
 from raftkv.cli.options import Settings
+from raftkv.net.credentials import secret_text
 from raftkv.net.endpoints import SECURE, hosts_of, parse_endpoints
 
 if TYPE_CHECKING:
@@ -66,7 +67,7 @@ def caller_of(settings: Settings, endpoints: Sequence[str] = ()) -> Caller:
         tls=tls_of_settings(settings),
         is_tls_default=is_tls_default(settings),
         login=_name_and_password(settings) if settings.user else None,
-        token=settings.auth_jwt_token,
+        token=secret_text(settings.auth_jwt_token, "--auth-jwt-token"),
         log=(lambda line: click.echo(f"debug: {line}", err=True)) if settings.debug else None,
         namespace=namespace_of_settings(settings),
         order=settings.order,
@@ -166,13 +167,13 @@ def login_of_settings(settings: Settings) -> Login | None:
     from raftkv.client.transport.login import Login
 
     user, password = _name_and_password(settings)
-    token = settings.auth_jwt_token or None
+    token = secret_text(settings.auth_jwt_token, "--auth-jwt-token") or None
     return Login(user, password, token) if user or token else None
 
 
 def _name_and_password(settings: Settings) -> tuple[str, str]:
     user, _, password = settings.user.partition(":")
-    return user, settings.password or password
+    return user, secret_text(settings.password or password, "the password")
 
 
 def tls_of_settings(settings: Settings, names: tuple[str, str, str] = FLAGS) -> ClientTls | None:

@@ -235,7 +235,7 @@ def _words(flags: str | Iterable[str]) -> tuple[str, ...]:
     try:
         words = tuple(shlex.split(flags) if isinstance(flags, str) else flags)
     except ValueError as error:
-        raise ConfigError(f"flags: {flags!r}: {str(error).lower()}; allowed: text as in a shell, or a list") from None
+        raise ConfigError(f"flags: {str(error).lower()}; allowed: text as in a shell, or a list") from None
     if wrong := [word for word in words if not isinstance(word, str)]:
         raise ConfigError(f"flags: {wrong[0]!r} is not text; allowed: text such as '--quota-backend-bytes=8GB'")
     return words

@@ -7,6 +7,7 @@
 | `addresses.py` | parses the URLs on which nodes serve clients and peers |
 | `tls_config.py`, `client_tls.py` | check the TLS settings of a node, and of a client |
 | `certificates.py`, `pem.py` | create certificates, and read their files |
+| `credentials.py` | checks passwords and the paths of keys, without quoting them |
 | `grpc_messages.py` | encodes and decodes gRPC messages, timeouts and statuses |
 | `grpc_status.py` | builds the headers of a call, and determines how it ended |
 | `blocking_channel.py`, `caller.py` | call servers without an event loop: one connection, and several endpoints |

@@ -6,13 +6,14 @@ import os
 import re
 import ssl
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from os import PathLike
 from pathlib import Path
 from typing import Any, Final
 
 from raftkv.errors import ConfigError
+from raftkv.net.credentials import refuse_key_as_path
 from raftkv.net.pem import as_file, clean_pem, clean_pem_file
 from raftkv.system.watched_files import Contents, refresh, watched_contents
 
@@ -37,7 +38,7 @@ class _Contents:
 
     ca_cert: bytes | None
     cert: bytes | None
-    key: bytes | None
+    key: bytes | None = field(repr=False)
 
 
 class ClientTls:
@@ -174,11 +175,12 @@ def _checked(source: Pem | None, name: str) -> Path | bytes | None:
     if source is None or isinstance(source, bytes):
         return source
     if not isinstance(source, str | PathLike):
-        raise ConfigError(f"{name} is {source!r}; allowed: a path, or PEM as bytes")
+        raise ConfigError(f"{name} has the type {type(source).__name__}; allowed: a path, or PEM as bytes")
     if not os.fspath(source):
         raise ConfigError(f"{name} is empty; allowed: a path, or PEM as bytes")
     if "-----BEGIN" in os.fspath(source):
         raise ConfigError(f"{name} is PEM text in a str; allowed: a path, or PEM as bytes")
+    refuse_key_as_path(source, name)
     return Path(source)
 
 

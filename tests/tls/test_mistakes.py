@@ -79,7 +79,7 @@ def test_every_endpoint_must_present_a_valid_certificate(site: Site) -> None:
         ({"ca_cert": b""}, "ca_cert holds no certificate in PEM form"),
         ({"ca_cert": ""}, "ca_cert is empty; allowed: a path, or PEM as bytes"),
         ({"ca_cert": "-----BEGIN CERTIFICATE-----"}, "ca_cert is PEM text in a str; allowed: a path, or PEM as bytes"),
-        ({"ca_cert": 1}, "ca_cert is 1; allowed: a path, or PEM as bytes"),
+        ({"ca_cert": 1}, "ca_cert has the type int; allowed: a path, or PEM as bytes"),
         ({"cert": "a.crt"}, "cert is given without key; allowed: both, or neither"),
         ({"key": "a.key"}, "key is given without cert; allowed: both, or neither"),
     ],

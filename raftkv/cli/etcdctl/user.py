@@ -12,6 +12,7 @@ from raftkv.cli.exits import bad_arguments
 from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import Flag, Settings, flag
 from raftkv.cli.text_input import lines_of
+from raftkv.net.credentials import secret_text
 from raftkv.pb import paths
 
 EXAMPLES = """
@@ -58,8 +59,13 @@ def add(
         raise bad_arguments("empty user name is not allowed")
     if not no_password:
         password = new_user_password or password or new_password(name, interactive=interactive)
-    options = {"no_password": no_password}
+    password, options = secret_text(password, "the password"), {"no_password": no_password}
     show_text(settings, paths.USER_ADD, f"User {name} created\n", name=name, password=password, options=options)
+    if not password and not no_password:
+        click.echo(
+            f"warning: the password is empty, so anybody can log in as {name}; set one with: raftkv user passwd {name}",
+            err=True,
+        )
 
 
 @user.subcommand("delete", "Delete a user, and end all logins of that user.", examples="raftkv user delete bob\n")
@@ -102,7 +108,9 @@ def list_users(settings: Settings) -> None:
 @INTERACTIVE
 def passwd(settings: Settings, arguments: tuple[str, ...], interactive: bool) -> None:
     """Change the password of a user, who must then log in again everywhere."""
-    password = new_password(arguments[0], interactive=interactive)
+    password = secret_text(new_password(arguments[0], interactive=interactive), "the password")
+    if not password:  # A server up to 0.12 would accept it.
+        raise bad_arguments("the password is empty, so it was not changed; allowed: a first line with a password")
     show_text(settings, paths.USER_CHANGE_PASSWORD, "Password updated\n", name=arguments[0], password=password)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -21,6 +22,7 @@ from raftkv.config.serve_flags import (
 from raftkv.durations import parse_time
 from raftkv.errors import ConfigError
 from raftkv.net.addresses import check_no_login, has_port_0, parse_initial_cluster, parse_urls, without_ipv4_brackets
+from raftkv.net.credentials import refuse_key_as_path
 from raftkv.net.tls_config import TlsConfig
 from raftkv.offline.restoring import refuse_start_beside_etcd
 from raftkv.startup import join as joining
@@ -41,6 +43,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
         DataDirError: --data-dir is not set, and only etcd's default directory exists.
     """
     Skips.parse(flags["skip_entry"])
+    _refuse_secrets(flags)
     flags = flags | _fitting_times(flags, given)
     if flags["join"]:
         flags |= {name: urls for name, urls in joining.listen_defaults(flags).items() if name not in given}
@@ -83,6 +86,17 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
     )
 
 
+def _refuse_secrets(flags: dict[str, Any]) -> None:
+    """Refuse a key or a login that is given in place of its file, before another error can quote it."""
+    for option in flags["auth_token"].split(","):
+        refuse_key_as_path(option.split("=", 1)[-1], "--auth-token")
+    login = flags["tie_breaker_login_file"]
+    if ":" in login and not os.path.lexists(login):
+        raise ConfigError(
+            "--tie-breaker-login-file: there is no such file; allowed: a file that contains NAME:PASSWORD"
+        )
+
+
 def _initial_cluster(flags: dict[str, Any], *, is_peer_port_free: bool) -> dict[str, tuple[str, ...]]:
     """Return the members of --initial-cluster; none if the flag only stands for a cluster of this node alone."""
     listed, name = flags["initial_cluster"], flags["name"]
@@ -108,6 +122,7 @@ def _parsed(row: ServeFlag, value: Any) -> Any:
         # Nobody can connect to port 0. Launchers advertise it if they do not care what is advertised.
         return tuple(url for url in urls if row.name.startswith("--listen-") or not has_port_0(url))
     if row.value == "FILE":
+        refuse_key_as_path(value, row.name)
         return Path(value) if value else None
     return _words(value) if row.value in LISTS else value
 

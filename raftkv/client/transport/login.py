@@ -18,6 +18,7 @@ from raftkv.errors import (
     Code,
     ConfigError,
 )
+from raftkv.net.credentials import secret_text
 from raftkv.pb import paths, rpc_pb2
 
 AUTHENTICATE: Final = Kind(
@@ -60,18 +61,21 @@ def login_of(user: str | None, password: str | PasswordFunction | None, *, with_
     Return None if no user is given.
 
     Raises:
-        ConfigError: the user or the password is missing.
+        ConfigError: the user or the password is missing, or is not text.
     """
     if user is None and password is None and with_environment:
         name, _, rest = os.environ.get(_USER_VARIABLE, "").partition(":")
-        return Login(name, os.environ.get(_PASSWORD_VARIABLE) or rest) if name else None
+        if not name:
+            return None
+        found = os.environ.get(_PASSWORD_VARIABLE) or rest
+        return Login(secret_text(name, f"${_USER_VARIABLE}"), secret_text(found, "the password in the environment"))
     if user is None and password is None:
         return None
     if not user or password is None:
         raise ConfigError("user and password must be given together")
     if callable(password):
         raise ConfigError("password is a function, which only raftkv.connect and raftkv.aio.connect allow; pass a str")
-    return Login(user, password)
+    return Login(secret_text(user, "user"), secret_text(password, "password"))
 
 
 def login_with_function(user: str | None, function: PasswordFunction, *, for_asyncio: bool) -> Login:
@@ -80,7 +84,7 @@ def login_with_function(user: str | None, function: PasswordFunction, *, for_asy
         raise ConfigError("user and password must be given together")
     if inspect.iscoroutinefunction(function) and not for_asyncio:
         raise ConfigError("the password function is asynchronous, and needs a client from raftkv.aio.connect")
-    return Login(user, "", source=PasswordSource(function))
+    return Login(secret_text(user, "user"), "", source=PasswordSource(function))
 
 
 def needs_none(code: Code, message: str) -> bool:

@@ -16,6 +16,7 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any, Final
 
+from raftkv.net.credentials import secret_text
 from raftkv.system.daemon_call import DaemonCall
 
 log = logging.getLogger("raftkv.client")
@@ -142,8 +143,7 @@ class PasswordSource:
             password = asyncio.run_coroutine_threadsafe(_awaited(password), loop).result()
         if not isinstance(password, str):
             raise TypeError(f"the password function has returned a {type(password).__name__}; allowed: a str")
-        password.encode()  # Raises for the surrogates with which Python reads invalid bytes.
-        return password
+        return secret_text(password, "the result of the password function")
 
     def _fail(self, trouble: str, error: BaseException | None = None) -> None:
         if not self._pause_s or trouble != self._trouble:

@@ -243,6 +243,24 @@ def test_errors_name_the_wrong_port_and_the_denied_user_whose_password_had_crlf(
     assert b"this is not a port for clients" in misled.err
 
 
+@pytest.mark.parametrize("stdin", [b"", b"\n", b"\r\nsecret\n"])
+def test_an_empty_input_changes_no_password(endpoint, raftkv, stdin):
+    refused = raftkv("--endpoints", endpoint, "user", "passwd", "root", "--interactive=false", stdin=stdin)
+
+    assert (refused.code, refused.out) == (128, b"")
+    assert b"the password is empty" in refused.err
+
+
+@pytest.mark.parametrize(
+    ("stdin", "flags", "warns"), [(b"", [], True), (b"x", [], False), (b"", ["--no-password"], False)]
+)
+def test_adding_a_user_warns_of_an_empty_password(endpoint, raftkv, stdin, flags, warns):
+    added = raftkv("--endpoints", endpoint, "user", "add", "new", "--interactive=false", *flags, stdin=stdin)
+    raftkv("--endpoints", endpoint, "user", "delete", "new")
+
+    assert (added.code, b"anybody can log in as new" in added.err) == (0, warns)
+
+
 def test_a_password_with_invalid_bytes_is_refused(endpoint, raftkv):
     refused = raftkv("--endpoints", endpoint, "user", "add", "bob", "--interactive=false", stdin=b"\xff\xfe1")
 
