@@ -24,7 +24,7 @@ from typing import Final, NamedTuple
 import lmdb
 
 from raftkv.errors import ConfigError, DataDirError, StorageError
-from raftkv.pb.varint import varint
+from raftkv.pb.placeholders import checksum_in, placeholder
 from raftkv.raft.types import Entry, EntryKind
 
 log = logging.getLogger("raftkv.node")
@@ -33,8 +33,6 @@ FLAG: Final = "--skip-entry"
 PAGE: Final = "docs/recovery.md#an-entry-stops-every-member"
 CAUSE_CHARACTERS_MAX: Final = 300
 _NAME: Final = re.compile(r"([1-9][0-9]{0,18}):([0-9a-f]{8})")
-_PLACEHOLDER_TAG: Final = varint(2047 << 3 | 5)
-"""A protobuf field of four bytes, with a number that no message uses. It holds the checksum of the replaced data."""
 
 
 class EntryName(NamedTuple):
@@ -67,9 +65,8 @@ def blame(entry: Entry, error: Exception) -> None:
 
 def replaced_entry(entry: Entry) -> EntryName | None:
     """Return the entry for which this one is the placeholder; None if it is an ordinary entry."""
-    if len(entry.data) != len(_PLACEHOLDER_TAG) + 4 or not entry.data.startswith(_PLACEHOLDER_TAG):
-        return None
-    return EntryName(entry.index, int.from_bytes(entry.data[-4:], "little"))
+    checksum = checksum_in(entry.data)
+    return None if checksum is None else EntryName(entry.index, checksum)
 
 
 def original_checksum(entry: Entry) -> int:
@@ -125,7 +122,7 @@ class Skips:
         if name not in self.names or entry.kind is EntryKind.NOOP:
             return entry
         log.warning("log entry %d is treated as empty, as %s %s has asked", entry.index, FLAG, name)
-        return replace(entry, data=_PLACEHOLDER_TAG + name.checksum.to_bytes(4, "little"))
+        return replace(entry, data=placeholder(name.checksum))
 
 
 NO_SKIPS: Final = Skips()
