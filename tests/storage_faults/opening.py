@@ -21,6 +21,7 @@ from raftkv.node import recover_raft
 from raftkv.pb import rpc_pb2
 from raftkv.raft import RaftConfig
 from raftkv.state.machine import Bootstrap, StateMachine, StoreLimits, verify_snapshot
+from raftkv.state.machine.skipping import EntryError
 from raftkv.state.mvcc.checking import check_state
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.storage import DataDir, Identity, PeerRecords, Wal
@@ -131,6 +132,8 @@ def main() -> int:
                 answer = {"contents": open_member(directory, me, bootstrap)}
                 if sealed is None:
                     sealed = check_sealed(directory / SEALED, None)
+        except EntryError as error:  # A bug, and no detection of the damage.
+            answer = {"unnamed": str(error)}
         except StorageError as error:
             answer = {"error": f"{type(error).__name__}: {error}"}
         except Exception as error:

@@ -16,6 +16,7 @@ from raftkv.errors import DataLostError, RaftkvError
 from raftkv.node import Node
 from raftkv.server import Server
 from raftkv.startup import node_process
+from raftkv.state.machine.skipping import EntryError
 from tests.sim.tier_three.network import HostProcess, Network
 
 if TYPE_CHECKING:
@@ -126,6 +127,8 @@ class Host:
         try:
             config = replace(self.config, data_dir=program.disk, force_new_cluster=force_new_cluster)
             await node_process.run(config, join=self.join, accompany=accompany)
+        except EntryError as error:
+            self._checks.fail("every entry can be applied", f"{self.name}: {error}", error)
         except RaftkvError as error:
             if not program.is_dead:
                 self._say(f"{self.name} ends: {error}")
