@@ -4,6 +4,7 @@ import asyncio
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
@@ -11,11 +12,12 @@ import pytest
 
 import raftkv
 import raftkv.aio
+from raftkv.client.transport import cluster_check
 from raftkv.errors import DeadlineExceeded, Unavailable
 from raftkv.pb import paths
 from tests.needs import needs
 from tests.rigs.lease_holders import go_lease, json_lease, python_lock
-from tests.rigs.production import production
+from tests.rigs.production import PASSWORD, production
 from tests.server.flags.altered_serve import COMMAND, SLOW_KEY
 from tests.support import wait_for
 
@@ -98,6 +100,26 @@ async def test_a_lease_outlasts_a_backlog_in_which_its_client_has_other_calls_an
         assert not kept.lost.is_set()
         assert len(await kept.keys()) == 100
         assert revoked.lost.is_set()
+
+
+@pytest.mark.parametrize("login", [{}, {"user": "shop", "password": PASSWORD}], ids=["certificate", "password"])
+def test_a_client_with_only_a_lease_fails_over_during_a_backlog(site, login, monkeypatch):
+    monkeypatch.setattr(cluster_check, "STRANGERS_AFTER_S", WAIT_S)
+    leader = site.cluster.wait_for_leader()
+    follower = next(name for name in site.cluster.names if name != leader)
+    endpoints = sorted(site.endpoints, key=lambda one: one != site.cluster.endpoint(follower))
+    with (
+        raftkv.connect(endpoints, timeout=WAIT_S, prefer_leader=False, **site.files("shop"), **login) as kv,
+        kv.lease(TTL_S) as lease,
+        ThreadPoolExecutor() as pool,
+    ):
+        backlog = pool.submit(make_backlog, site, 9)
+        time.sleep(1.0)
+
+        site.cluster.kill(follower)
+        backlog.result()
+
+        assert not lease.lost.is_set()
 
 
 def revoke(site, lease_id):

@@ -379,7 +379,7 @@ class Pool:
         log.warning("lost %s", connection.address)
         self.current = None
         self.silence.left()
-        self._check.lost()
+        self._check.lost(connection)
         if connection.is_draining:
             self.draining = connection
         else:
