@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
@@ -331,7 +331,15 @@ class Caller:
 
 def ask_all(asked: Iterable[Asked], ask: Callable[[Asked], Answer]) -> list[Answer | RequestError]:
     """Call `ask` for all endpoints or callers in parallel, and return their answers and errors in the same order."""
-    from concurrent.futures import ThreadPoolExecutor  # Slow to import, and most commands do not need it.
+    answers = dict(ask_each(asked, ask))
+    return [answers[position] for position in range(len(answers))]
+
+
+def ask_each(
+    asked: Iterable[Asked], ask: Callable[[Asked], Answer]
+) -> Generator[tuple[int, Answer | RequestError], None, None]:
+    """Like `ask_all`, but yield each result with its position as soon as it is known. `close` waits for no call."""
+    from concurrent.futures import ThreadPoolExecutor, as_completed  # Slow to import, and most commands do not need it.
 
     def attempt(one: Asked) -> Answer | RequestError:
         try:
@@ -339,8 +347,13 @@ def ask_all(asked: Iterable[Asked], ask: Callable[[Asked], Answer]) -> list[Answ
         except RequestError as error:
             return error
 
-    with ThreadPoolExecutor(PARALLEL_MAX) as pool:
-        return list(pool.map(attempt, asked))
+    pool = ThreadPoolExecutor(PARALLEL_MAX)
+    try:
+        positions = {pool.submit(attempt, one): position for position, one in enumerate(asked)}
+        for call in as_completed(positions):
+            yield positions[call], call.result()
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)
 
 
 def summary(endpoints: Sequence[str], refusals: Sequence[RequestError]) -> RequestError:

@@ -11,11 +11,11 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import closing
 from typing import Final
 
 from raftkv.errors import DeadlineExceeded, Outcome, RequestError, Unavailable
-from raftkv.net.caller import PARALLEL_MAX, Caller
+from raftkv.net.caller import Caller, ask_each
 from raftkv.net.endpoints import hosts_of
 from raftkv.net.lookup import was_recalled
 from raftkv.net.same_cluster import (
@@ -101,17 +101,14 @@ class CallerCheck:
 
     def _survey(self) -> list[Observation]:
         """Ask all endpoints. An answer of the own cluster ends the wait, so that a silent member delays no renewal."""
-        from concurrent.futures import ThreadPoolExecutor, as_completed  # Slow to import, and rarely needed.
-
-        pool, answers = ThreadPoolExecutor(PARALLEL_MAX), []
-        try:
-            for question in as_completed([pool.submit(self._ask, endpoint) for endpoint in self._endpoints]):
-                with suppress(RequestError):  # A server that does not tell its cluster proves nothing.
-                    answers.append(question.result())
-                if answers and answers[-1].cluster_id == self._rule.id:
+        answers = []
+        with closing(ask_each(self._endpoints, self._ask)) as results:
+            for _, result in results:
+                if isinstance(result, RequestError):
+                    continue  # A server that does not tell its cluster proves nothing.
+                answers.append(result)
+                if result.cluster_id == self._rule.id:
                     break
-        finally:
-            pool.shutdown(wait=False, cancel_futures=True)
         return answers
 
     def _ask(self, endpoint: str) -> Observation:
