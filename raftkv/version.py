@@ -48,6 +48,8 @@ IDENTIFYING: Final = 11
 """From this cluster version on, all members tell clients their cluster without a login."""
 MEMBER_COMMANDS: Final = 12
 """From this cluster version on, a command that only members create is refused if its caller is a client."""
+CLOCK_AHEAD: Final = 12
+"""From this cluster version on, the replicated clock runs during a backlog, and all members count the renewals in it."""
 CLUSTER_VERSION: Final = 12
 """The highest *cluster version* that this release supports.
 

@@ -127,6 +127,10 @@ class HeldApplier:
     def observe(self, observer) -> None:
         self._observer = observer
 
+    @property
+    def cluster_version(self) -> int:
+        return self.machine.records.cluster_version
+
     def apply(self, entries: Sequence[Entry]) -> None:
         self.given_index = entries[-1].index
         self._do(lambda: self._apply(entries))
@@ -153,6 +157,10 @@ class HeldApplier:
             task()
         else:
             self._do(task)
+
+    @property
+    def is_waiting(self) -> bool:
+        return bool(self._waiting)
 
     def step(self) -> None:
         """Do the oldest job that waits."""

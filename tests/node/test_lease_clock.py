@@ -14,7 +14,8 @@ from raftkv.pb import store_pb2
 from raftkv.replicated_limits import LEAD_MAX_MS
 from raftkv.state.auth import NOBODY
 from raftkv.state.lease.clock import ADVANCE_EVERY_MS
-from tests.node.support import STILL, TIMEOUT_S, Member, cluster, commands, member
+from raftkv.version import CLOCK_AHEAD
+from tests.node.support import STILL, TIMEOUT_S, Member, cluster, commands, member, settled
 from tests.state.lease.support import HOUR_MS, NOON_MS, grant, grant_at, ids, renew
 from tests.state.machine.support import everything, put
 from tests.support import eventually
@@ -85,6 +86,36 @@ async def test_only_one_clock_entry_is_in_progress(tmp_path: Path) -> None:
         duty.applied(only.machine.clock)
         duty.tick(1)
         assert [advance.now_ms for advance in advances(only)] == [ADVANCE_EVERY_MS, LEAD_MAX_MS + 10]
+
+
+@pytest.mark.parametrize(
+    ("version", "makes_steps", "is_cut_off", "clock_ms"),
+    [
+        (CLOCK_AHEAD, True, False, 3000),
+        (CLOCK_AHEAD, False, False, ADVANCE_EVERY_MS),
+        (CLOCK_AHEAD, True, True, ADVANCE_EVERY_MS),
+        (CLOCK_AHEAD - 1, True, False, ADVANCE_EVERY_MS),
+    ],
+    ids=["progress", "hanging", "no quorum", "beside 0.12"],
+)
+async def test_the_clock_runs_during_a_backlog_if_holders_can_renew(
+    tmp_path, version, makes_steps, is_cut_off, clock_ms
+):
+    async with cluster(tmp_path, config=STILL) as members:
+        leader = members[1]
+        await applied(leader, store_pb2.Command(raise_version=version), grant(7, 100))
+        duty = LeaseClock(leader.raft, tick_ms=50)
+        duty.applied(leader.machine.clock)
+        leader.applier.is_held = True
+        if is_cut_off:
+            leader.network.isolate(1)
+
+        for count in range(1, 62):
+            duty.tick(1, count * makes_steps)
+            leader.node.inbox.wake()
+            await settled()
+
+        assert advances(leader)[-1].now_ms == clock_ms
 
 
 async def test_a_refused_clock_entry_is_repeated(tmp_path: Path) -> None:

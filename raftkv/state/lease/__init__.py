@@ -19,6 +19,7 @@ deadline, then ID), and all keys of a lease are deleted in one revision.
 - A deposed leader cannot end a lease: nodes ignore an advance that was created in an earlier term than its log entry.
 - A leader's own clock can be up to half a second ahead of the replicated clock. Each deadline is therefore half a
   second later than the TTL requires. If no log entry can be committed, the replicated clock stops, too.
+- During a backlog, the clock in the log runs ahead of the applied one (`raftkv.node.lease_clock`).
 - While there are no leases, the leader advances the clock only for sessions and tokens.
 
 The TTL of a key must also run while the store is stopped. A lease that is granted with `countsStops` therefore gets an

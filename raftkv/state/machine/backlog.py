@@ -7,7 +7,7 @@ Applying an entry can take seconds, but reading it is fast, and shows which leas
 if no entry of the backlog might
 
 - end or grant its lease,
-- move the replicated clock to the lease's deadline,
+- move the replicated clock to the lease's deadline, which the certain renewals of the backlog put off,
 - change the permissions of its caller, or attach another user's key to the lease.
 
 A certain renewal has the same result now as in its turn, except for the revision in its header. The rule assumes that
@@ -17,15 +17,16 @@ state, and every member still applies every renewal.
 
 from __future__ import annotations
 
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, deque
 from collections.abc import Hashable, Iterable
-from functools import partial
-from typing import Final, Generic, TypeVar
+from functools import cache, partial
+from typing import Final, Generic, NamedTuple, TypeVar
 
 from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.txns import Txn
 from raftkv.raft.types import Entry, EntryKind
+from raftkv.replicated_limits import LEAD_MAX_MS
 from raftkv.state.auth import Caller, UserTable
 from raftkv.state.auth.authorization import check_lease
 from raftkv.state.auth.changes import names_in
@@ -34,7 +35,7 @@ from raftkv.state.machine.origins import Origins
 from raftkv.state.machine.records import Records
 from raftkv.state.machine.skipping import blame
 from raftkv.state.machine.users import lease_is_in
-from raftkv.state.mvcc.leases import Lease, Leases
+from raftkv.state.mvcc.leases import Lease
 from raftkv.state.mvcc.store import Store
 
 T = TypeVar("T", bound=Hashable)
@@ -57,6 +58,15 @@ HARMLESS: Final = frozenset(
 """Commands that cannot make a renewal fail. One that is neither here nor in `Backlog._add_command` makes all uncertain."""
 
 
+class _Renewed(NamedTuple):
+    """A renewal in the backlog. `clock_ms` is the time of the last advance before it."""
+
+    entry_index: int
+    clock_ms: int
+    caller: Caller
+    batch_name: tuple[int, int, int]
+
+
 class Backlog:
     """What the committed entries up to `index` might do to leases, as far as they are not applied.
 
@@ -76,6 +86,8 @@ class Backlog:
         self._changed_names = _Marks[str]()
         """Users and roles."""
         self._attached = _Attachments()
+        self._renewals: dict[int, deque[_Renewed]] = {}
+        self._renewed = _Marks[int]()
         self._origins = Origins()
         self._batch_indexes: OrderedDict[int, int] = OrderedDict()
         """The entry of each wanted batch, by its sequence number."""
@@ -94,10 +106,13 @@ class Backlog:
 
     def _add_batch(self, entry: Entry) -> None:
         batch = parse_batch(entry)
-        if batch.origin == self._wanted[0]:
-            is_new = self._origins.admit(batch.origin, batch.incarnation, batch.sequence, batch.settled_below)
-            if is_new and batch.incarnation == self._wanted[1]:
+        name = batch.origin, batch.incarnation, batch.sequence
+        if batch.origin and self._origins.admit(*name, batch.settled_below):
+            if name[:2] == self._wanted:
                 self._batch_indexes[batch.sequence] = entry.index
+            if all(command.HasField("lease_renew") for command in batch.commands):
+                for command, caller in zip(batch.commands, callers_of(batch), strict=False):
+                    self._add_renewal(command.lease_renew.ID, _Renewed(entry.index, self._clock_ms, caller, name))
         for command, caller in zip(batch.commands, callers_of(batch), strict=False):
             self._add_command(command, caller, entry)
 
@@ -131,6 +146,14 @@ class Backlog:
             case _:
                 self._unknown_index = index
 
+    def _add_renewal(self, lease_id: int, renewed: _Renewed) -> None:
+        renewals = self._renewals.setdefault(lease_id, deque())
+        self._renewed.add(lease_id, renewed.entry_index)
+        while renewals and renewals[0].entry_index <= self._applied_index:
+            renewals.popleft()
+        if not renewals or (renewals[-1].clock_ms, renewals[-1].caller) != (renewed.clock_ms, renewed.caller):
+            renewals.append(renewed)
+
     def _add_advance(self, advance: store_pb2.ClockAdvance, entry_term: int) -> None:
         # The state machine ignores the advance of a deposed leader, and a coarse one while any lease exists.
         if advance.term == entry_term and not advance.coarse:
@@ -143,6 +166,8 @@ class Backlog:
             self._unknown_index = 0
         for marks in (self._ended, self._granted, self._changed_names, self._attached):
             marks.drop_through(index)
+        for lease_id in self._renewed.drop_through(index):
+            del self._renewals[lease_id]
         while self._batch_indexes and next(iter(self._batch_indexes.values())) <= index:
             self._batch_indexes.popitem(last=False)
 
@@ -163,16 +188,24 @@ class Backlog:
         if not self._is_permitted(store, records.users, caller, lease_id):
             return None
         lease = store.leases.get(lease_id)
-        is_certain = lease_id not in self._granted if lease is None else self._outlasts_clock(store.leases, lease)
+        is_certain = lease_id not in self._granted if lease is None else self._outlasts_clock(store, records, lease)
         if not is_certain:
             return None
         header = rpc_pb2.ResponseHeader(revision=store.revision)
         return rpc_pb2.LeaseKeepAliveResponse(header=header, ID=lease_id, TTL=0 if lease is None else lease.ttl_s)
 
-    def _outlasts_clock(self, leases: Leases, lease: Lease) -> bool:
-        """Earlier renewals in the backlog do not count, because they might fail. They cannot shorten the lease."""
-        has_expiry_time = leases.expiries.get(lease.id) is not None
-        return lease.ttl_s > 0 and not has_expiry_time and lease.deadline_ms > max(leases.clock_ms, self._clock_ms)
+    def _outlasts_clock(self, store: Store, records: Records, lease: Lease) -> bool:
+        """A renewal in the backlog counts if it is certain itself. The others cannot shorten the lease."""
+        leases, lasts_until_ms = store.leases, lease.deadline_ms
+        if lease.ttl_s <= 0 or leases.expiries.get(lease.id) is not None or lasts_until_ms <= leases.clock_ms:
+            return False
+        is_permitted = cache(partial(self._is_permitted, store, records.users, lease_id=lease.id))
+        for index, clock_ms, caller, batch_name in self._renewals.get(lease.id, ()):
+            if not clock_ms < lasts_until_ms <= self._clock_ms:
+                break
+            if index > records.applied.index and not records.origins.rejects(*batch_name) and is_permitted(caller):
+                lasts_until_ms = max(lasts_until_ms, max(clock_ms, leases.clock_ms) + 1000 * lease.ttl_s + LEAD_MAX_MS)
+        return lasts_until_ms > self._clock_ms
 
     def _is_permitted(self, store: Store, users: UserTable, caller: Caller, lease_id: int) -> bool:
         """The caller must be allowed to write all keys of the lease. That is true of the keys that it attaches itself."""

@@ -129,6 +129,25 @@ def test_all_members_serve_directly_after_an_election_on_stalled_disks():
     play(script)
 
 
+@pytest.mark.parametrize(("hangs", "status"), [(False, 200), (True, 503)])
+def test_a_member_in_a_long_entry_is_alive_while_it_makes_steps(hangs, status):
+    puts = [{"request_put": {"key": b"%d" % one, "prev_kv": True}} for one in range(100)]
+
+    async def script(network, clients, leader, follower):
+        hardware = network.hardware[follower.address]
+        hardware.job_s = 0.1
+        await clients.ask(leader, paths.TXN, success=puts)
+        await asyncio.sleep(0.5)
+        hardware.state_hangs_until = network.time() + 10 * hangs
+        await asyncio.sleep(0.2)
+
+        for _ in range(6):
+            assert (await Probes(SimpleNamespace(node=follower.node)).paths()["/livez"]("")).status == status
+            await asyncio.sleep(0.1 if hangs else 1.2)
+
+    play(script)
+
+
 def test_a_long_defragmentation_delays_requests_and_leaves_the_member_healthy():
     async def script(network, clients, leader, follower):
         node = follower.node

@@ -146,6 +146,14 @@ class VirtualApplier:
     def committing_index(self) -> int | None:
         return self._queue.committing_index
 
+    @property
+    def steps_count(self) -> int:
+        return self._queue.steps_count
+
+    @property
+    def cluster_version(self) -> int:
+        return self._machine.records.cluster_version
+
     def apply(self, entries: Sequence[Entry]) -> None:
         before = self._machine.applied_index
         self._queue.apply(entries)

@@ -123,6 +123,47 @@ def test_an_overdue_lease_that_the_next_advance_will_end_is_uncertain(machine, m
     assert early_ttl(machine, backlog_of(machine)) is None
 
 
+def renewal(sequence=1, caller=APP):
+    return RENEWAL, {"origin": 2, "sequence": sequence, "caller": caller}
+
+
+def at(now_ms):
+    return advance(now_ms), {"origin": 0}
+
+
+@pytest.mark.parametrize(
+    ("entries", "is_certain"),
+    [
+        ([at(3000), renewal(), at(3000 + DEADLINE_MS - 1)], True),
+        ([at(3000), renewal(), at(8000), renewal(2), at(13_000)], True),
+        ([at(3000), renewal(), at(3000 + DEADLINE_MS)], False),
+        ([at(DEADLINE_MS), renewal(), at(6000)], False),
+        ([at(3000), renewal(caller=OTHER), at(6000)], False),
+        ([renewal(), at(3000), renewal(), at(6000)], False),
+    ],
+    ids=["in time", "twice", "long ago", "too late", "forbidden", "a copy"],
+)
+def test_a_renewal_in_the_backlog_puts_off_the_deadline_if_it_will_succeed(machine, entries, is_certain):
+    log = [batch(index, command, **fields) for index, (command, fields) in enumerate(entries, start=3)]
+    backlog, ttls = backlog_of(machine, *log), []
+
+    for entry in log:
+        ttls.append(early_ttl(machine, backlog))
+        machine.apply([entry])
+
+    assert machine.inspect(lambda store: store.leases.exists(LEASE)) == is_certain
+    assert set(ttls) == {TTL_S} if is_certain else TTL_S not in ttls
+
+
+def test_the_copy_of_an_applied_renewal_puts_off_no_deadline(machine):
+    command, fields = renewal()
+    machine.apply([batch(3, command, **fields)])
+
+    backlog = backlog_of(machine, batch(4, advance(3000)), batch(5, command, **fields), batch(6, advance(6000)))
+
+    assert early_ttl(machine, backlog) is None
+
+
 def test_the_key_of_another_user_does_not_concern_root(machine):
     assert early_ttl(machine, behind(machine, put(b"app/more", lease=LEASE), APP), ROOT) == TTL_S
 
