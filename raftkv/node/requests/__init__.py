@@ -3,7 +3,9 @@
 - `requests.py` keeps them. They wait during an election, and are refused while the node is cut off from the cluster.
 - `proposals.py` proposes commands in batches, and ensures that each is applied at most once.
 - `admission.py` refuses a flood of commands, and `write_queue.py` decides which of the others are next.
-- `early_renewals.py` answers renewals that are committed, but wait behind a backlog.
+- `turns.py` lets costly commands into the log one after the other, and `large_batches.py` limits the bytes in flight.
+- `early_renewals.py` answers renewals that are committed, but wait behind a backlog. `waiting_grants.py` renews the
+  leases whose grants wait there.
 - `reads.py` handles linearizable reads.
 - `retry_timer.py` decides when to repeat requests, and `deadlines.py` when they expire.
 """

@@ -66,6 +66,10 @@ class Submission:
     """Name of the client's connection. Submissions without one take their turns together."""
     renewal: Renewal | None = None
     was_proposed: bool = False
+    has_result: bool = False
+    """Whether its batch was applied, even after the caller had given up."""
+    parts: Sequence[Submission] = ()
+    """The submissions by which `turns` has replaced this one."""
 
     @property
     def weight(self) -> int:
@@ -119,6 +123,10 @@ class WriteQueue:
             self.standing_s = 0.0 if self.standing_s is None else self.standing_s + passed_s
         self.is_crowded = is_paced or (self.standing_s or 0.0) >= CROWDED_S
         self._quiet_left = min(self._quiet_left + QUIET_PER_S * passed_s, QUIET_PER_S / 10)
+
+    def note_crowd(self) -> None:
+        """Count as crowded until the next tick, because writes wait elsewhere."""
+        self.is_crowded = True
 
     def counts(self) -> Counter[str]:
         """Return the number of commands of each connection that wait for their turn."""

@@ -40,6 +40,11 @@ def walk_whole(store: Store, start: bytes, end: bytes | None, keys: int) -> Entr
     return names, _with_deferred(store, names, _latest_versions(store, names)), count, None
 
 
+def count_entries(store: Store, start: bytes, end: bytes | None, keys: int) -> int:
+    """Return the number of short keys in a range, including deleted ones, but at most `keys`."""
+    return len(_short_keys(store, start, end, keys)[0])
+
+
 def look_up(store: Store, keys: list[bytes]) -> list[bytes]:
     """Return the latest versions of keys that need not be neighbours."""
     if store.deferred_deletions.pending or has_long_key(store, keys):

@@ -336,3 +336,35 @@ async def test_renewals_that_the_core_has_refused_are_proposed_again_or_fail() -
     held.fail_all("stopped")
     assert held.is_idle
     assert renewal.future.exception().outcome is Outcome.NOT_APPLIED
+
+
+def large_batches_in_flight(held):
+    for _ in range(12):
+        submitted(held, b"large", value=bytes(1_400_000))
+    return list(iter(held.next_batch, None))
+
+
+async def test_two_large_batches_fill_a_short_link_and_a_renewal_still_leaves():
+    held = Proposals(7, 3)
+
+    first, _ = large_batches_in_flight(held)
+    renewal = renewing(held)
+
+    assert held.next_batch().submissions == [renewal]
+    held.resolve(first.sequence, ["done"])
+    assert len(list(iter(held.next_batch, None))) == 1
+
+
+@pytest.mark.parametrize(("took_s", "is_refilled"), [(0.15, True), (5.0, False)], ids=["fast", "slow"])
+async def test_a_long_link_gets_as_many_large_batches_as_it_carries(took_s, is_refilled):
+    now = [0.0]
+    held = Proposals(7, 3, clock=lambda: now[0])
+    held.bytes_in_flight.round_trip_s = 0.05
+    batches = large_batches_in_flight(held)
+
+    now[0] = took_s
+    for batch in batches[:4]:
+        held.resolve(batch.sequence, ["done"])
+
+    assert len(batches) == 8
+    assert (held.next_batch() is not None) == is_refilled

@@ -1,0 +1,384 @@
+"""Lets costly writes into the log in turns, so that other writes and reads wait for one turn, and not for a burst.
+
+                       ┌── no reach, or little at stake ───────────────────────────────────────┐
+    write ──► the line ┼── short look ── cheap ──────────────────────► cheap writes, in turns ─┼─► `proposals`
+              of its   │        └─► one command at a time ── long look ─┘                      │
+              connection                                         └───► costly writes, in turns ┘
+
+Once an entry is in the log, every later one waits until it is applied. So a write counts as costly until a look at the
+store has shown that it is cheap (`write_cost`). A member has only `TURN_COST` of costly writes in the log, or a single
+one. The next follows when the member has applied them. Cheap writes have their own share, and never wait for that.
+
+The writes of a connection stay in order. Connections take turns by cost, as they do by size in `write_queue`. Turns only
+delay proposals, so they change no result, and need nothing from other members.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from heapq import heapify, heappop, heappush
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from raftkv.errors import TOO_MANY_REQUESTS, Outcome, RequestError, ResourceExhausted, Unavailable
+from raftkv.node.ports import ApplierPort
+from raftkv.node.requests.deadlines import Reply
+from raftkv.node.requests.proposals import Proposals
+from raftkv.node.requests.write_queue import QUEUE_BYTES_MAX, Submission
+from raftkv.pb import store_pb2
+from raftkv.pb.encode_requests import as_batch
+from raftkv.pb.txns import Txn
+from raftkv.raft import Raft
+from raftkv.state.machine import StateMachine
+from raftkv.state.machine.write_cost import Estimator, Reach, values_read
+from raftkv.state.mvcc.store import Store
+
+TURN_COST: Final = 100_000
+"""50 to 300 ms. With less, the state machines would idle for a notable share of a burst, while the next turn commits."""
+ALONE_COST: Final = TURN_COST // 2
+"""A long look stops here, and the write gets a turn of its own. Below it, two writes fit, so one commits meanwhile."""
+CHEAP_COST: Final = 2000
+SHORT_LOOK_COST: Final = 20_000
+"""A short look can run on the event loop, so it stops at this total, after about 5 ms."""
+LOOKS_MAX: Final = 256
+"""Maximum number of writes in one job of the state machine."""
+UNSEEN_READS_MAX: Final = 128
+"""So many values may be read by writes in flight that had no look. One txn can read as many."""
+UNSEEN_READ_COST: Final = TURN_COST / UNSEEN_READS_MAX
+UNSEEN_READS_EACH_MAX: Final = 4
+
+
+class Reaches(NamedTuple):
+    """What the commands of a submission might read.
+
+    Attributes:
+        by_position: the reach of each command that has one.
+        connection_of: returns the connection of the command at a position, if they can come from several.
+    """
+
+    by_position: Mapping[int, Reach]
+    connection_of: Callable[[int], str] | None = None
+
+
+@dataclass(slots=True, eq=False)
+class _Write:
+    submission: Submission
+    reaches: Reaches | None
+    cost: float | None
+    """None until a look has found it."""
+    last_index: int | None = None
+    """The end of the log when its caller was found to have given up."""
+
+
+class _Share:
+    """The writes of one class that are in flight, and the first writes of the lines that wait to follow them."""
+
+    def __init__(self, raft: Raft, cost_max: float) -> None:
+        self._raft = raft
+        self._cost_max = cost_max
+        self._in_flight: deque[tuple[_Write, float]] = deque()
+        self._cost = 0.0
+        self._waiting: list[tuple[float, int, _Write]] = []
+        """A heap of turn, number of arrival, and write."""
+        self._turn = 0.0
+        self._arrivals = 0
+
+    @property
+    def has_waiting(self) -> bool:
+        return bool(self._waiting)
+
+    def has_room(self, cost: float) -> bool:
+        """Whether a write may begin now without overtaking another one."""
+        return not self._waiting and self._fits(cost)
+
+    def _fits(self, cost: float) -> bool:
+        while self._in_flight and self._has_ended(self._in_flight[0][0]):
+            self._cost -= self._in_flight.popleft()[1]
+        return not self._in_flight or self._cost + cost <= self._cost_max
+
+    def _has_ended(self, write: _Write) -> bool:
+        """A write whose caller has given up is still applied. Its turn lasts until the log of that moment is."""
+        submission, raft = write.submission, self._raft
+        if submission.has_result or not submission.future.done():
+            return submission.has_result
+        if write.last_index is None:
+            write.last_index = raft.last_index if submission.was_proposed else 0
+        return raft.applied_index >= min(write.last_index, raft.last_index)
+
+    def begin(self, write: _Write, cost: float) -> None:
+        cost = min(cost, self._cost_max + 1)
+        self._in_flight.append((write, cost))
+        self._cost += cost
+
+    def add(self, write: _Write, cost: float) -> None:
+        self._arrivals += 1
+        heappush(self._waiting, (self._turn + min(cost, ALONE_COST), self._arrivals, write))
+
+    def next(self) -> _Write | None:
+        """Begin and return the write whose turn has come, if there is one."""
+        if not self._waiting:
+            return None
+        turn, _, write = self._waiting[0]
+        assert write.cost is not None, "a write that had no look waits for its turn"
+        if not self._fits(write.cost):
+            return None
+        heappop(self._waiting)
+        self._turn = turn
+        self.begin(write, write.cost)
+        return write
+
+    def take_given_up(self) -> list[_Write]:
+        given_up = [write for _, _, write in self._waiting if write.submission.future.done()]
+        if given_up:
+            self._waiting = [one for one in self._waiting if not one[2].submission.future.done()]
+            heapify(self._waiting)
+        return given_up
+
+    def drop_ended(self) -> None:
+        """Release the memory of the writes that have ended."""
+        self._fits(0)
+
+
+class Turns:
+    """The writes of one node that wait for a look or a turn. Use this class only on the event loop.
+
+    Attributes:
+        lines: the waiting writes of each connection that has any. A further write of that connection must join them.
+        bytes: their total size. A write is refused if these and the queue of `proposals` have `QUEUE_BYTES_MAX`.
+        count: the number of their commands.
+    """
+
+    def __init__(self, raft: Raft, proposals: Proposals) -> None:
+        self.lines: dict[str, deque[_Write]] = {}
+        self.bytes = self.count = 0
+        self._proposals = proposals
+        self._cheap = _Share(raft, 2 * TURN_COST)
+        """Half of it is for the writes that had no look."""
+        self._costly = _Share(raft, TURN_COST)
+        self._estimator = Estimator()
+        self._short_looks: deque[_Write] = deque()
+        self._long_looks: deque[_Write] = deque()
+        self._is_looking = {False: False, True: False}
+        """By whether the look is short."""
+        self._is_releasing = False
+
+    def start(self, applier: ApplierPort) -> None:
+        self._applier = applier
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether a write might wait for long, so that the later ones of its connection must be told from others."""
+        return bool(self._long_looks) or self._costly.has_waiting
+
+    def counts(self) -> Counter[str]:
+        """Return the number of each connection's commands that wait."""
+        return Counter({name: sum(one.submission.count for one in line) for name, line in self.lines.items()})
+
+    def submit(self, submission: Submission, reaches: Reaches | None) -> None:
+        """Pass a write on to `proposals`, now or in its turn. Raises ResourceExhausted if too many wait."""
+        write = _Write(submission, reaches, None if reaches else 0)
+        waiting_bytes = self.bytes + self._proposals.queue.bytes
+        if waiting_bytes and waiting_bytes + len(submission.commands) > QUEUE_BYTES_MAX:
+            raise ResourceExhausted(TOO_MANY_REQUESTS)
+        if reaches and submission.connection not in self.lines and self._begins_unseen(write, reaches):
+            self._proposals.submit(submission)
+            return
+        self._join(write)
+        if reaches:
+            self._short_looks.append(write)
+            self.release()
+
+    def _begins_unseen(self, write: _Write, reaches: Reaches) -> bool:
+        """Spare a write the look if it would go at once even at its highest cost."""
+        reads = list(map(values_read, reaches.by_position.values()))
+        cost = UNSEEN_READ_COST * sum(reads)
+        if max(reads) <= UNSEEN_READS_EACH_MAX and cost <= TURN_COST and self._cheap.has_room(TURN_COST + cost):
+            self._cheap.begin(write, cost)
+            return True
+        if len(reads) == 1 and self._costly.has_room(math.inf):
+            self._costly.begin(write, math.inf)
+            return True
+        return False
+
+    def tick(self) -> None:
+        """Free the turns of callers that have given up."""
+        for share in () if self._is_releasing else (self._cheap, self._costly):
+            share.drop_ended()
+            for write in share.take_given_up():
+                self._move_on(write.submission.connection)
+        self.release()
+
+    def release(self) -> None:
+        """Begin the looks that are due, and pass on the writes whose turn has come."""
+        if self._is_releasing or not self.lines:
+            return
+        self._is_releasing = True
+        try:
+            self._look(self._short_looks, is_short=True)
+            self._look(self._long_looks, is_short=False)
+            while (write := self._cheap.next() or self._costly.next()) is not None:
+                self._move_on(write.submission.connection)
+        finally:
+            self._is_releasing = False
+        if self.is_crowded:
+            self._proposals.queue.note_crowd()
+
+    def fail_all(self, message: str) -> None:
+        """Fail all writes that wait. They leave their lines like those whose callers have given up."""
+        for write in [write for line in self.lines.values() for write in line]:
+            if not write.submission.future.done():
+                write.submission.future.set_exception(Unavailable(message, outcome=Outcome.NOT_APPLIED))
+        self.tick()
+
+    # Lines ------------------------------------------------------------------------------------------------------------
+
+    def _join(self, write: _Write) -> None:
+        submission = write.submission
+        self.lines.setdefault(submission.connection, deque()).append(write)
+        self.bytes += len(submission.commands)
+        self.count += submission.count
+
+    def _leave(self, line: deque[_Write]) -> Submission:
+        submission = line.popleft().submission
+        self.bytes -= len(submission.commands)
+        self.count -= submission.count
+        return submission
+
+    def _move_on(self, connection: str) -> None:
+        """Pass on the first write of a line, and the following ones that need no turn."""
+        self._pass_on(self._leave(self.lines[connection]))
+        self._line_up(connection)
+
+    def _line_up(self, connection: str) -> None:
+        """Let the first write of a line that needs a turn wait for it. Call this once for each new first write."""
+        line = self.lines[connection]
+        while line and (line[0].cost == 0 or line[0].submission.future.done()):
+            self._pass_on(self._leave(line))
+        if not line:
+            del self.lines[connection]
+        elif (cost := line[0].cost) is not None:
+            (self._cheap if cost < CHEAP_COST else self._costly).add(line[0], cost)
+
+    def _pass_on(self, submission: Submission) -> None:
+        if not submission.future.done():
+            self._proposals.submit(submission, has_room=True)
+
+    # Looks ------------------------------------------------------------------------------------------------------------
+
+    def _look(self, writes: deque[_Write], *, is_short: bool) -> None:
+        """A short look does not wait for the write that is being applied. A long one needs the apply thread."""
+        if not writes or self._is_looking[is_short]:
+            return
+        self._is_looking[is_short] = True
+        job = partial(_costs, self._estimator, [one.reaches for one in islice(writes, LOOKS_MAX)], is_short=is_short)
+        self._applier.call(job, partial(self._looked, writes, is_short), is_short=is_short, is_local=is_short)
+
+    def _looked(self, writes: deque[_Write], is_short: bool, costs: list[float]) -> None:
+        self._is_looking[is_short] = False
+        for cost in costs:
+            write = writes.popleft()
+            line = self.lines.get(write.submission.connection)
+            is_first = line is not None and line[0] is write
+            if is_short and cost == math.inf and not write.submission.future.done():
+                self._look_closer(write, is_first=is_first)
+                continue
+            write.cost = cost
+            if is_first:
+                self._line_up(write.submission.connection)
+        self.release()
+
+    def _look_closer(self, write: _Write, *, is_first: bool) -> None:
+        """Replace a write by its commands, each in the line of its own connection, and give them a long look."""
+        whole = write.submission
+        parts = list(_parts_of(write))
+        self._long_looks.extend(part for part in parts if part.cost is None)
+        if parts[0] is write:
+            return
+        line = self.lines[whole.connection]
+        place = line.index(write)
+        line.rotate(-place)
+        self._leave(line)
+        for part in parts:
+            is_new = part.submission.connection not in self.lines
+            self._join(part)
+            if is_new:
+                self._line_up(part.submission.connection)
+        own_count = sum(part.submission.connection == whole.connection for part in parts)
+        line.rotate(place + own_count)
+        if is_first:
+            self._line_up(whole.connection)
+
+
+def _costs(
+    estimator: Estimator, writes: Sequence[Reaches | None], machine: StateMachine, *, is_short: bool
+) -> list[float]:
+    """Return the costs of the first writes. Infinite after a short look means only that it is not known to be cheap."""
+    each_max, all_max = (CHEAP_COST, SHORT_LOOK_COST) if is_short else (ALONE_COST, 2 * TURN_COST)
+
+    def cost_of(store: Store, reaches: Reaches | None) -> float:
+        total = 0.0
+        for reach in reaches.by_position.values() if reaches else ():
+            total += estimator.cost(store, reach, each_max)
+            if total >= all_max:
+                return math.inf
+        return total
+
+    def look(store: Store) -> list[float]:
+        costs, end = [], estimator.spent + all_max
+        for reaches in writes:
+            costs.append(cost_of(store, reaches))
+            if estimator.spent >= end:
+                break
+        return costs
+
+    return machine.inspect(look)
+
+
+def _parts_of(write: _Write) -> Iterator[_Write]:
+    """Yield a write for each command. The caller of the whole gets their responses and errors together."""
+    whole, reaches = write.submission, write.reaches
+    assert reaches is not None, "a write without a reach had a look"
+    if whole.count == 1 and reaches.connection_of is None:
+        yield write
+        return
+    answers: list[Any] = [None] * whole.count
+    missing_count, reply = whole.count, whole.future
+
+    def respond(position: int, result: Sequence[Any] | RequestError) -> None:
+        nonlocal missing_count
+        answers[position] = result if isinstance(result, RequestError) else result[0]
+        missing_count -= 1
+        if not missing_count:
+            reply.set_result(answers)
+
+    parts: list[Submission] = []
+    whole.parts = parts
+    for position, command in enumerate(store_pb2.BatchRequest.FromString(whole.commands).commands):
+        reach = reaches.by_position.get(position)
+        part = Submission(
+            as_batch(command.SerializeToString()),
+            1,
+            _PartReply(partial(respond, position), whole),
+            whole.caller,
+            (reach if isinstance(reach, Txn) else Txn(command.txn)).weight,
+            reaches.connection_of(position) if reaches.connection_of else whole.connection,
+        )
+        parts.append(part)
+        yield _Write(part, None, 0) if reach is None else _Write(part, Reaches({0: reach}), None)
+
+
+class _PartReply(Reply):
+    """The reply to one command of a submission. It ends when the caller of the whole gives up."""
+
+    __slots__ = ("_whole",)
+
+    def __init__(self, respond: Callable[[Any], None], whole: Submission) -> None:
+        super().__init__(respond, {})
+        self._whole = whole.future
+
+    def done(self) -> bool:
+        return super().done() or self._whole.done()

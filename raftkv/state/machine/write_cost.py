@@ -1,0 +1,179 @@
+"""Estimates the time that a write will take to apply, before it enters the log.
+
+The size of a request says little, because 30 bytes can compare a million keys. The *reach* of a write is what it might
+read from the store, and its *cost* is the amount that the store has there now. The unit is one key of a range, which
+takes 0.5 to 3 µs. Both branches of a txn count. A write without a reach costs no more than its size, which
+`node.pacing` and `node.requests.large_batches` limit.
+
+An estimate reads much less than the write itself, and stops at a limit. It changes no result, so members may differ.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from typing import Final
+
+from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb.txns import VALUE, Deletion, Txn
+from raftkv.state.mvcc.commands import reads_previous
+from raftkv.state.mvcc.index_entries import count_entries, might_have_long_keys
+from raftkv.state.mvcc.large_values import LARGE_BYTES
+from raftkv.state.mvcc.range_options import filter_of, is_search_by_creation, is_sorted
+from raftkv.state.mvcc.selection import select_slice
+from raftkv.state.mvcc.short_ranges import SHORT_BLOCKS, SHORT_KEYS
+from raftkv.state.mvcc.store import Store
+from raftkv.state.mvcc.validate import FROM_KEY
+
+BYTES_PER_KEY: Final = 512
+"""Reading, checking and copying this much of a value costs as much as a key."""
+LOOKUP: Final = 4
+"""The cost of finding a key, or the start of a range."""
+SLICE_KEYS: Final = 1000
+SIZES_MAX: Final = 1024
+
+Reach = Txn | Deletion | bytes | int
+"""A txn, the deletion of a range, the key whose value a command reads, or the ID of the lease that it ends."""
+
+
+def reach_of(command: store_pb2.Command, kind: str | None, txn: Txn | None) -> Reach | None:
+    """Return the reach of a valid command, if it has one. A claim has none, because its work has a fixed limit."""
+    if txn is not None:
+        return txn if txn.value_reads or txn.read_ranges or txn.deleted_ranges else None
+    match kind:
+        case "put":
+            return command.put.key if reads_previous(command.put) else None
+        case "delete_range":
+            request = command.delete_range
+            if request.range_end:
+                return Deletion(request.key, request.range_end, request.prev_kv)
+            return request.key if request.prev_kv else None
+        case "increment":
+            return command.increment.key
+        case "lease_revoke":
+            return command.lease_revoke.ID
+        case "lock" if command.lock.leaves:
+            return command.lock.lease
+        case _:
+            return None
+
+
+def values_read(reach: Reach) -> float:
+    """Return how many values a write reads at most; infinite if only the store can tell."""
+    if isinstance(reach, Txn):
+        return math.inf if reach.read_ranges or reach.deleted_ranges else reach.value_reads
+    return 1 if isinstance(reach, bytes) else math.inf
+
+
+class Estimator:
+    """Estimates costs. Like a short range, it may run on the event loop, during a commit, and between two steps.
+
+    Attributes:
+        spent: the sum of all estimates, each at most its limit. Callers bound their work with it.
+    """
+
+    def __init__(self) -> None:
+        self.spent = 0.0
+        self._left = 0.0
+        self._large_sizes: dict[bytes, int] = {}
+        """By packed version, so that a burst reads a large value once. It is cleared when it has `SIZES_MAX`."""
+
+    def cost(self, store: Store, reach: Reach, limit: int) -> float:
+        """Return the cost of a write; infinite if it reaches `limit`, or cannot be found quickly."""
+        self._left = limit
+        if isinstance(reach, Txn):
+            self._add_txn(store, reach)
+        elif isinstance(reach, Deletion):
+            self._add(store, reach.key, reach.range_end, with_values=reach.prev_kv)
+        elif isinstance(reach, bytes):
+            self._add(store, reach, b"", with_values=True)
+        else:
+            self._left -= LOOKUP * store.leases.key_count(reach) if store.leases.is_readable else limit
+        self.spent += limit - max(0, self._left)
+        return limit - self._left if self._left > 0 else math.inf
+
+    def _add_txn(self, store: Store, txn: Txn) -> None:
+        for compare in txn.compares:
+            if compare.range_end or compare.target == VALUE:
+                self._add(store, compare.key, compare.range_end, with_values=compare.target == VALUE)
+        for step in txn.success + txn.failure:
+            if type(step) is Deletion:
+                self._add(store, step.key, step.range_end, with_values=step.prev_kv)
+            elif type(step) is rpc_pb2.RangeRequest:
+                self._add_read(store, step)
+            elif type(step) is rpc_pb2.PutRequest:
+                self._add(store, step.key, b"", with_values=True)
+            elif type(step) is Txn:
+                self._add_txn(store, step)
+
+    def _add_read(self, store: Store, request: rpc_pb2.RangeRequest) -> None:
+        key, range_end, revision = request.key, request.range_end, request.revision
+        with_values = request.sort_target == request.VALUE or not (request.count_only or request.keys_only)
+        if store.compact_revision <= revision < store.revision and revision > 0:
+            self._add(store, key, range_end, with_values=False, with_deleted=True)
+            self._add(store, key, range_end, with_values=with_values, revision=revision)
+        elif not (range_end and _is_cached(store, request)):
+            self._add(store, key, range_end, with_values=with_values)
+        elif self._left > 0 and not request.count_only:
+            first, _ = select_slice(store, key, _end_of(range_end), store.revision, request.limit)
+            self._left -= LOOKUP + first.looked_at
+            self._add_values(store, first.versions if with_values else ())
+
+    def _add(
+        self,
+        store: Store,
+        key: bytes,
+        range_end: bytes,
+        *,
+        with_values: bool,
+        with_deleted: bool = False,
+        revision: int = 0,
+    ) -> None:
+        """Count a key or a range. Deleted keys count until a scan has found them (`sparse_ranges`)."""
+        self._left -= LOOKUP
+        if self._left <= 0:
+            return
+        if not range_end:
+            if with_values and (packed := store.version_at(key, revision) if revision else store.latest(key)):
+                self._add_values(store, (packed,))
+            return
+        end = _end_of(range_end)
+        if might_have_long_keys(store, key, end) or store.disk_waits.must_stop():
+            self._left = 0
+        elif with_deleted or (not with_values and store.derived.sparse_ranges.at(key, end) == (None, end)):
+            self._left -= count_entries(store, key, end, math.ceil(self._left))
+        else:
+            start: bytes | None = key
+            while start is not None and self._left > 0:
+                keys = min(SLICE_KEYS, math.ceil(self._left))
+                piece, start = select_slice(store, start, end, revision or store.revision, keys)
+                self._left -= piece.looked_at
+                self._add_values(store, piece.versions if with_values else ())
+
+    def _add_values(self, store: Store, versions: Iterable[bytes]) -> None:
+        for packed in versions:
+            if self._left <= 0 or store.disk_waits.must_stop():
+                self._left = 0
+                return
+            size = self._large_sizes.get(packed) or len(store.value(packed))
+            if size >= LARGE_BYTES:
+                if len(self._large_sizes) >= SIZES_MAX:
+                    self._large_sizes.clear()
+                self._large_sizes[packed] = size
+            self._left -= LOOKUP + size / BYTES_PER_KEY
+
+
+def _is_cached(store: Store, request: rpc_pb2.RangeRequest) -> bool:
+    """Whether a range returns few keys, and earlier reads spare it a scan of the others."""
+    key, end = request.key, _end_of(request.range_end)
+    if might_have_long_keys(store, key, end):
+        return False
+    if is_search_by_creation(request):
+        return store.derived.creation_orders.find((key, request.range_end)) is not None
+    if not (request.count_only or 0 < request.limit < SHORT_KEYS) or is_sorted(request) or filter_of(request):
+        return False
+    return store.derived.blocks.count(key, end, store.revision, blocks_max=SHORT_BLOCKS)[1] is None
+
+
+def _end_of(range_end: bytes) -> bytes | None:
+    return None if range_end == FROM_KEY else range_end

@@ -1,0 +1,232 @@
+"""Costly writes enter the log in turns. The state machines are held, so each test sees what one turn contains."""
+
+import asyncio
+import random
+from contextlib import asynccontextmanager
+
+import pytest
+
+from raftkv.errors import Outcome, RequestError, ResourceExhausted
+from raftkv.node.requests import turns
+from raftkv.node.requests.turns import Reaches
+from raftkv.pb.store_pb2 import Command
+from raftkv.pb.txns import Txn
+from raftkv.state.auth import NOBODY
+from raftkv.state.machine.write_cost import reach_of
+from tests.node.support import STILL, TIMEOUT_S, commands, member, settled
+from tests.state.machine.support import put
+
+KEYS = 100
+
+
+def txn(name, keys=KEYS):
+    """A txn that compares so many keys, and puts its name."""
+    compare = {"key": b"s/000", "range_end": b"s/%03d" % keys, "target": "MOD", "result": "GREATER"}
+    return Command(txn={"compare": [compare], "success": [{"request_put": {"key": name}}]})
+
+
+class Writer:
+    def __init__(self, only):
+        self.only = only
+        self.results = {}
+
+    def send(self, connection, *several, timeout_s=TIMEOUT_S, connection_of=None):
+        found = {
+            position: reach_of(one, one.WhichOneof("operation"), Txn(one.txn) if one.HasField("txn") else None)
+            for position, one in enumerate(several)
+        }
+        by_position = {position: reach for position, reach in found.items() if reach is not None}
+        return self.only.node.submit_then(
+            commands(*several),
+            len(several),
+            lambda result: self.results.setdefault(name_of(several[0]), result),
+            caller=NOBODY,
+            timeout_s=timeout_s,
+            connection=connection,
+            reaches=Reaches(by_position, connection_of) if by_position else None,
+        )
+
+    async def log(self):
+        """Return the names of the proposed writes."""
+        for _ in range(3):
+            self.only.node._requests.tick(1)
+            self.only.node.inbox.wake()
+            await settled()
+        return [name_of(command) for batch in self.only.batches()[1:] for command in batch.commands]
+
+    async def finish(self):
+        self.only.applier.release()
+        while not self.only.node.is_idle:
+            await self.log()
+        return await self.log()
+
+
+def name_of(command):
+    return command.put.key or command.txn.success[0].request_put.key
+
+
+@pytest.fixture(autouse=True)
+def small_costs(monkeypatch):
+    for name, cost in (("TURN_COST", KEYS), ("ALONE_COST", KEYS // 2), ("CHEAP_COST", 10), ("SHORT_LOOK_COST", 30)):
+        monkeypatch.setattr(turns, name, cost)
+
+
+@asynccontextmanager
+async def writer_at(tmp_path, *, looks_at_once=True):
+    async with member(tmp_path, config=STILL) as only:
+        await only.leads()
+        filling = commands(*(put(b"s/%03d" % one) for one in range(KEYS)))
+        await only.node.submit(filling, KEYS, caller=NOBODY, timeout_s=TIMEOUT_S)
+        only.applier.is_held = True
+        if looks_at_once:
+            only.applier.call = lambda job, done, **_: done(job(only.machine))
+        yield Writer(only)
+
+
+async def test_the_writes_of_others_wait_for_one_costly_write_of_a_burst(tmp_path):
+    async with writer_at(tmp_path) as writer:
+        for number in range(4):
+            writer.send(f"burst {number}", txn(b"%d" % number))
+        writer.send("other", put(b"put"))
+        writer.send("other", txn(b"cheap", keys=3))
+
+        assert await writer.log() == [b"0", b"put", b"cheap"]
+        writer.only.applier.step()
+        assert (await writer.log())[3:] == [b"1"]
+        assert (await writer.finish())[4:] == [b"2", b"3"]
+
+
+async def test_a_write_counts_as_costly_until_it_had_its_look(tmp_path):
+    async with writer_at(tmp_path, looks_at_once=False) as writer:
+        writer.send("a", txn(b"first", keys=1))
+        writer.send("b", txn(b"second", keys=1))
+
+        assert await writer.log() == [b"first"]
+        assert await writer.finish() == [b"first", b"second"]
+
+
+async def test_shorter_writes_share_a_turn_and_overtake_the_long_ones_of_others(tmp_path):
+    async with writer_at(tmp_path) as writer:
+        for number in range(3):
+            writer.send(f"long {number}", txn(b"long"))
+        for number in range(4):
+            writer.send(f"short {number}", txn(b"short", keys=26))
+        await writer.log()
+
+        writer.only.applier.step()
+
+        assert await writer.log() == [b"long", b"short", b"short", b"short"]
+
+
+async def test_the_writes_of_a_connection_stay_in_order(tmp_path):
+    async with writer_at(tmp_path) as writer:
+        writer.send("own", txn(b"1"), put(b"2"), txn(b"3"))
+        writer.send("own", put(b"4"))
+        writer.send("own", txn(b"5", keys=1))
+
+        assert await writer.log() == [b"1", b"2"]
+        assert await writer.finish() == [b"1", b"2", b"3", b"4", b"5"]
+        revisions = [answer.header.revision for answer in writer.results[b"1"]]
+        assert revisions == [KEYS + 2, KEYS + 3, KEYS + 4]
+
+
+async def test_a_cheap_write_does_not_wait_for_the_costly_ones_in_its_group(tmp_path):
+    async with writer_at(tmp_path) as writer:
+        connections = ["burst", "burst", "other"]
+        writer.send("*", txn(b"1"), txn(b"2"), txn(b"cheap", keys=1), connection_of=connections.__getitem__)
+        writer.send("*", put(b"put"))
+
+        assert set(await writer.log()) == {b"1", b"cheap", b"put"}
+        assert writer.only.node.write_queue.is_crowded
+
+
+async def test_a_caller_that_gives_up_frees_its_turn(tmp_path):
+    async with writer_at(tmp_path) as writer:
+        writer.send("a", txn(b"running"))
+        waiting = writer.send("b", txn(b"never"), txn(b"nor this"))
+        writer.send("b", put(b"behind"))
+        await writer.log()
+
+        waiting.cancel()
+
+        assert await writer.log() == [b"running", b"behind"]
+        assert await writer.finish() == [b"running", b"behind"]
+
+
+async def test_a_proposed_write_keeps_its_turn_although_its_caller_has_given_up(tmp_path):
+    async with writer_at(tmp_path) as writer:
+        running = writer.send("a", txn(b"running"))
+        writer.send("b", txn(b"next"))
+        await writer.log()
+
+        running.cancel()
+
+        assert await writer.log() == [b"running"]
+        assert await writer.finish() == [b"running", b"next"]
+
+
+@pytest.mark.parametrize("end", ["timeout", "stop"])
+async def test_each_command_of_a_batch_gets_its_own_outcome(tmp_path, end):
+    async with writer_at(tmp_path) as writer:
+        writer.send("a", txn(b"1"), txn(b"2"), txn(b"3"))
+        await writer.log()
+        writer.only.applier.step()
+        await writer.log()
+
+        if end == "stop":
+            writer.only.node.stop()
+        else:
+            (slot,) = filter(None, writer.only.node._requests._deadlines._slots.values())
+            (expire,) = slot.values()
+            expire()
+
+        applied, proposed, waiting = writer.results[b"1"]
+        assert (applied.succeeded, proposed.outcome, waiting.outcome) == (True, Outcome.UNKNOWN, Outcome.NOT_APPLIED)
+
+
+async def test_a_write_whose_turn_never_came_is_not_applied(tmp_path):
+    async with writer_at(tmp_path) as writer:
+        writer.send("a", txn(b"running"))
+        writer.send("b", txn(b"late"), timeout_s=0.01)
+        await asyncio.sleep(0.05)
+        await settled()
+
+        assert writer.results[b"late"].outcome is Outcome.NOT_APPLIED
+        assert await writer.finish() == [b"running"]
+
+
+async def test_the_writes_that_wait_for_a_turn_are_bounded(tmp_path, monkeypatch):
+    monkeypatch.setattr(turns, "QUEUE_BYTES_MAX", 2 * len(commands(txn(b"0"))))
+    async with writer_at(tmp_path) as writer:
+        for number in range(4):
+            writer.send("a", txn(b"%d" % number))
+            await writer.log()
+
+        assert {name: type(result) for name, result in writer.results.items()} == {b"3": ResourceExhausted}
+
+
+@pytest.mark.parametrize("seed", range(8))
+async def test_drawn_writes_are_applied_once_and_in_the_order_of_their_connection(tmp_path, seed):
+    rng, sent, kept = random.Random(seed), [], []
+    async with writer_at(tmp_path, looks_at_once=seed % 2 == 0) as writer:
+        for _ in range(60):
+            connection = rng.choice("abc")
+            names = [b"%b%03d" % (connection.encode(), len(sent) + one) for one in range(rng.choice((1, 1, 4)))]
+            several = [rng.choice((put(name), txn(name, rng.choice((1, 20, KEYS))))) for name in names]
+            reply = writer.send(connection, *several)
+            sent += names
+            if rng.random() < 0.2:
+                reply.cancel()
+            else:
+                kept += names
+            if rng.random() < 0.3:
+                await writer.log()
+                if writer.only.applier.is_waiting:
+                    writer.only.applier.step()
+
+        log = await writer.finish()
+
+        assert set(kept) <= set(log)
+        assert sorted(log, key=lambda name: name[:1]) == sorted(set(log))
+        assert not any(isinstance(one, RequestError) for answers in writer.results.values() for one in answers)
+        assert writer.only.node.proposals_pending == 0
