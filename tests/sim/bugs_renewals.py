@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from raftkv.node.lease_clock import LeaseClock
 from raftkv.node.requests.early_renewals import EarlyRenewals
+from raftkv.node.requests.proposals import Proposals
+from raftkv.node.requests.waiting_grants import WaitingGrants
 from raftkv.state.machine import backlog
 from raftkv.state.machine.backlog import Backlog
 from tests.sim.planting import Planter, bug, nothing
@@ -37,12 +40,12 @@ def early_renewal_ignores_a_grant(plant: Planter) -> None:
     _as_harmless(plant, "lease_grant")
 
 
-@bug(0, tier=10, seed=2)
+@bug(0, tier=10, seed=11)
 def early_renewal_ignores_the_key_of_another_user(plant: Planter) -> None:
     plant(backlog._Attachments, "has_other_user", nothing)
 
 
-@bug(0, tier=10, seed=0)
+@bug(0, tier=10, seed=2)
 def early_renewal_checks_no_permission_in_the_state(plant: Planter) -> None:
     plant(backlog, "check_lease", nothing)
 
@@ -78,3 +81,23 @@ def an_uncertain_lease_holds_up_the_others_of_its_user(plant: Planter) -> None:
         return None if is_any_uncertain else original(self, store, records, caller, lease_id)
 
     plant(Backlog, "response", response)
+
+
+@bug(0, tier=10, seed=3)
+def a_committed_batch_is_proposed_again(plant: Planter) -> None:
+    plant(Proposals, "missing_from", lambda self, _entries: list(self.unresolved()))
+
+
+@bug(0, tier=10, seed=2)
+def the_clock_waits_for_the_backlog(plant: Planter) -> None:
+    plant(LeaseClock, "_may_run_ahead", False)
+
+
+@bug(0, tier=10, seed=2)
+def renewals_in_the_backlog_do_not_count(plant: Planter) -> None:
+    plant(Backlog, "_add_renewal", nothing)
+
+
+@bug(0, tier=10, seed=2)
+def a_lease_ends_while_its_grant_waits(plant: Planter) -> None:
+    plant(WaitingGrants, "tick", nothing)

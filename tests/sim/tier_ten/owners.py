@@ -21,6 +21,9 @@ from tests.sim.tier_three.cluster import Cluster
 from tests.sim.tier_three.host import Host
 
 REQUEST_S = 3.0
+PATIENT_S = 25.0
+LATE_S = 2.0
+"""An abandoned lease may outlast its TTL by this time, and the backlog."""
 STEADY_TTL_S = 3
 STEADY_USER = "app"
 """Has the steady leases, and some of the doomed ones."""
@@ -49,14 +52,16 @@ class Owners:
             raise Unavailable("the member has ended")
         return task.result()
 
-    async def write(self, *commands: Command, caller: Caller = THE_NODE, host: Host | None = None, is_urgent=False):
+    async def write(
+        self, *commands: Command, caller=THE_NODE, host: Host | None = None, timeout_s=REQUEST_S, **options
+    ) -> None:
         raw = BatchRequest(commands=commands).SerializeToString()
 
         async def submit(program):
             node = program.server.node if program.server else None
             if node is None:
                 raise Unavailable("the member has ended")
-            return await node.submit(raw, len(commands), caller=caller, timeout_s=REQUEST_S, is_urgent=is_urgent)
+            return await node.submit(raw, len(commands), caller=caller, timeout_s=timeout_s, **options)
 
         for answer in await self.at(host, submit):
             if isinstance(answer, RequestError):
@@ -119,7 +124,23 @@ class Owners:
             valid_until = sent_at + STEADY_TTL_S
             await asyncio.sleep(STEADY_TTL_S / 3)
 
+    async def get_short_lease(self, host: Host) -> None:
+        """A lease must be alive when its grant is answered, however long that takes. Raises Violation."""
+        lease_id, caller = self._new_lease(), self.caller(STEADY_USER)
+        await self.write(Command(lease_grant={"ID": lease_id, "TTL": 2}), caller=caller, host=host, timeout_s=PATIENT_S)
+        if not await self.renew(lease_id, caller, host):
+            raise Violation("a backlog takes no new lease", f"{lease_id} at {host.name}")
+
     # Leases that end
+
+    async def abandon(self, lease_id: int, *, faults_s: float) -> None:
+        """Renew a steady lease once more. It must end before a write that is sent after its TTL. Raises Violation."""
+        await self.renew(lease_id, self.caller(STEADY_USER))
+        await asyncio.sleep(STEADY_TTL_S + LATE_S + faults_s)
+        sent_at = self._now()
+        await self.write(Command(put={"key": b"root/after"}), timeout_s=PATIENT_S)
+        if self._promises.leases[lease_id].expired_at > self._now():
+            raise Violation("an abandoned lease ends on time", f"{lease_id}, not before a write of {sent_at:.2f} s")
 
     async def live_and_lose(self, spare_users: list[str], spawn) -> None:
         """Get a lease, and keep renewing it at all members while something ends it."""

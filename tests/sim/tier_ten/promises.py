@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from unittest.mock import patch
 
 from raftkv.node.requests.early_renewals import EarlyRenewals
+from raftkv.pb.store_pb2 import CommandBatch
+from raftkv.raft import Raft
 from raftkv.state.lease import commands
 from raftkv.state.machine.application import Application
 from tests.sim.tier_two.loop import PROCESS
@@ -69,8 +71,20 @@ class Promises:
 
     @contextmanager
     def observed(self) -> Iterator[None]:
-        with self._expiries_observed(), self._early_responses_observed():
+        with self._expiries_observed(), self._early_responses_observed(), self._proposals_observed():
             yield
+
+    def _proposals_observed(self):
+        propose = Raft.propose
+
+        def observed(raft: Raft, proposals) -> None:
+            committed = range(max(raft.first_index, raft.applied_index + 1), raft.commit_index + 1)
+            for data in (one.data for one in proposals if CommandBatch.FromString(one.data).origin):
+                if any(raft.entry(index).data == data for index in committed):
+                    self._fail("the log has no needless copies", f"{raft.node_id:x} proposes a committed batch")
+            propose(raft, proposals)
+
+        return patch.object(Raft, "propose", observed)
 
     def _expiries_observed(self):
         end_due, end = commands._end_due, commands.end

@@ -11,8 +11,11 @@ from functools import partial
 from unittest.mock import patch
 
 from raftkv.errors import RequestError
+from raftkv.node.requests import turns
+from raftkv.node.requests.turns import Reaches
 from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.pb.store_pb2 import Command
+from raftkv.pb.txns import Txn
 from raftkv.server import server
 from raftkv.state.auth import THE_NODE
 from raftkv.version import CLUSTER_VERSION
@@ -20,7 +23,7 @@ from tests.sim.checkers import Violation
 from tests.sim.scenario import Result
 from tests.sim.tier_four import run as tier_four
 from tests.sim.tier_four.clients import Clients
-from tests.sim.tier_ten.owners import STEADY_TTL_S, STEADY_USER, Owners
+from tests.sim.tier_ten.owners import PATIENT_S, STEADY_TTL_S, STEADY_USER, Owners
 from tests.sim.tier_ten.promises import Promises
 from tests.sim.tier_three.cluster import HEAL_S, Layout
 from tests.sim.tier_three.host import Host
@@ -32,6 +35,11 @@ STEP_S = 0.04
 USUAL_STEP_S = 0.001
 CALM_EVERY = 6
 """In one of so many seeds, a backlog on all members is the only fault, and no steady lease may be lost."""
+LASTING_EVERY, LASTING_REST = 3, 2
+"""These seeds keep a long backlog for a long time, beside large batches. Two in three of them have a failover."""
+FAILOVER_S = 2.0
+"""Time that the clock may lose in a failover."""
+LARGE_BYTES = 300_000
 EXPIRY_EVERY = 5
 """One in so many seeds lasts until all leases have ended."""
 
@@ -47,7 +55,8 @@ class Run(tier_four.Run):
     def _faked(self) -> Iterator[None]:
         self._promises = Promises(self._network.time, self._cluster.checks.fail)
         long_ticks = patch.object(server, "NodeConfig", partial(server.NodeConfig, tick_s=TICK_S))
-        with super()._faked(), long_ticks, self._promises.observed():
+        all_costly = patch.multiple(turns, CHEAP_COST=10, ALONE_COST=20)
+        with super()._faked(), long_ticks, all_costly, self._promises.observed():
             yield
 
     async def _script(self) -> None:
@@ -67,18 +76,21 @@ class Run(tier_four.Run):
             await asyncio.sleep(TICK_S)
         await self._add_users()
         losing = self._clients.spawn(self._keep_losing_leases())
-        await self._strike("backlog", self._backlog_beside_steady_leases if is_calm else self._backlog_with_faults)
+        if self.seed % LASTING_EVERY == LASTING_REST:
+            await self._strike("lasting backlog", self._lasting_backlog)
+        else:
+            await self._strike("backlog", self._backlog_beside_steady_leases if is_calm else self._backlog_with_faults)
         losing.cancel()
         await self._wait_until_applied()
         if self.seed % EXPIRY_EVERY == 1:
             await self._wait_until_all_expire()
 
     def _spawn(self, work) -> None:
-        async def quietly() -> None:
-            with suppress(RequestError):
-                await work
+        self._clients.spawn(self._quietly(work)).add_done_callback(lambda _: work.close())
 
-        self._clients.spawn(quietly()).add_done_callback(lambda _: work.close())
+    async def _quietly(self, work) -> None:
+        with suppress(RequestError):
+            await work
 
     async def _add_users(self) -> None:
         if self._owners.has_users:
@@ -132,6 +144,42 @@ class Run(tier_four.Run):
                 await self._strike(fault.__name__, fault)
 
         await asyncio.gather(self._backlog(slow, for_s), disturb())
+
+    async def _lasting_backlog(self) -> None:
+        """Callers repeat their costly txns, so that the backlog can stay longer than the TTL of a steady lease."""
+        rng, hosts, owners = self._rng, self._cluster.hosts, self._owners
+        fault = rng.choice((None, self._hand_over, self._restart_leader)) if len(hosts) > 1 else None
+        await asyncio.sleep(1.0)
+        leases = {host: await owners.steady_lease() for host in (() if fault else hosts)}
+        tasks = [self._clients.spawn(owners.hold(lease, host, self._spawn)) for host, lease in leases.items()]
+        abandoned = await owners.steady_lease()
+        await asyncio.sleep(1.2)  # A member that restarts has committed the leases.
+        for host in hosts:
+            self._network.hardware[host.address].job_s = STEP_S
+        callers_count, takes_turns = rng.randint(2, 8), rng.random() < 0.3
+        self._say(f"{callers_count} CALLERS REPEAT A COSTLY TXN{', IN TURNS' * takes_turns}")
+        tasks += [self._clients.spawn(self._repeat_costly_txn(number, takes_turns)) for number in range(callers_count)]
+        ending = self._clients.spawn(self._quietly(owners.abandon(abandoned, faults_s=FAILOVER_S if fault else 0.0)))
+        await asyncio.sleep(rng.uniform(0.1, 2.0))
+        for _ in range(rng.randint(0, 10)):
+            large = Command(put={"key": b"root/large", "value": bytes(LARGE_BYTES)})
+            self._spawn(owners.write(large, caller=owners.caller("root"), timeout_s=PATIENT_S))
+        await (self._strike(fault.__name__, fault) if fault else owners.get_short_lease(rng.choice(hosts)))
+        await ending
+        for task in tasks:
+            task.cancel()
+        for host in hosts:
+            self._network.hardware[host.address].job_s = USUAL_STEP_S
+
+    async def _repeat_costly_txn(self, number: int, takes_turns: bool) -> None:
+        puts = [{"request_put": {"key": b"root/%d" % one, "prev_kv": True}} for one in range(12)]
+        costly = Command(txn={"success": puts, "failure": [{"request_txn": {}}]})
+        options = {"caller": self._owners.caller("root"), "timeout_s": PATIENT_S}
+        if takes_turns:
+            options |= {"reaches": Reaches({0: Txn(costly.txn)}), "connection": f"caller {number % 3}"}
+        while True:
+            await self._quietly(self._owners.write(costly, costly, **options))
+            await asyncio.sleep(0.01)
 
     async def _hand_over(self) -> None:
         if (leader := self._cluster.leader()) and len(self._cluster.hosts) > 1:
