@@ -1,7 +1,7 @@
-"""Measure what one client's costly transactions do to the leases and puts of other clients.
+"""Measure what one client's costly writes do to the leases and puts of other clients.
 
 The cluster has mutual TLS and users. At each of its three members, a Python client holds a lock, and etcdctl renews a
-lease. Then several transactions arrive at once. Each puts a key, and reads a whole prefix.
+lease. The holder of a further lease has just died. Then the writes of a load arrive at once, through all members.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ import raftkv
 from benchmarks.harness.release import release_command
 from benchmarks.harness.runner import Result, benchmark, fields, option
 from benchmarks.harness.systems import COMMANDS, note, turns
-from raftkv.errors import DeadlineExceeded, RequestError, Unavailable
+from raftkv.errors import DeadlineExceeded, Outcome, RequestError, ResourceExhausted, Unavailable
+from raftkv.net.caller import Caller
 from raftkv.pb import paths, rpc_pb2
 from tests.rigs.lease_holders import go_lease, python_lock
 from tests.rigs.production import PUTS_PER_TXN, Site, production
@@ -30,7 +31,18 @@ from tests.rigs.scratch import scratch_directory
 TTL_S: Final = 5
 LIMIT_S: Final = 300.0
 PUT_EVERY_S: Final = 0.05
-LOADS: Final = ("comparisons", "sorted-ranges", "sorted-at-one-member")
+LARGE_BYTES: Final = 1_400_000
+LARGE_KEY: Final = b"large"
+LOADS: Final = {
+    "comparisons": 16,
+    "sorted-ranges": 16,
+    "sorted-at-one-member": 16,
+    "value-comparisons": 30,
+    "large-puts": 60,
+    "steady": 12,
+}
+"""The number of callers of each load. Those of `steady` repeat their comparison until the dead holder's lease has ended."""
+STEADY_MAX_S: Final = 45.0
 
 
 @dataclass(frozen=True)
@@ -38,10 +50,14 @@ class Run:
     """Attributes:
     lost_leases: of six.
     longest_put_s: the longest time that another client needed for a put, with its retries.
+    dead_lease_delay_s: for how long the dead holder's key has outlasted its TTL.
+    load_s: the time until all writes of the load had ended, and another client's put had followed them.
     """
 
     lost_leases: int
     longest_put_s: float
+    dead_lease_delay_s: float
+    load_s: float
 
 
 def fill(site: Site, count: int) -> None:
@@ -50,10 +66,11 @@ def fill(site: Site, count: int) -> None:
             numbers = range(start, min(start + PUTS_PER_TXN, count))
             puts = [{"request_put": {"key": b"s/%07d" % one, "value": b"%d" % (one * 7919 % count)}} for one in numbers]
             caller.call(paths.TXN, rpc_pb2.TxnRequest(success=puts))
+        caller.call(paths.PUT, key=LARGE_KEY, value=bytes(LARGE_BYTES))
 
 
-def costly_txn(site: Site, load: str, number: int, stack: ExitStack) -> Callable[[], object]:
-    """Connect a client to one member, and return a function that commits its transaction.
+def costly_write(site: Site, load: str, number: int, stack: ExitStack) -> Callable[[], object]:
+    """Connect a client to one member, and return a function that sends its write.
 
     Every member evaluates a comparison, and builds the response to a transaction of the Python client. It alone builds
     the response to one of etcd's clients.
@@ -65,18 +82,42 @@ def costly_txn(site: Site, load: str, number: int, stack: ExitStack) -> Callable
         return kv.txn().then(kv.op.put(key, "v"), kv.op.range(prefix="s/", limit=1, sort="value")).commit
     prefix, request = {"key": b"s/", "range_end": b"s0"}, rpc_pb2.TxnRequest()
     request.success.add(request_put={"key": key.encode(), "value": b"v"})
-    if load == "comparisons":
+    if load == "value-comparisons":
+        request.compare.extend([rpc_pb2.Compare(key=LARGE_KEY, target="VALUE", result="GREATER", value=b"")] * 128)
+    elif load in ("comparisons", "steady"):
         request.compare.add(**prefix, target="MOD", result="GREATER", mod_revision=0)
     else:
         request.success.add(request_range={**prefix, "limit": 1, "sort_target": "VALUE", "sort_order": "ASCEND"})
     caller = stack.enter_context(site.caller(name))
     caller.call(paths.PUT, key=key.encode())
+    if load == "large-puts":
+        return partial(caller.call, paths.PUT, key=b"large/%d" % number, value=bytes(LARGE_BYTES))
     return partial(caller.call, paths.TXN, request)
 
 
-def commit(txn: Callable[[], object]) -> None:
-    with suppress(Unavailable, DeadlineExceeded):  # A member stops waiting, but still applies it.
-        txn()
+def commit(write: Callable[[], object], goes_on: Callable[[], bool]) -> None:
+    """Repeat a write whose turn has not come. If the outcome is unknown, the members still apply it."""
+    give_up_at = time.monotonic() + LIMIT_S
+    while time.monotonic() < give_up_at:
+        try:
+            write()
+        except (Unavailable, DeadlineExceeded, ResourceExhausted) as error:
+            if error.outcome is Outcome.NOT_APPLIED:
+                time.sleep(PUT_EVERY_S)
+                continue
+        if not goes_on():
+            return
+    raise click.ClickException(f"a write has failed for {LIMIT_S:g} s")
+
+
+def dead_lease_delay_s(caller: Caller, key: bytes, ends_at: float) -> float:
+    """Poll with serializable gets, which do not wait for the backlog."""
+    while time.monotonic() < ends_at + LIMIT_S:
+        with suppress(Unavailable, DeadlineExceeded):
+            if not caller.call(paths.RANGE, key=key, serializable=True).kvs:
+                break
+        time.sleep(PUT_EVERY_S)
+    return time.monotonic() - ends_at
 
 
 def timed_put(kv: raftkv.Client) -> float:
@@ -94,20 +135,28 @@ def measure(site: Site, load: str, txn_count: int) -> Run:
     with ExitStack() as stack:
         other = stack.enter_context(raftkv.connect(site.endpoints, timeout=LIMIT_S, **site.files("shop")))
         timed_put(other)
-        costly = [costly_txn(site, load, number, stack) for number in range(txn_count)]
+        writes = [costly_write(site, load, number, stack) for number in range(txn_count)]
         holders = [hold(site, name, TTL_S, stack) for name in names for hold in (python_lock, go_lease)]
-        pool = stack.enter_context(ThreadPoolExecutor(txn_count))
-        commits = [pool.submit(commit, txn) for txn in costly]
-        longest_s, busy_at = 0.0, time.monotonic()
-        while time.monotonic() < busy_at + TTL_S:
-            took_s = timed_put(other)
-            longest_s = max(longest_s, took_s)
-            if took_s > TTL_S or not all(one.done() for one in commits):
-                busy_at = time.monotonic()
+        pool, dead = stack.enter_context(ThreadPoolExecutor(txn_count + 1)), stack.enter_context(site.caller())
+        began = time.monotonic()
+        dead.call(paths.PUT, key=b"dead", lease=dead.call(paths.LEASE_GRANT, TTL=TTL_S).ID)
+        delay = pool.submit(dead_lease_delay_s, dead, b"dead", began + TTL_S)
+
+        def goes_on() -> bool:
+            return load == "steady" and not delay.done() and time.monotonic() < began + STEADY_MAX_S
+
+        commits = [pool.submit(commit, write, goes_on) for write in writes]
+        longest_s, is_loaded = 0.0, True
+        while is_loaded:
+            is_loaded = not all(one.done() for one in commits)
+            longest_s = max(longest_s, timed_put(other))
             time.sleep(PUT_EVERY_S)
+        load_s = time.monotonic() - began
         for one in commits:
             one.result()
-        return Run(sum(is_lost() for is_lost in holders), round(longest_s, 2))
+        time.sleep(TTL_S)  # A holder notices a loss only at the end of its TTL.
+        times_s = (round(one, 2) for one in (longest_s, delay.result(), load_s))
+        return Run(sum(is_lost() for is_lost in holders), *times_s)
 
 
 def summary(runs: Sequence[Run]) -> dict[str, float]:
@@ -116,12 +165,12 @@ def summary(runs: Sequence[Run]) -> dict[str, float]:
 
 @benchmark("backlog")
 @option("--column", "systems", type=click.Choice(["raftkv", "release", "etcd"]), multiple=True, default=["raftkv"])
-@option("--load", "loads", type=click.Choice(LOADS), multiple=True, default=LOADS)
+@option("--load", "loads", type=click.Choice(list(LOADS)), multiple=True, default=list(LOADS))
 @option("--keys", type=click.IntRange(1), default=100_000, help="Keys in the prefix.")
-@option("--txns", type=click.IntRange(1, 500), default=16, help="Transactions that arrive at once.")
+@option("--txns", type=click.IntRange(1, 500), help="Writes that arrive at once. The default depends on the load.")
 @option("--repeats", type=click.IntRange(1), default=3)
-def main(systems: Sequence[str], loads: Sequence[str], keys: int, txns: int, repeats: int) -> Result:
-    """Count the leases that other clients lose beside costly transactions, and time their puts. Needs etcdctl.
+def main(systems: Sequence[str], loads: Sequence[str], keys: int, txns: int | None, repeats: int) -> Result:
+    """Count the leases that other clients lose beside costly writes, and time their puts. Needs etcdctl.
 
     \b
     python -m benchmarks.backlog --column raftkv --column release --column etcd
@@ -134,7 +183,7 @@ def main(systems: Sequence[str], loads: Sequence[str], keys: int, txns: int, rep
             with production(commands[system], parent=scratch_directory()) as site:
                 fill(site, keys)
                 for load in loads:
-                    runs[load][system].append(measure(site, load, txns))
+                    runs[load][system].append(measure(site, load, txns or LOADS[load]))
                     note(f"{load}, {system}: {fields(asdict(runs[load][system][-1]))}")
     lines = [f"{load}, {system}: {fields(summary(runs[load][system]))}" for load in loads for system in systems]
     is_good = not any(run.lost_leases for row in runs.values() for run in row.get("raftkv", ()))
