@@ -100,6 +100,26 @@ def test_the_first_member_of_a_guide_waits_with_an_empty_disk_and_then_copies_th
     assert not advice_at(first)
 
 
+@pytest.mark.long
+def test_five_members_with_the_same_flags_have_three_voters_and_one_returns_from_an_empty_disk(hosts, tmp_path):
+    block = Page(ROOT / "docs/members.md").blocks[0]
+    (command,) = commands_in(block)
+    members = block.lines[0].removeprefix("MEMBERS=")
+    commands = [
+        command.replace("n1", f"n{number}").replace("10.0.0.1", f"10.0.0.{number}").replace("$MEMBERS", members)
+        for number in range(1, 6)
+    ]
+    first, *others = [one.ready() for one in list(map(hosts.start, commands))]
+    with raftkv.connect(first.endpoint, timeout=WAIT_S) as kv:
+        kv.put("old", "1")
+    wait_for(lambda: len(state_at(others[0]).membership.voters) == 3, "three voters", timeout_s=180)
+    first.stop()
+    shutil.rmtree(tmp_path / "n1.raftkv")
+
+    with raftkv.connect(hosts.start(commands[0]).ready().endpoint, timeout=WAIT_S) as kv:
+        assert kv.get("old").text == "1"
+
+
 @pytest.mark.parametrize("name", ["members", "zones", "tie-breaker", "getting-started", "kubernetes"])
 def test_the_last_command_of_each_member_in_a_guide_can_find_its_cluster(name):
     blocks = Page(ROOT / f"docs/{name}.md").blocks
