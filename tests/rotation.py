@@ -3,11 +3,11 @@
 | marker | for | CI runs |
 |---|---|---|
 | none | all other tests | every case |
-| `rotated` | seeds, old releases, planted bugs and other slow variations | a sixth of each function's cases |
+| `rotated` | seeds, old releases, planted bugs and other slow variations | a sixth of each function's cases, or the marker's `share` |
 | `before_release` | soaks, and tests that download other systems | nothing |
 
 The commit chooses the rotated cases, and the others get the marker `before_release`. The variable ROTATION replaces
-the commit. pytest without `-m` runs all cases.
+the commit. pytest without `-m` runs all cases. The commit also chooses the seeds of `test_new_seeds.py`.
 """
 
 from __future__ import annotations
@@ -17,27 +17,37 @@ import os
 import shutil
 import subprocess
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from fractions import Fraction
 from pathlib import Path
 
 import pytest
 
-SHARE = 1 / 6
+SHARE = Fraction(1, 6)
+NEW_SEEDS = range(100_000, 990_000)
+"""Above the fixed seeds, and far enough below a million for a series that begins there."""
 
 
-def chosen(cases: Iterable[str], commit: str, fixed: Iterable[str] = ()) -> set[str]:
+def chosen(
+    cases: Iterable[str], commit: str, fixed: Iterable[str] = (), shares: Mapping[str, Fraction] | None = None
+) -> set[str]:
     """Return the IDs of the cases that CI runs for a commit: a share of each function's, rounded at random.
 
-    A function gets at least one, unless it has a case in `fixed`, which always run.
+    A function gets at least one, unless it has a case in `fixed`, which always run. `shares` replaces `SHARE` for some cases.
     """
     functions, covered = defaultdict(list), set(map(_function_of, fixed))
     for case in sorted(cases, key=lambda case: _draw(commit, case)):
         functions[_function_of(case)].append(case)
-    return {
-        case
-        for name, own in functions.items()
-        for case in own[: max(0 if name in covered else 1, int(len(own) * SHARE + _draw(commit, name)))]
-    }
+    found = set()
+    for name, own in functions.items():
+        expected_count = sum((shares or {}).get(case, SHARE) for case in own)
+        found.update(own[: max(0 if name in covered else 1, int(expected_count + _draw(commit, name)))])
+    return found
+
+
+def new_seed(name: str) -> int:
+    """Return a seed that follows from the commit and from `name`."""
+    return NEW_SEEDS[int(_draw(os.environ["ROTATION"], name) * len(NEW_SEEDS))]
 
 
 def _function_of(case: str) -> str:
@@ -57,7 +67,9 @@ def _commit_of(root: Path) -> str:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "rotated: CI runs a share of these cases, chosen by the commit; implies `long`")
+    config.addinivalue_line(
+        "markers", "rotated(share): CI runs a share of these cases, chosen by the commit; implies `long`"
+    )
     config.addinivalue_line("markers", "before_release: left to `make test-release`; implies `long`")
     # The workers of a parallel run inherit the variable, so they agree even if HEAD moves.
     os.environ["ROTATION"] = os.environ.get("ROTATION", "")[:12] or _commit_of(config.rootpath)
@@ -77,5 +89,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     in_ci = [item for item in items if not item.get_closest_marker("before_release")]
     rotated = {item.nodeid: item for item in in_ci if item.get_closest_marker("rotated")}
     fixed = (item.nodeid for item in in_ci if item.nodeid not in rotated)
-    for case in rotated.keys() - chosen(rotated, os.environ["ROTATION"], fixed):
+    shares = {
+        case: min(marker.kwargs.get("share", SHARE) for marker in item.iter_markers("rotated"))
+        for case, item in rotated.items()
+    }
+    for case in rotated.keys() - chosen(rotated, os.environ["ROTATION"], fixed, shares):
         rotated[case].add_marker(pytest.mark.before_release)

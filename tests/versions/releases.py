@@ -7,12 +7,14 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from fractions import Fraction
 from pathlib import Path
 from typing import Final
 
 import pytest
 
 from tests.needs import missing
+from tests.rotation import SHARE
 
 ROOT: Final = Path(__file__).parents[2]
 PROGRAMS: Final = Path(__file__).with_name("programs")
@@ -76,8 +78,10 @@ def _each(releases: tuple[Release, ...]) -> pytest.MarkDecorator:
 
 
 def matrix(releases: tuple[Release, ...]) -> list[object]:
-    """CI always tests the newest of these releases, and the others in rotation."""
-    return [*(pytest.param(one, marks=pytest.mark.rotated) for one in releases[:-1]), releases[-1]]
+    """CI always tests the newest of these releases, and at most one other, so that a new release adds no time."""
+    *older, newest = releases
+    rotated = pytest.mark.rotated(share=min(SHARE, Fraction(1, len(older) or 1)))
+    return [*(pytest.param(one, marks=rotated) for one in older), newest]
 
 
 @dataclass(frozen=True)
