@@ -38,7 +38,7 @@ test: compiled ## Test every package and one failover, in about two minutes
 test-long: compiled ## Run the tests that are slow or need other programs; ROTATION=COMMIT repeats the choice of cases of that commit
 	$(PYTEST) -m "long and not before_release" $(ARGS)
 
-test-release: compiled ## Run the tests that CI leaves out: soaks, other systems, and the remaining seeds and releases
+test-release: compiled ## Run the tests that CI leaves out: soaks, other systems, the remaining rotated cases, and new seeds that follow from the commit
 	$(PYTEST) -m before_release $(ARGS)
 
 test-all: compiled ## Run all tests
