@@ -116,7 +116,7 @@ class Frame(_message.Message):
     def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., data_refused: _Optional[str] = ..., removed: _Optional[bool] = ..., too_old: _Optional[bool] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., diverged: _Optional[str] = ..., packed: _Optional[bytes] = ..., ping: _Optional[bool] = ..., pong: _Optional[bool] = ..., progress: _Optional[int] = ..., piece: _Optional[bytes] = ..., is_last_piece: _Optional[bool] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., padding: _Optional[bytes] = ..., profile: _Optional[_Union[Profile, _Mapping]] = ...) -> None: ...
 
 class Profile(_message.Message):
-    __slots__ = ("quota_bytes", "memory_bytes", "room_bytes", "retention_s", "retention_revisions", "limits_history", "voters", "version_wait_s", "wall_ms", "corrupt_check_s", "keeps_history", "has_retention", "spreads_votes", "lacks_tie_breaker", "unreached", "candidacy")
+    __slots__ = ("quota_bytes", "memory_bytes", "room_bytes", "retention_s", "retention_revisions", "limits_history", "voters", "version_wait_s", "wall_ms", "corrupt_check_s", "keeps_history", "has_retention", "spreads_votes", "lacks_tie_breaker", "unreached", "has_users", "candidacy")
     QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
     MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
     ROOM_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -132,6 +132,7 @@ class Profile(_message.Message):
     SPREADS_VOTES_FIELD_NUMBER: _ClassVar[int]
     LACKS_TIE_BREAKER_FIELD_NUMBER: _ClassVar[int]
     UNREACHED_FIELD_NUMBER: _ClassVar[int]
+    HAS_USERS_FIELD_NUMBER: _ClassVar[int]
     CANDIDACY_FIELD_NUMBER: _ClassVar[int]
     quota_bytes: int
     memory_bytes: int
@@ -148,8 +149,9 @@ class Profile(_message.Message):
     spreads_votes: bool
     lacks_tie_breaker: bool
     unreached: _containers.RepeatedScalarFieldContainer[int]
+    has_users: bool
     candidacy: Candidacy
-    def __init__(self, quota_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., room_bytes: _Optional[float] = ..., retention_s: _Optional[float] = ..., retention_revisions: _Optional[float] = ..., limits_history: _Optional[bool] = ..., voters: _Optional[int] = ..., version_wait_s: _Optional[float] = ..., wall_ms: _Optional[int] = ..., corrupt_check_s: _Optional[float] = ..., keeps_history: _Optional[bool] = ..., has_retention: _Optional[bool] = ..., spreads_votes: _Optional[bool] = ..., lacks_tie_breaker: _Optional[bool] = ..., unreached: _Optional[_Iterable[int]] = ..., candidacy: _Optional[_Union[Candidacy, _Mapping]] = ...) -> None: ...
+    def __init__(self, quota_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., room_bytes: _Optional[float] = ..., retention_s: _Optional[float] = ..., retention_revisions: _Optional[float] = ..., limits_history: _Optional[bool] = ..., voters: _Optional[int] = ..., version_wait_s: _Optional[float] = ..., wall_ms: _Optional[int] = ..., corrupt_check_s: _Optional[float] = ..., keeps_history: _Optional[bool] = ..., has_retention: _Optional[bool] = ..., spreads_votes: _Optional[bool] = ..., lacks_tie_breaker: _Optional[bool] = ..., unreached: _Optional[_Iterable[int]] = ..., has_users: _Optional[bool] = ..., candidacy: _Optional[_Union[Candidacy, _Mapping]] = ...) -> None: ...
 
 class Candidacy(_message.Message):
     __slots__ = ("priority", "quorum_s_min", "quorum_s_max", "reached", "declines", "transfers")

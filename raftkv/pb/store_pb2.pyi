@@ -384,18 +384,20 @@ class AlarmTable(_message.Message):
     def __init__(self, alarms: _Optional[_Iterable[_Union[AlarmTable.Alarm, _Mapping]]] = ...) -> None: ...
 
 class MemberChange(_message.Message):
-    __slots__ = ("add", "remove", "promote", "tie_breaker", "rebuild")
+    __slots__ = ("add", "remove", "promote", "tie_breaker", "rebuild", "caller")
     ADD_FIELD_NUMBER: _ClassVar[int]
     REMOVE_FIELD_NUMBER: _ClassVar[int]
     PROMOTE_FIELD_NUMBER: _ClassVar[int]
     TIE_BREAKER_FIELD_NUMBER: _ClassVar[int]
     REBUILD_FIELD_NUMBER: _ClassVar[int]
+    CALLER_FIELD_NUMBER: _ClassVar[int]
     add: _rpc_pb2.Member
     remove: int
     promote: int
     tie_breaker: TieBreaker
     rebuild: Rebuild
-    def __init__(self, add: _Optional[_Union[_rpc_pb2.Member, _Mapping]] = ..., remove: _Optional[int] = ..., promote: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., rebuild: _Optional[_Union[Rebuild, _Mapping]] = ...) -> None: ...
+    caller: Caller
+    def __init__(self, add: _Optional[_Union[_rpc_pb2.Member, _Mapping]] = ..., remove: _Optional[int] = ..., promote: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., rebuild: _Optional[_Union[Rebuild, _Mapping]] = ..., caller: _Optional[_Union[Caller, _Mapping]] = ...) -> None: ...
 
 class Rebuild(_message.Message):
     __slots__ = ("lost", "new")

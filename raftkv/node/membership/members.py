@@ -9,6 +9,9 @@ and proposes them one by one.
 If the outcome of a change is unknown, the node checks whether the change took effect, and repeats the request only if
 it did not. The ID of a new member is chosen once, by the node that received the request, so a member is never added
 twice.
+
+A membership entry takes effect when it is appended, so the state machine cannot refuse it like a command. The leader
+therefore judges the client itself, by the users at the end of its log.
 """
 
 from __future__ import annotations
@@ -37,18 +40,23 @@ from raftkv.errors import (
 from raftkv.net.addresses import are_urls
 from raftkv.node.membership.transfer import move_to_successor
 from raftkv.node.node import Node
+from raftkv.node.user_changes import may_change_users
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import MembershipChange, MembershipChangeRefused, NotLeader, RoleName
 from raftkv.raft.errors import LearnerNotReady
 from raftkv.raft.lag import has_caught_up
 from raftkv.raft.quorum import majority
 from raftkv.raft.types import Membership, NodeId
+from raftkv.state.auth import THE_NODE, Caller
+from raftkv.state.auth.authorization import require_root
 from raftkv.state.machine import MemberTable
 from raftkv.state.machine.members import after_change, check_change
 from raftkv.state.machine.promised_votes import has_promised_vote
 
 Change = store_pb2.MemberChange
 Forward = Callable[[NodeId, Change, float], Awaitable[MemberTable]]
+Judge = Callable[[], Caller]
+"""Returns the caller of a change, or raises RequestError if the users that this node has applied do not allow it."""
 
 RECHECK_INTERVAL_S = 0.005
 ATTEMPT_MIN_S = 0.001
@@ -67,6 +75,10 @@ NOT_NEW = "raftkv: a new member has an id, and no name and no client URLs before
 MEMBERS_CHANGED = "raftkv: the members have changed meanwhile"
 STILL_RUNS = "raftkv: another node runs as this member"
 UNKNOWN_CHANGE = "raftkv: a change of the members of a kind that this version does not know"
+
+
+def by_this_node() -> Caller:
+    return THE_NODE
 
 
 class Members:
@@ -93,12 +105,13 @@ class Members:
         release that supports rebuilding.
         """
 
-    async def change(self, change: Change, *, timeout_s: float) -> MemberTable:
+    async def change(self, change: Change, *, timeout_s: float, judge: Judge = by_this_node) -> MemberTable:
         """Carry out a membership change, and return the member table after the change was committed. During an
         election, the call waits for a new leader.
 
         Raises:
             NotFound, FailedPrecondition: the member table does not allow the change.
+            InvalidArgument, Unauthenticated, PermissionDenied: the caller may not change the members.
             Unavailable: the change would endanger the quorum (UNHEALTHY), there is no quorum (NO_LEADER), or the time
                 ran out. `outcome` tells whether the change might still take effect.
         """
@@ -107,7 +120,7 @@ class Members:
         outcome = Outcome.NOT_APPLIED
         while (remaining_s := end - now()) > ATTEMPT_MIN_S:
             try:
-                return await self._try(change, remaining_s, is_again=outcome is Outcome.UNKNOWN)
+                return await self._try(change, judge, remaining_s, is_again=outcome is Outcome.UNKNOWN)
             except (Unavailable, DeadlineExceeded) as error:
                 if error.outcome is Outcome.UNKNOWN:
                     outcome = Outcome.UNKNOWN
@@ -119,15 +132,16 @@ class Members:
             await asyncio.sleep(min(TRY_AGAIN_S, max(0.0, end - now())))
         raise Unavailable(TIMED_OUT, outcome=outcome)
 
-    async def _try(self, change: Change, timeout_s: float, *, is_again: bool) -> MemberTable:
+    async def _try(self, change: Change, judge: Judge, timeout_s: float, *, is_again: bool) -> MemberTable:
         node = self._node
         done = await self._done_already(change, timeout_s)  # Reading the table waits until there is a leader.
         if is_again and done is not None:
             return done
+        asked = _with_caller(change, judge())
         try:
             if node.raft.role is RoleName.LEADER:
-                return await self.lead(change, timeout_s=timeout_s)
-            return await self._forward(node.raft.leader, change, min(timeout_s, FORWARD_S))
+                return await self.lead(asked, timeout_s=timeout_s)
+            return await self._forward(node.raft.leader, asked, min(timeout_s, FORWARD_S))
         except (NotFound, FailedPrecondition):
             # The membership change might be refused because an earlier attempt succeeded after the last check.
             if is_again and (done := await self._done_already(change, timeout_s)) is not None:
@@ -145,10 +159,9 @@ class Members:
         Raises:
             InvalidArgument, Unimplemented: the request is malformed, or contains a kind of change that only newer
                 versions know.
-            NotFound, FailedPrecondition, Unavailable: see `change`. If this node is not the leader, the error is
-                Unavailable.
+            RequestError: see `change`. If this node is not the leader, the error is Unavailable.
         """
-        change = well_formed(change)
+        change, caller = _without_caller(well_formed(change))
         if change.HasField("rebuild"):
             self.rebuilding.add(change.rebuild.lost)
         async with self._one_at_a_time:
@@ -163,7 +176,9 @@ class Members:
             if not (change.add.isLearner and (settings.voters or not self.is_strict)):
                 await self._safe(table, change)
             if change.remove == raft.node_id:
+                await self._judge(caller, timeout_s)
                 await self._hand_over()
+            await self._judge(caller, timeout_s)  # Nothing waits between this and the first new entry.
             if (raft.role, raft.term) != (RoleName.LEADER, term):  # Another leader might have changed the members.
                 raise Unavailable(LEADER_CHANGED, outcome=Outcome.NOT_APPLIED)
             if change.remove in raft.membership.voters and len(raft.membership.voters) % 2 == 0:
@@ -171,6 +186,21 @@ class Members:
             index = self._propose(change)
             await self._committed(index, raft.term)
             return after_change(table, change.SerializeToString())
+
+    async def _judge(self, caller: Caller, timeout_s: float) -> None:
+        """Raise an error unless the caller has the role `root` after the last entry of this leader's log."""
+        if caller.is_node:
+            return
+        now = asyncio.get_running_loop().time
+        end = now() + timeout_s
+        while now() < end:
+            users, index = await self._node.read(
+                lambda machine: (machine.records.users, machine.applied_index), timeout_s=end - now()
+            )
+            if not may_change_users(self._node.raft, after=index):
+                require_root(users.rights_of(caller))
+                return
+        raise Unavailable(TIMED_OUT, outcome=Outcome.NOT_APPLIED)
 
     async def _demote(self, voter: NodeId, term: int) -> None:
         """Make a voter a learner before it is removed. This is needed if the removal would use a joint configuration.
@@ -286,6 +316,23 @@ class Members:
             await asyncio.sleep(RECHECK_INTERVAL_S)
         if raft.commit_index < index or raft.term_at(index) != term:
             raise Unavailable(LEADER_CHANGED, outcome=Outcome.UNKNOWN)
+
+
+def _with_caller(change: Change, caller: Caller) -> Change:
+    if caller.is_node:
+        return change
+    asked = Change(caller=store_pb2.Caller(user=caller.user, auth_revision=caller.revision))
+    asked.MergeFrom(change)
+    return asked
+
+
+def _without_caller(asked: Change) -> tuple[Change, Caller]:
+    """Return the change for the log, and its caller."""
+    if not asked.HasField("caller"):
+        return asked, THE_NODE
+    change = Change.FromString(asked.SerializeToString())
+    change.ClearField("caller")
+    return change, Caller(asked.caller.user, asked.caller.auth_revision)
 
 
 def well_formed(change: Change) -> Change:

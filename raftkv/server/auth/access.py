@@ -1,7 +1,8 @@
 """The permissions that each gRPC method needs. The server does not start if the table lacks a method.
 
-They are checked when a call arrives. Methods for keys need only a login here, because the state machine checks the
-permissions for keys (`raftkv.state.auth.authorization`, `raftkv.state.machine.read_authorizer`).
+They are checked when a call arrives, and again after it has waited (`Timing`). Methods for keys need only a login
+here, because the state machine checks the permissions for keys (`raftkv.state.auth.authorization`,
+`raftkv.state.machine.read_authorizer`).
 
 Source: etcd 3.7's handlers, and its security advisories.
 """
@@ -127,3 +128,57 @@ ACCESS: Final[Mapping[str, Access]] = MappingProxyType(
     {f"/{service}/{name}": access for service, rows in _ROWS.items() for name, access in rows.items()}
 )
 """The required access for each method, by the method's path."""
+
+
+class Timing(Enum):
+    """When a call is judged again (`permit.py`). A method that is not listed gets the first one, which is always safe."""
+
+    AFTER_QUORUM = "after a quorum has confirmed the users, and before each response"
+    AT_RESPONSE = "before each response, also without a quorum; only for methods that change no data"
+    AT_EXECUTION = "by the state machine, or by the service at the moment of the change"
+
+
+_AT_RESPONSE: Final = {
+    "etcdserverpb.Cluster": "MemberList",
+    "etcdserverpb.Maintenance": "Status Defragment Hash HashKV Snapshot Downgrade",
+    "etcdserverpb.Auth": "AuthStatus Authenticate UserGet UserList RoleGet RoleList",
+    "raftkv.store.Store": "Identify",
+    "raftkv.flight.Flight": "Record",
+    "raftkv.report.Report": "Node",
+    "raftkv.settings.Settings": "Get",
+    "raftkv.backup.Backup": "Read",
+    "raftkv.drill.Drill": "Heal",  # The fault might have cut this member off.
+    "grpc.health.v1.Health": "Check List Watch",
+}
+_AT_EXECUTION: Final = {
+    "etcdserverpb.KV": "Range RangeStream Put DeleteRange Txn Compact",
+    "etcdserverpb.Watch": "Watch",
+    "etcdserverpb.Lease": "LeaseGrant LeaseRevoke LeaseKeepAlive LeaseTimeToLive LeaseLeases",
+    "etcdserverpb.Cluster": "MemberAdd MemberRemove MemberUpdate MemberPromote",
+    "etcdserverpb.Maintenance": "Alarm MoveLeader",
+    "etcdserverpb.Auth": (
+        "AuthEnable AuthDisable UserAdd UserDelete UserChangePassword UserGrantRole UserRevokeRole "
+        "RoleAdd RoleDelete RoleGrantPermission RoleRevokePermission"
+    ),
+    "v3lockpb.Lock": "Lock Unlock",
+    "v3electionpb.Election": "Campaign Proclaim Leader Observe Resign",
+    "raftkv.store.Store": "Batches OpenSession WaitForJobs WaitForTurn",
+    "raftkv.settings.Settings": "Change",
+    "raftkv.drill.Drill": "Break",
+}
+_TIMINGS: Final = {
+    f"/{service}/{name}": timing
+    for timing, rows in ((Timing.AT_RESPONSE, _AT_RESPONSE), (Timing.AT_EXECUTION, _AT_EXECUTION))
+    for service, names in rows.items()
+    for name in names.split()
+}
+assert set(_TIMINGS) <= set(ACCESS), f"no such methods: {set(_TIMINGS) - set(ACCESS)}"
+
+
+def timing_of(path: str) -> Timing:
+    return _TIMINGS.get(path, Timing.AFTER_QUORUM)
+
+
+def needs_permit(path: str) -> bool:
+    """Return False for the methods for keys. Each of their reads and writes takes the caller to the state machine."""
+    return timing_of(path) is not Timing.AT_EXECUTION or ACCESS[path] not in (Access.BY_KEYS, Access.BY_WATCH)

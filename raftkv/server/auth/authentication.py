@@ -11,17 +11,19 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Final
 
 from raftkv.config import AUTH_TOKEN_TTL_S, ServerConfig
-from raftkv.errors import UNKNOWN_LOGIN, Outcome, RequestError, Unauthenticated, Unavailable
+from raftkv.errors import NO_LEADER, UNKNOWN_LOGIN, Outcome, RequestError, Unauthenticated, Unavailable
 from raftkv.net.grpc_messages import Metadata
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.rpc import PendingCall
 from raftkv.node import Node
+from raftkv.pb import peer_pb2
 from raftkv.server.audit import AuditLog
 from raftkv.server.auth.access import PREDEFINED_ROLES, Access
+from raftkv.server.auth.blank_member import NOT_CAUGHT_UP, BlankMember
 from raftkv.server.auth.logins_without_quorum import UNCONFIRMED_S_MAX, LocalTokens, UserFreshness
 from raftkv.state.auth import NOBODY, Caller, UserTable
 from raftkv.state.auth.authorization import require_root
@@ -31,7 +33,7 @@ from raftkv.state.machine import StateMachine
 
 if TYPE_CHECKING:
     from raftkv.net.listeners.exchange import Identity
-    from raftkv.server.auth.jwt import JsonWebTokens
+    from raftkv.server.auth.jwt import Claims, JsonWebTokens
 
 _BEARER: Final = "Bearer "
 DIGESTS_KEPT_MAX: Final = 10_000
@@ -42,6 +44,7 @@ USERS_OUTDATED: Final = (
     f"raftkv: this member has not reached a quorum for {UNCONFIRMED_S_MAX / 3600:.0f} hours, and no longer accepts logins; "
     "restart it to continue"
 )
+USERS_UNCONFIRMED: Final = "raftkv: this request needs a quorum, which confirms that the caller is still permitted"
 
 
 class Gate:
@@ -54,6 +57,7 @@ class Gate:
         takes_certificates: whether clients can log in with a certificate, whose common name is the user.
         jwt: creates and verifies signed tokens; None if tokens are not signed.
         audit: the audit log; None if calls are not recorded.
+        blank: decides whether the applied users count; None if they always do.
         clock: returns the time in seconds, and is never set back.
     """
 
@@ -67,16 +71,19 @@ class Gate:
         takes_certificates: bool = False,
         jwt: JsonWebTokens | None = None,
         audit: AuditLog | None = None,
+        blank: BlankMember | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self.audit = audit
+        self._blank = blank if blank is not None and blank.is_blank else None
+        """None once this member knows the users."""
         self._node = node
         self._users = users
         self._tokens = tokens
         self._takes_certificates = takes_certificates
         self.jwt = jwt
-        self._read: dict[str, tuple[Caller, float]] = {}
-        """Signed tokens that were already verified, each with its user and its expiry time."""
+        self._read: dict[str, Claims] = {}
+        """Signed tokens that were already verified."""
         self._digests: dict[str, bytes] = {}
         """Cached digests of valid tokens. Invalid tokens are not cached, because anyone can send many long ones."""
         self._used: dict[bytes, None] = {}
@@ -94,12 +101,14 @@ class Gate:
         has not applied yet. A client certificate therefore still identifies the caller, and for a token not seen before
         the result is None, so that `admit` asks a quorum.
         """
+        if self._blank is not None and self._blank.withholds(access):
+            return None
         if not self._users().is_on:
             if not (call.metadata and (token := token_in(call.metadata))):
                 return self._by_certificate(call.identity) if self._takes_certificates else NOBODY
             return NOBODY if access is Access.ANYBODY or digest_of(token) in self._unneeded else None
         try:
-            return self._admitted(call, access)
+            return self.identify(call, access)
         except RequestError:
             return None
 
@@ -113,8 +122,10 @@ class Gate:
             InvalidArgument: the caller has not logged in.
             Unauthenticated: the token is unknown or no longer valid.
             PermissionDenied: the caller's roles do not allow the method.
-            Unavailable: this member has been without a quorum for too long.
+            Unavailable: this member is blank, or has been without a quorum for too long.
         """
+        if self._blank is not None:
+            timeout_s = await self._catch_up(self._blank, access, timeout_s)
         caller = self.find(call, access)
         if caller is None:
             is_confirmed = await self._freshness.confirm(timeout_s=timeout_s / 2)
@@ -124,19 +135,44 @@ class Gate:
                 elif access is Access.BY_WATCH:
                     return STRANGER  # Authentication might be on already. The stream then looks up the token again.
             try:
-                caller = self._admitted(call, access)
+                caller = self.identify(call, access)
             except RequestError as error:
                 if access is not Access.BY_WATCH:
                     raise
                 caller = STRANGER if isinstance(error, Unauthenticated) else NOBODY
         return caller
 
+    async def _catch_up(self, blank: BlankMember, access: Access, timeout_s: float) -> float:
+        """Wait while a blank member withholds a method, and return what remains of the timeout."""
+        began = time.monotonic()
+        if blank.withholds(access):
+            try:
+                await blank.catch_up(timeout_s=timeout_s)
+            except Unavailable as error:
+                # After `no leader`, etcd's client would give up its watches instead of moving them.
+                if access is Access.BY_WATCH and error.message == NO_LEADER:
+                    raise Unavailable(NOT_CAUGHT_UP, outcome=Outcome.NOT_APPLIED) from None
+                raise
+        return max(0.0, timeout_s - (time.monotonic() - began))
+
+    async def confirm_users(self, *, timeout_s: float) -> None:
+        """Wait until this member has every change of users, before a change that the log does not judge.
+
+        Raises:
+            Unavailable: no quorum has answered. If authentication is off, the call goes on without one.
+        """
+        is_confirmed = await self._freshness.confirm(timeout_s=timeout_s if self._users().is_on else timeout_s / 2)
+        if not is_confirmed and self._users().is_on:
+            raise Unavailable(USERS_UNCONFIRMED, outcome=Outcome.NOT_APPLIED)
+
     async def newest_users(self, *, timeout_s: float) -> tuple[UserTable, bool]:
         """Return the users for checking a new login, and whether a quorum has confirmed that they are current.
 
         Raises:
-            Unavailable: this member has been without a quorum for too long.
+            Unavailable: this member is blank, or has been without a quorum for too long.
         """
+        if self._blank is not None:
+            timeout_s = await self._catch_up(self._blank, Access.SIGNED_IN, timeout_s)
         is_confirmed = await self._freshness.confirm(timeout_s=timeout_s / 2)
         self.check_freshness()
         return self._users(), is_confirmed
@@ -152,6 +188,9 @@ class Gate:
 
     async def keep_users_fresh(self) -> None:
         """Regularly confirm with a quorum that this member's list of users is current, while the member runs."""
+        if self._blank is not None:
+            await self._blank.end_soon()
+            self._blank = None
         while True:
             await asyncio.sleep(CONFIRM_INTERVAL_S)
             await self._freshness.confirm(timeout_s=CONFIRM_INTERVAL_S)
@@ -177,18 +216,27 @@ class Gate:
             self._unneeded.clear()
         self._unneeded.add(digest_of(token))
 
-    def _admitted(self, call: Call | PendingCall, access: Access) -> Caller:
-        users = self._users()
-        if not users.is_on or access is Access.ANYBODY:
+    def identify(self, call: Call | PendingCall, access: Access) -> Caller:
+        """Like `admit`, by the users that this member has applied."""
+        if not self._users().is_on or access is Access.ANYBODY:
             return NOBODY
         self.check_freshness()
         caller = self._caller_of(call.metadata, call.identity)
+        self.check(caller, access)
+        return caller
+
+    def check(self, caller: Caller, access: Access) -> None:
+        """Raise the errors of `admit` unless a caller has `access`, by the users that this member has applied."""
+        if self._blank is not None and self._blank.withholds(access):
+            raise Unavailable(NOT_CAUGHT_UP, outcome=Outcome.NOT_APPLIED)
+        users = self._users()
+        if not users.is_on or access is Access.ANYBODY:
+            return
         rights = users.rights_of(caller)
         role = PREDEFINED_ROLES.get(access)
         if access is Access.ROOT or (role is not None and role not in users.users[caller.user].roles):
             require_root(rights)
         assert access is not Access.MEMBERS, "a method for members on the clients' port"
-        return caller
 
     def _caller_of(self, metadata: Metadata, identity: Identity | None) -> Caller:
         token = token_in(metadata)
@@ -223,11 +271,12 @@ class Gate:
             if len(self._read) >= DIGESTS_KEPT_MAX:
                 self._read.clear()
             self._read[token] = found
-        caller, expires = found
-        return caller if time.time() < expires else None
+        return found.caller_in(self._users()) if time.time() < found.expires_s else None
 
 
-def gate_of(node: Node, machine: StateMachine, config: ServerConfig) -> Gate:
+def gate_of(
+    node: Node, machine: StateMachine, config: ServerConfig, profiles: Callable[[], Collection[peer_pb2.Profile]]
+) -> Gate:
     """Raises ConfigError if the audit log cannot be written, or if the keys for signed tokens are invalid."""
     return Gate(
         node,
@@ -237,6 +286,7 @@ def gate_of(node: Node, machine: StateMachine, config: ServerConfig) -> Gate:
         takes_certificates=config.tls.client_cert_auth,
         jwt=_signed_tokens(config.auth_token),
         audit=AuditLog(config.audit_log) if config.audit_log else None,
+        blank=BlankMember(node, lambda: machine.records.users, profiles),
     )
 
 

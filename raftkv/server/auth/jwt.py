@@ -5,6 +5,9 @@
 As in etcd, a token has the claims `username`, `revision` and `exp`. A node that has only the public key accepts tokens,
 but cannot create them.
 
+A restore or a force takes the users' revision back, so a token from before would outlive the next password. The claim
+`raftkv_password` therefore ties a token to its user's stored hash. That is salted, so the claim allows no guessing.
+
 Source: RFC 7515, 7518, 7519; etcd server/auth/jwt.go and options.go.
 """
 
@@ -13,8 +16,9 @@ from __future__ import annotations
 import hashlib
 import logging
 import time
+from functools import lru_cache
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import jwt
 from cryptography import x509
@@ -24,7 +28,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key, l
 from raftkv.durations import parse_duration
 from raftkv.errors import Code, ConfigError, RequestError
 from raftkv.net.pem import clean_pem
-from raftkv.state.auth import Caller
+from raftkv.state.auth import Caller, UserTable
 
 log = logging.getLogger("raftkv.server")
 
@@ -36,6 +40,30 @@ REVISION_MAX: Final = 2**64 - 1
 _ALLOWED: Final = "simple, or jwt,sign-method=METHOD,pub-key=FILE,priv-key=FILE,ttl=5m"
 _DECODER: Final = jwt.PyJWT({"verify_aud": False, "verify_iat": False, "verify_jti": False, "verify_sub": False})
 """Checks `exp` and `nbf`. Like etcd, it ignores the other claims that an external issuer adds."""
+
+
+class Claims(NamedTuple):
+    """The content of a valid token. Those of other issuers, and of releases up to 0.12, have no `password_mark`."""
+
+    caller: Caller
+    expires_s: float
+    password_mark: str | None
+
+    def caller_in(self, users: UserTable) -> Caller | None:
+        """Return the caller; None if the token was issued for another password."""
+        if self.password_mark is None:
+            return self.caller
+        name, revision, _ = self.caller
+        user = users.users.get(name)
+        if user is None or _mark_of(user.password) != self.password_mark:
+            return None
+        # Streams and log entries keep the revision, and the next password must end them.
+        return self.caller if revision <= users.revision else Caller(name, users.revision)
+
+
+@lru_cache(maxsize=10_000)
+def _mark_of(password_hash: str) -> str:
+    return hashlib.sha256(password_hash.encode()).hexdigest()[:16]
 
 
 class JsonWebTokens:
@@ -54,8 +82,8 @@ class JsonWebTokens:
         self._public = public
         self._ttl_s = ttl_s
 
-    def sign(self, user: str, revision: int) -> str:
-        """Return a signed token for a user who has logged in.
+    def sign(self, user: str, revision: int, password_hash: str = "") -> str:
+        """Return a signed token for a user who has logged in with the password that has this hash.
 
         Raises:
             RequestError: this node has no private key.
@@ -63,10 +91,12 @@ class JsonWebTokens:
         if self._private is None:
             raise RequestError(VERIFY_ONLY, code=Code.UNKNOWN)
         claims = {"username": user, "revision": revision, "exp": int(time.time() + self._ttl_s)}
+        if password_hash:
+            claims["raftkv_password"] = _mark_of(password_hash)
         return jwt.encode(claims, self._private, self._method)
 
-    def read(self, token: str) -> tuple[Caller, float] | None:
-        """Return the user of a token and its expiry time, in seconds since 1970; None if it is not valid now."""
+    def read(self, token: str) -> Claims | None:
+        """Return the claims of a token; None if it is not valid now."""
         try:
             claims = _DECODER.decode(token, self._public, [self._method])
             user, revision, expires = claims["username"], claims["revision"], claims["exp"]
@@ -75,7 +105,7 @@ class JsonWebTokens:
                 return None
             if not isinstance(user, str) or not user or not 0 <= revision <= REVISION_MAX:
                 return None
-            return Caller(user, int(revision)), float(expires)
+            return Claims(Caller(user, int(revision)), float(expires), claims.get("raftkv_password"))
         except (jwt.PyJWTError, KeyError, ValueError, TypeError, OverflowError):
             return None
 

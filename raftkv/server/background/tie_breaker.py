@@ -12,7 +12,7 @@ from typing import Final
 from raftkv.errors import ConfigError, DataLostError, FailedPrecondition, InvalidArgument, RequestError, Unavailable
 from raftkv.net.listeners.call import Call
 from raftkv.node import Node
-from raftkv.node.membership.members import Members
+from raftkv.node.membership.members import Judge, Members, by_this_node
 from raftkv.node.tie_breaker import TieBreakerPort, TieBreakerRecord
 from raftkv.pb import peer_pb2, store_pb2
 from raftkv.raft import RoleName
@@ -131,10 +131,18 @@ class TieBreakerKeeper:
                 log.debug("the tie-breaker record of a later term cannot be replaced yet: %s", error)
 
     async def set(
-        self, address: str, node: Node, members: Members, *, timeout_s: float, check: Check | None = None
+        self,
+        address: str,
+        node: Node,
+        members: Members,
+        *,
+        timeout_s: float,
+        check: Check | None = None,
+        judge: Judge = by_this_node,
     ) -> None:
         """Create a new tie-breaker record at an address, and make the cluster use it. If the address is empty, the
         cluster stops using a tie-breaker record. `check` returns why the other voters cannot use the new record.
+        `judge` is that of `Members.change`.
 
         Raises:
             InvalidArgument: the address is malformed.
@@ -150,7 +158,7 @@ class TieBreakerKeeper:
             await self._create(named, node.raft.term, timeout_s)
             if check is not None and (trouble := await check(named, timeout_s / 2)):
                 raise FailedPrecondition(f"raftkv: the tie-breaker was not changed: {trouble}")
-        await members.change(store_pb2.MemberChange(tie_breaker=named), timeout_s=timeout_s)
+        await members.change(store_pb2.MemberChange(tie_breaker=named), timeout_s=timeout_s, judge=judge)
 
     async def try_record(self, named: store_pb2.TieBreaker, call: Call) -> peer_pb2.TieBreakerTrial:
         """Tell another member whether this node can read and write a new tie-breaker record."""

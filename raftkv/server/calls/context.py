@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 
 from raftkv.net.listeners.call import Call
+from raftkv.server.auth.permit import Permit
 from raftkv.state.auth import Caller
 
 
@@ -18,11 +19,15 @@ class Context:
         deadline: `timeout_s` after the creation of this object, by the monotonic clock.
         address: name of the client's connection, which is its address.
         common_name: common name in the client's certificate, for the audit log.
+        permit: None for the node's own calls, and if the state machine judges all that the call does.
     """
 
-    __slots__ = ("address", "caller", "common_name", "deadline")
+    __slots__ = ("address", "caller", "common_name", "deadline", "permit")
 
-    def __init__(self, caller: Caller, timeout_s: float, address: str = "", common_name: str = "") -> None:
+    def __init__(
+        self, caller: Caller, timeout_s: float, address: str = "", common_name: str = "", permit: Permit | None = None
+    ) -> None:
+        self.permit = permit
         self.caller = caller
         self.deadline = time.monotonic() + timeout_s
         self.address = address
@@ -33,11 +38,15 @@ class Context:
         """The remaining time."""
         return max(0.0, self.deadline - time.monotonic())
 
+    def judge(self) -> Caller:
+        """See `Permit.judge`."""
+        return self.caller if self.permit is None else self.permit.judge()
+
     def with_timeout(self, timeout_s: float) -> Context:
-        return Context(self.caller, timeout_s, self.address, self.common_name)
+        return Context(self.caller, timeout_s, self.address, self.common_name, self.permit)
 
     def with_caller(self, caller: Caller) -> Context:
-        return Context(caller, self.timeout_s, self.address, self.common_name)
+        return Context(caller, self.timeout_s, self.address, self.common_name, self.permit)
 
 
 def context_of(call: Call, caller: Caller, timeout_s: float) -> Context:

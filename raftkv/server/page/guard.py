@@ -1,4 +1,4 @@
-"""Rejects requests to the page that come from other web sites, or from users without permission.
+"""Rejects requests to the page that come from other web sites.
 
 By pointing a domain at this node (DNS rebinding), an attacker could run scripts with the rights of the page. So the
 `Host` header must be one of the cluster's own names, or an IP address. The headers `Origin` and `Sec-Fetch-Site`
@@ -14,11 +14,10 @@ from contextlib import suppress
 from typing import Final
 from urllib.parse import urlsplit
 
-from raftkv.errors import Code, RequestError
+from raftkv.errors import Code
 from raftkv.net.grpc_messages import Metadata
 from raftkv.net.listeners.call import Response
 from raftkv.net.listeners.exchange import Exchange, Identity
-from raftkv.server import Sources
 
 SAME_SITE: Final = frozenset({"same-origin", "none"})
 """Values of `Sec-Fetch-Site` for requests from the page itself, and for typed addresses."""
@@ -89,20 +88,3 @@ class PageCall:
 
     async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
         raise AssertionError("a report is one answer")
-
-
-async def login_wanted(sources: Sources, exchange: Exchange, path: str) -> str:
-    """Return why the user must log in, or an empty string if the request's token allows the gRPC method `path`.
-
-    To find out, the method is called with an empty request, which changes nothing.
-    """
-    rpc = sources.services.rpcs.get(path)
-    if rpc is None or rpc.unary is None:
-        return ""  # This port does not serve the method.
-    try:
-        await rpc.unary(b"", PageCall(exchange))
-    except RequestError as error:
-        if error.code in NOT_LET_IN:
-            return error.message
-        raise
-    return ""

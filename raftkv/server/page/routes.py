@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from datetime import datetime
 from importlib.resources import files
 from typing import Final
@@ -14,18 +14,20 @@ from raftkv.errors import Code, InvalidArgument, RequestError
 from raftkv.net.listeners.exchange import Answer, Exchange, Headers, MalformedBody
 from raftkv.pb import paths
 from raftkv.server import Sources
+from raftkv.server.auth.permit import Permit
 from raftkv.server.inventory import MALFORMED, Inventory
 from raftkv.server.page.application import QUESTIONS, Application, Json, Question
 from raftkv.server.page.drills import Drills, NotDone
-from raftkv.server.page.guard import PageCall, login_wanted, own_names, refusal
+from raftkv.server.page.guard import NOT_LET_IN, PageCall, own_names, refusal
 from raftkv.server.page.observer import Observer, event
 
 BELOW: Final = "/page/"
 INTERVAL_S: Final = 1.0
 LOOKS_A_LOGIN: Final = 30
-"""The login is checked again after this many updates. Each check renews the token, so an open page stays logged in."""
+"""The token is used again after this many updates, so that an open page stays logged in."""
 WATCHING_MAX: Final = 32
 """Maximum number of open pages per node. Each open page uses a connection and a few kilobytes a second."""
+CONFIRM_S: Final = 2.0
 DRILL_BYTES_MAX: Final = 4096
 QUESTION_BYTES_MAX: Final = 64 * 1024
 STATUSES: Final = {Code.INVALID_ARGUMENT: 400, Code.OUT_OF_RANGE: 400, Code.PERMISSION_DENIED: 403}
@@ -47,6 +49,8 @@ COMMON: Final[Headers] = (
     ("X-Frame-Options", "DENY"),
     ("Cache-Control", "no-cache"),
 )
+Handler = Callable[[Exchange, Permit], Awaitable[None]]
+"""Answers a request whose user is admitted. It raises a refusal only before it has begun the response."""
 _PLACE: Final = re.compile(r"https?://[A-Za-z0-9.:\[\]-]+")
 
 
@@ -73,7 +77,10 @@ class Page:
         self._observer = Observer(sources)
         self._drills = Drills(sources)
         self._watching = 0
-        self._live = {("GET", "live"): (self._show, paths.NODE_REPORT), ("POST", "drill"): (self._drill, paths.BREAK)}
+        self._live: dict[tuple[str, str], tuple[Handler, str]] = {
+            ("GET", "live"): (self._show, paths.NODE_REPORT),
+            ("POST", "drill"): (self._drill, paths.BREAK),
+        }
         """The handler for each HTTP method and path, and the gRPC method that the user must be allowed to call."""
         self._live |= {("POST", name): (self._ask, paths.NODE_REPORT) for name in QUESTIONS}
 
@@ -91,16 +98,11 @@ class Page:
         else:
             await _refuse(exchange, 404, "not found")
 
-    async def _answer_live(self, exchange: Exchange, do: Answer, path: str) -> None:
+    async def _answer_live(self, exchange: Exchange, do: Handler, path: str) -> None:
         try:
-            why = await login_wanted(self._sources, exchange, path)
+            await do(exchange, await self._sources.services.permit(path, PageCall(exchange)))
         except RequestError as error:
-            await _refuse(exchange, 503, error.message)
-            return
-        if why:
-            await _refuse(exchange, 401, why)
-        else:
-            await do(exchange)
+            await _refuse(exchange, 401 if error.code in NOT_LET_IN else 503, error.message)
 
     def _urls(self) -> Iterator[str]:
         """Return the client URLs of the members, as far as this node knows them."""
@@ -109,7 +111,7 @@ class Page:
         for member in self._sources.node.members:
             yield from member.clientURLs
 
-    async def _show(self, exchange: Exchange) -> None:
+    async def _show(self, exchange: Exchange, permit: Permit) -> None:
         """Send the state of the cluster once a second, until the browser disconnects or the node stops."""
         if self._watching >= WATCHING_MAX:
             await _refuse(exchange, 503, f"{WATCHING_MAX} pages are already open on this node; use another member")
@@ -121,9 +123,13 @@ class Page:
             await exchange.begin(200, [*COMMON, EVENTS])
             while not stopping.is_set():
                 looks += 1
-                if looks % LOOKS_A_LOGIN == 0 and await self._is_logged_out(exchange):
-                    break
                 view = await self._observer.look()
+                try:
+                    if looks % LOOKS_A_LOGIN == 0:
+                        permit = await self._sources.services.permit(paths.NODE_REPORT, PageCall(exchange))
+                    permit.judge_response()
+                except RequestError:
+                    break  # The browser connects again, and gets the reason.
                 if view.stories is not stories:
                     stories = view.stories
                     await exchange.write(event("stories", stories))
@@ -137,22 +143,21 @@ class Page:
         finally:
             self._watching -= 1
 
-    async def _is_logged_out(self, exchange: Exchange) -> bool:
-        """Return whether the user must log in before the page gets more updates."""
+    async def _drill(self, exchange: Exchange, permit: Permit) -> None:
         try:
-            return bool(await login_wanted(self._sources, exchange, paths.NODE_REPORT))
-        except RequestError:
-            return True
-
-    async def _drill(self, exchange: Exchange) -> None:
+            body = await _body(exchange, DRILL_BYTES_MAX)
+        except InvalidArgument as error:
+            await _respond(exchange, 400, {"message": str(error)})
+            return
+        await permit.confirm(timeout_s=CONFIRM_S)  # The browser could have held back the body for any time.
         try:
-            did = await self._drills.make(await _body(exchange, DRILL_BYTES_MAX))
-        except (NotDone, InvalidArgument) as error:
+            did = await self._drills.make(body)
+        except NotDone as error:
             await _respond(exchange, 400, {"message": str(error)})
         else:
             await _respond(exchange, 200, {"did": did})
 
-    async def _ask(self, exchange: Exchange) -> None:
+    async def _ask(self, exchange: Exchange, permit: Permit) -> None:
         application = Application(self._sources, self._inventory, PageCall(exchange))
         try:
             question = Question.parse(await _body(exchange, QUESTION_BYTES_MAX))
@@ -162,6 +167,7 @@ class Page:
         except MALFORMED as error:
             await _respond(exchange, 400, {"message": f"these keys were not written by raftkv's client: {error}"})
         else:
+            permit.judge_response()
             await _respond(exchange, 200, found)
 
 

@@ -65,7 +65,7 @@ class AllServices:
         config, node, machine = parts.config, parts.node, parts.machine
         self._serving = node.serving
         self.message_bytes_max = config.max_request_bytes + GRPC_OVERHEAD_BYTES
-        gate = self.gate = gate_of(node, machine, config)
+        gate = self.gate = gate_of(node, machine, config, lambda: parts.transport.profiles().values())
         opened.callback(gate.close)
         alarm = SpaceAlarm(
             node, machine, parts.capacity, parts.profiles, connected=lambda: connected_peers(parts.transport)

@@ -131,7 +131,7 @@ class AuthService:
             raise InvalidArgument(AUTH_FAILED)
         context = context.with_timeout(timeout_s)  # Do not discard a password check that has waited for its turn.
         if self._gate.jwt is not None:
-            claims = request.name, users.revision
+            claims = request.name, users.revision, kept
             token = await self._passwords.run(claims, partial(self._gate.jwt.sign, *claims))
             return rpc_pb2.AuthenticateResponse(header=await self._header(context), token=token)
         if not is_confirmed:

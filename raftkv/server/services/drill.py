@@ -25,6 +25,10 @@ VOTERS_MIN = 3
 """Minimum number of voters for a drill that takes away a member's data. Fewer voters could lose their quorum."""
 ANSWER_FIRST_S = 0.02
 """Delay before a fault kills or pauses the process, so that the node can answer the request first."""
+CONFIRMED_S = 2.0
+"""A drill first sends the fault NONE to its members. The real fault needs no quorum if it follows within this time on the
+same connection, because the faults at the other members begin an election.
+"""
 
 
 class DrillService:
@@ -34,17 +38,20 @@ class DrillService:
         self._node = node
         self._data_dir = data_dir
         self._faults = faults
+        self._confirmed = ("", 0.0)
+        """The connection whose caller a quorum has last confirmed, and until when that counts."""
 
     def methods(self) -> dict[str, Serve]:
         return {paths.BREAK: self.break_something, paths.HEAL: self.heal}
 
-    async def break_something(self, request: BreakRequest, _context: Context) -> BreakResponse:
+    async def break_something(self, request: BreakRequest, context: Context) -> BreakResponse:
         """Start to simulate a fault on this node.
 
         Raises:
             InvalidArgument: the fault is unknown, or its duration is out of range.
             FailedPrecondition: another fault is active, or the cluster would lose its only data.
         """
+        await self._judge(context, is_fault=request.fault != Fault.NONE)
         fault, duration_s = request.fault, request.duration_ms / 1000
         if fault not in Fault.values():
             raise InvalidArgument(f"drill: unknown fault {int(fault)}")
@@ -71,6 +78,14 @@ class DrillService:
         elif fault == Fault.LOSE_DISK:
             loop.call_later(ANSWER_FIRST_S, self._lose_disk)
         return BreakResponse()
+
+    async def _judge(self, context: Context, *, is_fault: bool) -> None:
+        connection, until = self._confirmed
+        is_announced = is_fault and connection == context.address and time.monotonic() < until
+        if context.permit is None or is_announced:
+            return
+        await context.permit.confirm(timeout_s=context.timeout_s)
+        self._confirmed = (context.address, time.monotonic() + CONFIRMED_S)
 
     async def heal(self, _request: HealRequest, _context: Context) -> HealResponse:
         """End the current fault. This method cannot end a hang, because a hanging node does not respond to requests."""

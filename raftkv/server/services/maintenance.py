@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import AsyncGenerator, Callable
+from contextlib import suppress
 from math import inf
 from pathlib import Path
 from typing import Any
@@ -16,10 +17,12 @@ from raftkv.errors import (
     DataLoss,
     DiskFullError,
     InvalidArgument,
+    Unavailable,
 )
 from raftkv.node import Node
 from raftkv.node.health.watchdogs import free_bytes
 from raftkv.node.membership.transfer import hand_over, move_leader, move_to_successor
+from raftkv.node.user_changes import may_change_users
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server.calls.call_groups import GroupHandler, same_answer
 from raftkv.server.calls.context import Context
@@ -123,24 +126,29 @@ class MaintenanceService:
             alarms, revision = await self._node.read(
                 lambda machine: (machine.records.alarms, machine.revision), timeout_s=context.timeout_s
             )
+            context.judge()
             return rpc_pb2.AlarmResponse(header=header(self._node, revision), alarms=listed(alarms, request.alarm))
         # An alarm has no revision, so the response has the revision of the store. The revision is read before the alarm
         # changes, so that no error can occur after the change.
         revision = await self._node.read_local(lambda machine: machine.revision, timeout_s=context.timeout_s)
         if request.action == rpc_pb2.AlarmRequest.ACTIVATE and request.alarm == rpc_pb2.NONE:
+            context.judge()
             return rpc_pb2.AlarmResponse(header=header(self._node, revision))  # As in etcd 3.7, NONE has no effect.
         command = store_pb2.Command(alarm=store_pb2.AlarmChange(request=request))
         response: rpc_pb2.AlarmResponse = await submit_command(self._node, command, context)
         response.header.revision = revision
         return response
 
-    async def defragment(self, _request: rpc_pb2.DefragmentRequest, _context: Context) -> rpc_pb2.DefragmentResponse:
+    async def defragment(self, _request: rpc_pb2.DefragmentRequest, context: Context) -> rpc_pb2.DefragmentResponse:
         """Return the free pages of this node's database to the file system. The response has no header, as in etcd.
 
         Meanwhile, the node cannot apply entries or answer reads, so a leader first tries to transfer its leadership.
         Only one defragmentation runs at a time, and it continues if its caller disconnects. Callers that arrive while
         it runs share its result.
         """
+        if self._defragmenting is None and context.permit is not None:
+            with suppress(Unavailable):  # It changes no data, and a member might need the space to rejoin its quorum.
+                await context.permit.confirm(timeout_s=context.timeout_s / 2)
         task = self._defragmenting
         if task is None:
             task = self._defragmenting = asyncio.create_task(self._defragment(), name="raftkv-defragment")
@@ -190,7 +198,15 @@ class MaintenanceService:
         return self._snapshots.snapshot(request)
 
     async def move_leader(self, request: rpc_pb2.MoveLeaderRequest, context: Context) -> rpc_pb2.MoveLeaderResponse:
-        """Respond when the requested member has become the leader. The response has no header, as in etcd."""
+        """Respond when the requested member has become the leader. The response has no header, as in etcd.
+
+        The leader's log has every change of users. Unless one is unapplied, the caller is judged without a read, so
+        that an operator can replace a leader that has a backlog.
+        """
+        raft = self._node.raft
+        if raft.leader == raft.node_id and may_change_users(raft, after=raft.applied_index):
+            await self._node.read(lambda _: None, timeout_s=context.timeout_s)
+        context.judge()
         if request.anySuccessor:
             successor = await move_to_successor(self._node, timeout_s=context.timeout_s)
             return rpc_pb2.MoveLeaderResponse(successor=successor)

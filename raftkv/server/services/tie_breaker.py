@@ -63,7 +63,12 @@ class TieBreakerService:
         if self._versions.present < SELF_REPAIR:
             raise FailedPrecondition(TIE_BREAKER_TOO_EARLY)
         await self._keeper.set(
-            request.address, self._node, self._members, timeout_s=context.timeout_s, check=self._why_unreadable
+            request.address,
+            self._node,
+            self._members,
+            timeout_s=context.timeout_s,
+            check=self._why_unreadable,
+            judge=context.judge,
         )
         return TieBreakerResponse(header=header(self._node, 0))
 

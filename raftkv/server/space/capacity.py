@@ -69,6 +69,7 @@ class OwnProfile:
         else:  # It is unknown, or a drill pretends that the disk is full, which must not cost any history.
             profile.room_bytes = inf
         profile.lacks_tie_breaker = self._lacks_tie_breaker()
+        profile.has_users = self._machine.records.users.is_on
         profile.unreached[:] = self._unreached()
         profile.wall_ms = wall_clock_ms()
         return profile

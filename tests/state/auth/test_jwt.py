@@ -15,12 +15,13 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
-from raftkv.errors import ConfigError, RequestError
+from raftkv.errors import ConfigError, RequestError, Unauthenticated
 from raftkv.server.auth.jwt import METHODS, JsonWebTokens, tokens_of
 from raftkv.state.auth import Caller
 from tests.server.grpc_api import Failed
 from tests.server.process import Servers
 from tests.state.auth.signing_in import Side
+from tests.state.auth.support import change, switching_on, table_of
 
 FAR = 9_999_999_999
 CURVES = {"ES256": ec.SECP256R1(), "ES384": ec.SECP384R1(), "ES512": ec.SECP521R1()}
@@ -150,7 +151,21 @@ def test_any_file_is_a_secret_and_gives_the_same_tokens_as_elsewhere(kind: str, 
     [{"nbf": 1}, {"aud": "etcd", "iss": "vault", "sub": 1, "jti": 2, "iat": FAR}, {"revision": 7.0, "exp": float(FAR)}],
 )
 def test_a_jwt_of_another_issuer_is_accepted(claims: dict[str, Any], tmp_path: Path) -> None:
-    assert with_secret(tmp_path, b"secret").read(issued(b"secret", **claims)) == (Caller("bob", 7), FAR)
+    assert with_secret(tmp_path, b"secret").read(issued(b"secret", **claims)) == (Caller("bob", 7), FAR, None)
+
+
+def test_a_token_from_before_a_restore_ends_with_the_next_password(tmp_path: Path) -> None:
+    restored = table_of([change("user_add", name="bob", hashedPassword="first"), *switching_on()])
+    changed = table_of([change("user_change_password", name="bob", hashedPassword="second")], restored)
+    tokens = with_secret(tmp_path, b"secret")
+    claims = tokens.read(tokens.sign("bob", restored.revision + 100, "first"))
+
+    caller_of_open_stream = claims.caller_in(restored)
+
+    assert not restored.rights_of(caller_of_open_stream).is_root
+    assert claims.caller_in(changed) is None
+    with pytest.raises(Unauthenticated):
+        changed.rights_of(caller_of_open_stream)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,70 @@
+"""Judges a call again after it has waited, because the users can have changed meanwhile.
+
+    arrival ──► (a quorum confirms the users) ──► the service ──► each response
+       ▲                     ▲                         ▲                ▲
+     `Gate`              `confirm`                  `judge`      `judge_response`
+
+A member applies entries in order. If a caller is still allowed after a read, that read has therefore seen nothing from
+after the caller's removal. A change cannot be taken back, so it is judged before. `access.timing_of` says which steps a
+method needs.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from raftkv.errors import InvalidArgument, Outcome, RequestError, Unauthenticated, Unavailable
+from raftkv.net.listeners.call import Call
+from raftkv.server.auth.access import ACCESS, Timing, timing_of
+from raftkv.state.auth import Caller
+
+if TYPE_CHECKING:
+    from raftkv.server.auth.authentication import Gate
+
+LOST_MEANWHILE: Final = "raftkv: the caller has lost its permission during the call, which might have taken effect"
+
+
+class Permit:
+    """The admission of one call of the method at `path`. Refusals are the errors of `Gate.admit`."""
+
+    def __init__(self, gate: Gate, call: Call, path: str, caller: Caller) -> None:
+        self._gate = gate
+        self._call = call
+        self._access = ACCESS[path]
+        self._timing = timing_of(path)
+        self._caller = caller
+
+    async def begin(self, *, timeout_s: float) -> None:
+        """Call this before the service."""
+        if self._timing is Timing.AFTER_QUORUM:
+            await self.confirm(timeout_s=timeout_s)
+
+    async def confirm(self, *, timeout_s: float) -> None:
+        """Judge the call by users that a quorum has confirmed. See `Gate.confirm_users`."""
+        await self._gate.confirm_users(timeout_s=timeout_s)
+        self.judge()
+
+    def judge(self) -> Caller:
+        """Return the caller, if the users that this member has applied allow the call. Its token may have expired."""
+        try:
+            self._gate.check(self._caller, self._access)
+        except (InvalidArgument, Unauthenticated):
+            # A member that was behind might not have known the token when the call arrived.
+            self._caller = self._gate.identify(self._call, self._access)
+        return self._caller
+
+    def judge_response(self) -> None:
+        """Call this between the service and each of its responses."""
+        if self._timing is Timing.AT_EXECUTION:
+            return
+        try:
+            self.judge()
+        except RequestError:
+            if self._timing is Timing.AT_RESPONSE:
+                raise
+            raise Unavailable(LOST_MEANWHILE, outcome=Outcome.UNKNOWN) from None
+
+    def judge_failure(self, error: RequestError) -> None:
+        """Call this before an error of the service is sent. It can reveal data, too, such as the name of a new user."""
+        if error.outcome is Outcome.NOT_APPLIED:
+            self.judge()
