@@ -141,7 +141,8 @@ class AuthService:
         entry = store_pb2.SignIn(
             user=request.name, auth_revision=users.revision, digest=digest_of(token), ttl_ms=self._token_ttl_ms
         )
-        done = await submit_command(self._node, store_pb2.Command(sign_in=entry), context)
+        vouched = context.with_caller(Caller(request.name, is_node=True))
+        done = await submit_command(self._node, store_pb2.Command(sign_in=entry), vouched)
         return rpc_pb2.AuthenticateResponse(header=done.header, token=token)
 
     async def status(self, _request: rpc_pb2.AuthStatusRequest, context: Context) -> rpc_pb2.AuthStatusResponse:

@@ -40,17 +40,18 @@ from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.encode_responses import answer_head, put_answers
 from raftkv.pb.fast_parse import plain_key
 from raftkv.server.audit import AuditLog
+from raftkv.server.calls import door
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.counts import CallCounts
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.long_reads import LongReadLimit, Slot
 from raftkv.server.calls.ranges import SHORT_GETS_MAX, SHORT_RANGE_WEIGHT, RangeReading
-from raftkv.server.calls.responses import header, header_bytes, submit, submit_command
+from raftkv.server.calls.responses import header, header_bytes, submit_command
 from raftkv.server.calls.write_checks import WriteChecks, is_from_worker
 from raftkv.state.auth import Caller
 from raftkv.state.lease.validate import granted_ttl_s
 from raftkv.state.machine import StateMachine
-from raftkv.state.machine.plain_puts import PutResponses, plain_puts
+from raftkv.state.machine.plain_puts import PutResponses
 from raftkv.state.mvcc.responses import LARGE_BYTES, LargeResponse
 from raftkv.state.mvcc.work_limit import Allowance
 
@@ -144,11 +145,8 @@ class StoreService:
             respond([*_respond(node, request, answers, limits), _version_field(self._cluster_version())])
 
         caller, timeout_s = context.caller, context.timeout_s
-        if plain_puts(request, raw) is not None and limits.admits(len(raw)):
-            commands = request.SerializeToString()
-            return node.submit_then(
-                commands, 1, complete, caller=caller, timeout_s=timeout_s, connection=context.address
-            )
+        if (put := door.check_if_plain(request)) is not None and limits.admits(len(raw)):
+            return door.submit_then(node, put, complete, caller=caller, timeout_s=timeout_s, connection=context.address)
         if type(key := plain_key(request.commands[0].range.SerializeToString())) is bytes:
             return node.read_then(
                 lambda machine: machine.gets([key], caller), complete, timeout_s=timeout_s, is_short=True
@@ -173,8 +171,8 @@ class StoreService:
         answers: Sequence[Any] = known
         try:
             self._check_serving(request)
-            if self._limits.admits(len(raw)) and plain_puts(request, raw) is not None:
-                answers = await self._put_all(request, context)
+            if self._limits.admits(len(raw)) and (puts := door.check_if_plain(request)) is not None:
+                answers = await self._put_all(puts, context)
             else:
                 await self._execute(request, known, context)
         except BaseException as error:
@@ -258,13 +256,12 @@ class StoreService:
         request.salt = secrets.randbits(64)
         return await submit_command(self._node, store_pb2.Command(open_session=request), context)
 
-    async def _put_all(self, request: store_pb2.BatchRequest, context: Context) -> Sequence[Any]:
+    async def _put_all(self, puts: door.Checked, context: Context) -> Sequence[Any]:
         """Return the answers to a batch of plain puts, which need no further checks."""
-        count = len(request.commands)
         try:
-            return await submit(self._node, request.SerializeToString(), count, context)
+            return await door.submit(self._node, puts, context)
         except RequestError as error:
-            return [as_result(error)] * count
+            return [as_result(error)] * puts.command_count
 
     async def _write_later(
         self, request: store_pb2.BatchRequest, positions: _Weights, answers: list[Any], context: Context
@@ -289,8 +286,7 @@ class StoreService:
         else:
             batch = store_pb2.BatchRequest(commands=[request.commands[position] for position in positions])
         try:
-            commands = batch.SerializeToString()
-            results = await submit(self._node, commands, len(positions), context, operations=sum(positions.values()))
+            results = await door.submit(self._node, door.check(batch), context, operations=sum(positions.values()))
         except RequestError as error:
             results = [as_result(error)] * len(positions)
         for position, result in zip(positions, results, strict=True):
@@ -342,7 +338,6 @@ def _version_field(cluster_version: int) -> bytes:
 
 
 def _parse(raw: bytes) -> store_pb2.BatchRequest:
-    # A batch is copied to the log without being converted, so it must not contain unknown fields.
     return parsed(_not_too_many, raw)
 
 

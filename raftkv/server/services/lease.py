@@ -43,6 +43,7 @@ REQUESTS_WAITING_MAX = 256
 """While this many renewals on a stream wait for a response, the server reads no more from it."""
 ID_MAX = 2**63 - 1
 
+_GRANTS = ("lease_grant",)
 _parse_keep_alive = rpc_pb2.LeaseKeepAliveRequest.FromString
 
 
@@ -134,7 +135,7 @@ class LeaseService:
     def grouped(self) -> dict[str, GroupHandler[Any]]:
         return {
             paths.LEASE_GRANT: GroupHandler(
-                prepare=self._grant_in_group, execute=partial(submit_all, self._node), writes=True
+                prepare=self._grant_in_group, execute=partial(submit_all, self._node, kinds=_GRANTS), writes=True
             ),
             paths.LEASE_KEEP_ALIVE: GroupHandler(
                 prepare=lambda request: request.ID,
@@ -148,7 +149,7 @@ class LeaseService:
         if request.countsStops and self._versions is not None:
             await self._versions.wait_for_first_raise()
         await self._limits.admit(self._node, store_pb2.Command(lease_grant=request), context)
-        (answer,) = await submit(self._node, self._grant_command(request, ttl_s), 1, context)
+        (answer,) = await submit(self._node, self._grant_command(request, ttl_s), 1, context, kinds=_GRANTS)
         return answered(self._node, answer)
 
     def _grant_in_group(self, request: rpc_pb2.LeaseGrantRequest) -> bytes | None:

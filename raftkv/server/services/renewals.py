@@ -33,6 +33,7 @@ from raftkv.node.requests.write_queue import Renewal
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NO_NODE
+from raftkv.server.calls import door
 from raftkv.server.calls.responses import serialized
 from raftkv.state.auth import Caller
 from raftkv.state.lease.clock import ADVANCE_EVERY_MS
@@ -174,8 +175,9 @@ class Renewals:
         for lease_id in leases:
             batch.commands.add().lease_renew.ID = lease_id
         self._timers[caller] = self._loop.call_later(POLL_INTERVAL_S, self._look, caller, began, POLL_INTERVAL_S)
-        raw, renewal = batch.SerializeToString(), Renewal(list(leases), respond_to)
-        self._node.submit_then(raw, len(leases), complete, caller=caller, timeout_s=self._timeout_s, renewal=renewal)
+        checked = door.check(batch, ("lease_renew",))
+        renewal = Renewal(list(leases), respond_to)
+        door.submit_then(self._node, checked, complete, caller=caller, timeout_s=self._timeout_s, renewal=renewal)
 
     def _end_entry(self, caller: Caller, began: float) -> None:
         """Let the next entry of a caller begin."""

@@ -133,6 +133,14 @@ JUDGES: Final[Mapping[str, Judge | None]] = MappingProxyType(
 authentication is on, every kind with a check needs at least a valid login.
 """
 
+_FOR_MEMBERS: Final = frozenset(kind for kind, judge in JUDGES.items() if judge is None)
+
+
+def is_for_members(command: store_pb2.Command) -> bool:
+    """Return whether only a member may be the caller of a command. No permission allows it, not even root's."""
+    operation = command.WhichOneof("operation")
+    return command.alarm.by_itself if operation == "alarm" else operation in _FOR_MEMBERS
+
 
 def check_command(table: UserTable, caller: Caller, command: store_pb2.Command, lease_is_in: LeaseIsIn) -> None:
     """Check whether the caller may execute a command from the log.
@@ -143,7 +151,7 @@ def check_command(table: UserTable, caller: Caller, command: store_pb2.Command, 
     """
     operation = command.WhichOneof("operation")
     judge = JUDGES.get(operation) if operation is not None else None
-    if judge is None or (operation == "alarm" and command.alarm.by_itself):
+    if judge is None or is_for_members(command):
         return
     judge(table.rights_of(caller), command, lease_is_in)
 

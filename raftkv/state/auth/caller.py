@@ -14,7 +14,8 @@ class Caller(NamedTuple):
     Attributes:
         user: user name; empty without a login.
         revision: auth revision of the login. A login becomes invalid if its user is deleted and added again.
-        is_node: whether the request comes from this member itself, and therefore has all permissions.
+        is_node: whether the request comes from this member itself, and therefore has all permissions. With a
+            user, the member records a login whose password it has checked.
     """
 
     user: str = ""

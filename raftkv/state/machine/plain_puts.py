@@ -74,8 +74,8 @@ def plain_puts(batch: Batch, data: bytes) -> PlainPuts | None:
     if not commands or not commands[0].HasField("put"):
         return None
     has_many_small = len(commands) >= MANY_COMMANDS and len(data) <= len(commands) * COLUMNS_COMMAND_BYTES_MAX
-    # If `data` is longer than necessary, a command might contain a field twice, which would shift the columns.
-    if has_many_small and batch.ByteSize() == len(data):
+    # In another encoding, a command might repeat a field or end as another kind, even if the size is the same.
+    if has_many_small and batch.SerializeToString() == data:
         columns = store_pb2.CommandColumns.FromString(data).commands
         if len(columns.put.key) != len(commands):
             return None

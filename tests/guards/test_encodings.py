@@ -1,0 +1,36 @@
+"""A request in an unusual encoding has the same result as in the usual one, or is refused."""
+
+import pytest
+
+from raftkv.pb import paths
+from tests.guards.routes import METHODS
+from tests.guards.twins import RANDOM_PATHS, twins_in
+from tests.rotation import new_seed
+
+pytestmark = pytest.mark.long
+
+SEED, REQUESTS = 1, 1500
+
+
+def try_seed(twins, seed, count):
+    for repetition in range(3):
+        twins.try_every_method(f"{seed} {repetition}")
+    twins.try_random_requests(seed, count)
+
+
+def test_unusual_encodings_have_the_usual_results(tmp_path):
+    with twins_in(tmp_path) as twins:
+        try_seed(twins, SEED, REQUESTS)
+
+    assert all(twins.served["gRPC", path] > 5 for path in (*RANDOM_PATHS, paths.BATCHES)), twins.served
+    assert twins.served["JSON", paths.TXN] > 5
+    assert len({path for _, path in twins.served}) > len(METHODS) / 2
+
+
+@pytest.mark.before_release
+@pytest.mark.parametrize("part", range(8))
+def test_unusual_encodings_have_the_usual_results_with_new_seeds(tmp_path, part):
+    with twins_in(tmp_path) as twins:
+        try_seed(twins, new_seed(f"encodings {part}"), 4 * REQUESTS)
+
+    assert twins.served["gRPC", paths.BATCHES] > 100
