@@ -38,7 +38,7 @@ from raftkv.server.calls.responses import header, submit_command
 from raftkv.state.auth import Caller, UserTable
 from raftkv.state.auth.authorization import require_root
 from raftkv.state.auth.changes import changed
-from raftkv.state.auth.passwords import NOBODYS
+from raftkv.state.auth.passwords import NOBODYS, given_hash
 from raftkv.state.auth.tokens import digest_of
 from raftkv.state.auth.users import Permission
 from raftkv.state.machine import StateMachine
@@ -243,6 +243,9 @@ class AuthService:
             if not is_there:
                 raise FailedPrecondition(USER_NOT_FOUND)
             has_password = not users.users[request.name].is_without_password
+            if has_password and not request.password:  # As in etcd, only a new user can get the empty password.
+                request.hashedPassword = given_hash(request.hashedPassword)
+                return
         request.hashedPassword = await self._passwords.hashed(request.password) if has_password else ""
         request.password = ""
 

@@ -2,7 +2,7 @@
 
     scrypt$16384$8$1$<salt>$<key>        both in base64
 
-Users from a snapshot of etcd keep their bcrypt hashes until they get a new password.
+A bcrypt hash, from a snapshot of etcd or from a request's `hashedPassword`, is kept until the user gets a new password.
 
 One hash takes about 50 ms of CPU time and 16 MiB of memory. A node computes password hashes on a few separate threads.
 """
@@ -12,14 +12,24 @@ from __future__ import annotations
 import binascii
 import hashlib
 import hmac
+import re
 from base64 import b64decode, b64encode
 from typing import Final
+
+from raftkv.errors import InvalidArgument
 
 SALT_BYTES: Final = 16
 _COST, _BLOCK, _LANES, _KEY_BYTES = 16384, 8, 1, 32
 _MEMORY_BYTES_MAX: Final = 256 << 20
 _BCRYPT_BYTES_MAX: Final = 72
 """etcd ignores the bytes of a password beyond this length, whereas the `bcrypt` library rejects a longer password."""
+
+_BCRYPT: Final = re.compile(rb"\$2[aby]\$(0[4-9]|1[0-5])\$[./A-Za-z0-9]{53}")
+"""Each step of the cost doubles the time of a login. etcd's default is 10, and 15 takes about two seconds."""
+NO_NEW_PASSWORD: Final = (
+    "raftkv: the new password is empty; allowed: a password, or as hashedPassword a bcrypt hash in base64, "  # noqa: S105
+    "with a cost of 4 to 15"
+)
 
 NOBODYS: Final = f"scrypt${_COST}${_BLOCK}${_LANES}${b64encode(bytes(SALT_BYTES)).decode()}$"
 """A hash that no password matches. Logins of unknown users are checked against it, so that response times do not reveal
@@ -31,6 +41,17 @@ def hashed(password: str, *, salt: bytes) -> str:
     """Hash a new password. `salt` must contain `SALT_BYTES` random bytes."""
     key = _derived(password, salt, _COST, _BLOCK, _LANES)
     return "$".join(("scrypt", str(_COST), str(_BLOCK), str(_LANES), b64encode(salt).decode(), b64encode(key).decode()))
+
+
+def given_hash(encoded: str) -> str:
+    """Return the hash in the `hashedPassword` of a change without a password. Raises InvalidArgument if there is none."""
+    try:
+        kept = b64decode(encoded, validate=True)
+    except ValueError:
+        kept = b""
+    if not _BCRYPT.fullmatch(kept):
+        raise InvalidArgument(NO_NEW_PASSWORD)
+    return kept.decode()
 
 
 def is_right(password: str, kept: str) -> bool:
