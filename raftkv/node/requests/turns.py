@@ -24,7 +24,7 @@ from heapq import heapify, heappop, heappush
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from raftkv.errors import TOO_MANY_REQUESTS, Outcome, RequestError, ResourceExhausted, Unavailable
+from raftkv.errors import TIMED_OUT, TOO_MANY_REQUESTS, Outcome, RequestError, ResourceExhausted, Unavailable
 from raftkv.node.ports import ApplierPort
 from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.proposals import Proposals
@@ -58,10 +58,12 @@ class Reaches(NamedTuple):
     Attributes:
         by_position: the reach of each command that has one.
         connection_of: returns the connection of the command at a position, if they can come from several.
+        has_left: returns whether the caller of that command has given up, if each has its own.
     """
 
     by_position: Mapping[int, Reach]
     connection_of: Callable[[int], str] | None = None
+    has_left: Callable[[int], bool] | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -70,6 +72,7 @@ class _Write:
     reaches: Reaches | None
     cost: float | None
     """None until a look has found it."""
+    has_left: Callable[[], bool] | None = None
     last_index: int | None = None
     """The end of the log when its caller was found to have given up."""
 
@@ -221,6 +224,8 @@ class Turns:
             self._look(self._short_looks, is_short=True)
             self._look(self._long_looks, is_short=False)
             while (write := self._cheap.next() or self._costly.next()) is not None:
+                if write.has_left is not None and write.has_left() and not write.submission.future.done():
+                    write.submission.future.set_exception(Unavailable(TIMED_OUT, outcome=Outcome.NOT_APPLIED))
                 self._move_on(write.submission.connection)
         finally:
             self._is_releasing = False
@@ -368,7 +373,8 @@ def _parts_of(write: _Write) -> Iterator[_Write]:
             reaches.connection_of(position) if reaches.connection_of else whole.connection,
         )
         parts.append(part)
-        yield _Write(part, None, 0) if reach is None else _Write(part, Reaches({0: reach}), None)
+        has_left = partial(reaches.has_left, position) if reaches.has_left else None
+        yield _Write(part, None, 0) if reach is None else _Write(part, Reaches({0: reach}), None, has_left)
 
 
 class _PartReply(Reply):

@@ -30,7 +30,7 @@ class Writer:
         self.only = only
         self.results = {}
 
-    def send(self, connection, *several, timeout_s=TIMEOUT_S, connection_of=None):
+    def send(self, connection, *several, timeout_s=TIMEOUT_S, **group):
         found = {
             position: reach_of(one, one.WhichOneof("operation"), Txn(one.txn) if one.HasField("txn") else None)
             for position, one in enumerate(several)
@@ -43,7 +43,7 @@ class Writer:
             caller=NOBODY,
             timeout_s=timeout_s,
             connection=connection,
-            reaches=Reaches(by_position, connection_of) if by_position else None,
+            reaches=Reaches(by_position, **group) if by_position else None,
         )
 
     async def log(self):
@@ -151,6 +151,14 @@ async def test_a_caller_that_gives_up_frees_its_turn(tmp_path):
 
         assert await writer.log() == [b"running", b"behind"]
         assert await writer.finish() == [b"running", b"behind"]
+
+
+async def test_a_caller_that_has_left_a_group_frees_its_turn(tmp_path):
+    async with writer_at(tmp_path) as writer:
+        writer.send("*", txn(b"0"), txn(b"1"), txn(b"2"), connection_of=str, has_left=lambda position: position == 1)
+
+        assert await writer.finish() == [b"0", b"2"]
+        assert writer.results[b"0"][1].outcome is Outcome.NOT_APPLIED
 
 
 async def test_a_proposed_write_keeps_its_turn_although_its_caller_has_given_up(tmp_path):
