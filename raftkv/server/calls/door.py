@@ -14,15 +14,18 @@ on that. Permissions depend on the state, so the state machine checks them.
 from __future__ import annotations
 
 import sys
-from collections.abc import Awaitable, Callable, Container, Sequence
+from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
 from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import InvalidArgument
+from raftkv.net.listeners.rpc import PendingCall
+from raftkv.net.listeners.served import Served
 from raftkv.node import Node
 from raftkv.node.requests.deadlines import Reply
+from raftkv.node.requests.turns import Reaches
 from raftkv.node.requests.write_queue import Renewal
 from raftkv.pb import store_pb2
 from raftkv.pb.txns import Txn
@@ -30,6 +33,7 @@ from raftkv.server.calls.context import Context
 from raftkv.state.auth import Caller
 from raftkv.state.auth.authorization import is_for_members
 from raftkv.state.machine.plain_puts import MANY_COMMANDS, plain_puts
+from raftkv.state.machine.write_cost import Reach, reach_of
 from raftkv.state.mvcc import validate
 
 WRITES: Final = frozenset(CLIENT_COMMANDS) - {"range"}
@@ -41,10 +45,15 @@ _kind_of = store_pb2.Command.WhichOneof
 
 
 class Checked(NamedTuple):
-    """Serialized commands that may enter the log. Only this module creates them."""
+    """Serialized commands that may enter the log. Only this module creates them.
+
+    Attributes:
+        reaches: what they might read, by position (`write_cost`). The node lets costly commands take turns.
+    """
 
     data: bytes
     command_count: int
+    reaches: Mapping[int, Reach] | None = None
 
 
 def parse(data: bytes) -> store_pb2.BatchRequest:
@@ -74,16 +83,19 @@ def check(batch: store_pb2.BatchRequest, kinds: Container[str] = WRITES, *, is_n
     commands = batch.commands
     if len(commands) >= MANY_COMMANDS and "put" in kinds and (plain := check_if_plain(batch)) is not None:
         return plain
-    for command in commands[:]:
-        kind = _kind_of(command, "operation")
+    reaches = {}
+    for position, command in enumerate(commands[:]):
+        kind, txn = _kind_of(command, "operation"), None
         if kind in WRITES and kind in kinds:
             txn = validate.check_command(command, sys.maxsize)  # Services enforce the configured limit.
             if txn is not None and txn.has_nested:
                 _discard_nested(txn)
         elif kind not in kinds or (is_for_members(command) and not is_node):
             raise InvalidArgument(KIND_NOT_ALLOWED.format(kind=kind))
+        if (reach := reach_of(command, kind, txn)) is not None:
+            reaches[position] = reach
     batch.DiscardUnknownFields()
-    return Checked(batch.SerializeToString(), len(commands))
+    return Checked(batch.SerializeToString(), len(commands), reaches)
 
 
 def _discard_nested(txn: Txn) -> None:
@@ -96,8 +108,15 @@ def _discard_nested(txn: Txn) -> None:
 
 def submit(node: Node, commands: Checked, context: Context, *, operations: int = 0) -> Awaitable[Sequence[Any]]:
     """Call `Node.submit` with the caller, the connection and the remaining time of a request."""
+    data, count, reaches = commands
     return node.submit(
-        *commands, caller=context.caller, timeout_s=context.timeout_s, operations=operations, connection=context.address
+        data,
+        count,
+        caller=context.caller,
+        timeout_s=context.timeout_s,
+        operations=operations,
+        connection=context.address,
+        reaches=Reaches(reaches) if reaches else None,
     )
 
 
@@ -110,9 +129,29 @@ def submit_then(
     timeout_s: float,
     connection: str = "",
     renewal: Renewal | None = None,
+    calls: Sequence[PendingCall] = (),
 ) -> Reply:
-    """Like `submit`, but pass the responses or the error to `respond`, possibly before this call returns."""
-    data, count = commands
+    """Like `submit`, but pass the responses or the error to `respond`, possibly before this call returns.
+
+    `calls` has the call of each command, if they can come from several connections.
+    """
+    data, count, found = commands
+    reaches = _reaches_of(found, calls) if found else None
     return node.submit_then(
-        data, count, respond, caller=caller, timeout_s=timeout_s, connection=connection, renewal=renewal
+        data,
+        count,
+        respond,
+        caller=caller,
+        timeout_s=timeout_s,
+        connection=connection,
+        renewal=renewal,
+        reaches=reaches,
     )
+
+
+def _reaches_of(found: Mapping[int, Reach], calls: Sequence[PendingCall]) -> Reaches:
+    def has_left(position: int) -> bool:
+        call = calls[position]
+        return isinstance(call, Served) and call.is_over
+
+    return Reaches(found, lambda position: calls[position].connection, has_left) if calls else Reaches(found)

@@ -45,7 +45,7 @@ def test_commands_enter_the_log_in_their_usual_encoding_without_other_fields():
     twice = field(1, field(1, b"other") + field(1, b"k")) + field(1, field(2, b"v")) + field(99, b"unknown")
     callers = store_pb2.CommandBatch(origin=1, callers=[{"is_node": True, "commands": 1}]).SerializeToString()
 
-    assert door.check(door.parse(callers + batch(twice))) == (batch(PUT), 1)
+    assert door.check(door.parse(callers + batch(twice))) == (batch(PUT), 1, {})
 
 
 @pytest.mark.parametrize("depth", [0, 30, 31, TXN_NESTING_MAX])
