@@ -1,16 +1,22 @@
 """Which writes are known to be cheap."""
 
 import math
-from contextlib import closing
+import random
+from contextlib import closing, suppress
 
 import pytest
 
+from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2
 from raftkv.pb.store_pb2 import Command
 from raftkv.pb.txns import Txn
 from raftkv.state.machine.write_cost import Estimator, reach_of
+from raftkv.state.mvcc.validate import check_command
+from tests.small_limits import SIZES, small_limits
 from tests.state.lease.support import grant, revoke
-from tests.state.machine.support import apply, delete, open_machine, put
+from tests.state.machine.support import US, apply, batch, delete, open_machine, put
+from tests.state.machine.test_small_work import move_index
+from tests.versions.programs.random_log import Requests
 
 LIMIT = 300
 MANY, FEW = {"key": b"many/", "range_end": b"many0"}, {"key": b"many/000", "range_end": b"many/005"}
@@ -88,3 +94,52 @@ def test_deleted_keys_are_costly_until_a_scan_has_found_them(machine):
     machine.range(rpc_pb2.RangeRequest(**MANY))
 
     assert cost(machine, comparing(MANY)) < 20
+
+
+def draw_commands(requests, count):
+    kinds = ["put", "put", "txn", "txn", "txn", "delete_range", "increment", "lease_revoke", "lease_grant"]
+    valid = []
+    while len(valid) < count:
+        kind = requests.rng.choice([*kinds * 5, "compaction"])
+        command = Command(**{kind: getattr(requests, kind)()})
+        with suppress(RequestError):
+            if kind not in ("lease_revoke", "lease_grant", "compaction"):
+                check_command(command, 128)
+            valid.append(command)
+    return valid
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_estimates_between_steps_and_during_commits_change_no_result(tmp_path, seed):
+    with (
+        small_limits(SIZES),
+        closing(open_machine(tmp_path / "looks")) as looking,
+        closing(open_machine(tmp_path / "plain")) as plain,
+    ):
+        requests, costs, commits_count = Requests(plain, random.Random(seed)), set(), 0
+        for one in (looking, plain):
+            move_index(one)
+            apply(one, grant(1), grant(2))
+
+        def look():
+            costs.update(cost(looking, command) for command in draw_commands(requests, 2))
+
+        for number in range(80):
+            entry = batch(plain.applied_index + 1, *draw_commands(requests, 4))
+            for _ in looking.apply_in_steps([entry], wanted=US):
+                look()
+            plain.apply([entry], wanted=US)
+            if number % 2 == 0:
+                looking.begin_commit()
+            if looking.committing_index is not None:
+                commits_count += 1
+                looking.lend()
+                look()
+                looking.write_commit()
+                look()
+                looking.take_back()
+                looking.end_commit()
+
+        assert looking.hash_kv() == plain.hash_kv()
+        assert len(costs) > 10
+        assert commits_count > 10
