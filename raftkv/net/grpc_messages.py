@@ -81,6 +81,11 @@ class Messages:
         self._held_bytes = 0
         self._needed_bytes = PREFIX_BYTES
 
+    @property
+    def incomplete_bytes(self) -> int:
+        """The size that the incomplete message will have; 0 if there is none."""
+        return self._needed_bytes if self.held else 0
+
     def cut(self, piece: bytes) -> list[bytes]:
         """Add received bytes, and return all messages that are now complete.
 

@@ -276,7 +276,7 @@ class Settings(_message.Message):
     def __init__(self, zone: _Optional[str] = ..., heartbeat_interval: _Optional[float] = ..., election_timeout: _Optional[float] = ..., drills: _Optional[bool] = ..., compacts: _Optional[bool] = ..., spreads_votes: _Optional[bool] = ..., founds_alone: _Optional[bool] = ..., starts_as_new: _Optional[bool] = ...) -> None: ...
 
 class Storage(_message.Message):
-    __slots__ = ("disk", "file_system", "free_bytes", "total_bytes", "database_bytes", "database_bytes_in_use", "quota_bytes", "log_syncs", "history_share", "set_aside", "own_quota_bytes", "index_bytes", "memory_bytes", "own_memory_bytes")
+    __slots__ = ("disk", "file_system", "free_bytes", "total_bytes", "database_bytes", "database_bytes_in_use", "quota_bytes", "log_syncs", "history_share", "set_aside", "own_quota_bytes", "index_bytes", "memory_bytes", "own_memory_bytes", "memory_refusal")
     DISK_FIELD_NUMBER: _ClassVar[int]
     FILE_SYSTEM_FIELD_NUMBER: _ClassVar[int]
     FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -291,6 +291,7 @@ class Storage(_message.Message):
     INDEX_BYTES_FIELD_NUMBER: _ClassVar[int]
     MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
     OWN_MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
+    MEMORY_REFUSAL_FIELD_NUMBER: _ClassVar[int]
     disk: str
     file_system: str
     free_bytes: int
@@ -305,7 +306,8 @@ class Storage(_message.Message):
     index_bytes: int
     memory_bytes: int
     own_memory_bytes: int
-    def __init__(self, disk: _Optional[str] = ..., file_system: _Optional[str] = ..., free_bytes: _Optional[int] = ..., total_bytes: _Optional[int] = ..., database_bytes: _Optional[int] = ..., database_bytes_in_use: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., log_syncs: _Optional[_Union[Times, _Mapping]] = ..., history_share: _Optional[float] = ..., set_aside: _Optional[_Iterable[_Union[SetAside, _Mapping]]] = ..., own_quota_bytes: _Optional[int] = ..., index_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., own_memory_bytes: _Optional[int] = ...) -> None: ...
+    memory_refusal: str
+    def __init__(self, disk: _Optional[str] = ..., file_system: _Optional[str] = ..., free_bytes: _Optional[int] = ..., total_bytes: _Optional[int] = ..., database_bytes: _Optional[int] = ..., database_bytes_in_use: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., log_syncs: _Optional[_Union[Times, _Mapping]] = ..., history_share: _Optional[float] = ..., set_aside: _Optional[_Iterable[_Union[SetAside, _Mapping]]] = ..., own_quota_bytes: _Optional[int] = ..., index_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., own_memory_bytes: _Optional[int] = ..., memory_refusal: _Optional[str] = ...) -> None: ...
 
 class SetAside(_message.Message):
     __slots__ = ("path", "bytes", "reason")

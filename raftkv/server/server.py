@@ -155,7 +155,7 @@ class Server:
         raft, data_dir = self._raft, self._data_dir
         applier = self._open_node(raft, data_dir)
         parts = self._open_cluster(data_dir, start)
-        self._services = AllServices(parts, self._opened, lambda: sum(one.unread_bytes for one in self._listeners))
+        self._services = AllServices(parts, self._opened)
         self._listeners = self._make_listeners(parts, self._tls)
         for listener in self._listeners:
             self._opened.push_async_callback(listener.close, 0.0)
@@ -527,6 +527,7 @@ class Server:
         """Create the listeners for clients. As in etcd, gRPC and plain HTTP share a port unless HTTP has its own."""
         config = self._config
         request_bytes_max = self._services.message_bytes_max
+        memory = self._services.memory
         sources = Sources(
             config=config,
             node=self.node,
@@ -542,6 +543,8 @@ class Server:
             backups=self._services.backups,
             transport=parts.transport,
             client_traffic=self._client_traffic,
+            memory=memory,
+            require_login=self._services.require_login,
             stopping=self._stopping,
         )
         answers = self._make_answers(sources)
@@ -557,9 +560,10 @@ class Server:
             message_bytes_max=request_bytes_max,
             tls=tls,
             traffic=self._client_traffic,
+            memory=memory,
         )
         others = (
-            Listener(http_urls, flag="--listen-client-http-urls", answer=answers.clients, tls=tls),
+            Listener(http_urls, flag="--listen-client-http-urls", answer=answers.clients, tls=tls, memory=memory),
             Listener(metrics_urls, flag="--listen-metrics-urls", answer=answers.monitors, tls=tls),
         )
         return [clients, *others]

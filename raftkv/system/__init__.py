@@ -13,6 +13,7 @@
     host.py           the IDs of the host and its disks, and the usage of this process
     memory_file.py    files that stay in memory
     memory_limit.py   the limits of cgroups
+    memory_budget.py  divides the memory for clients among their requests
     platforms.py      what differs on Windows
     allocator.py      the memory allocator of the C library
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import gc
+import threading
 import time
 from typing import Any, Final
 
@@ -29,6 +30,7 @@ LARGE_BYTES: Final = 1 << 20
 KEPT_BYTES: Final = 16 << 20
 SPARE_BYTES_MAX: Final = 64 << 20
 POLL_INTERVAL_S: Final = 10.0
+TRIM_INTERVAL_S: Final = 0.25
 LONG_S: Final = 0.015
 FREEZES_MAX: Final = 10
 
@@ -71,6 +73,22 @@ async def keep_giving_back() -> None:
 def _give_back(library: ctypes.CDLL) -> None:
     if library.mallinfo2().free_bytes > SPARE_BYTES_MAX:
         library.malloc_trim(0)
+
+
+class Trimmer:
+    """Returns free memory to the operating system when it is called, on a thread, and at most every `TRIM_INTERVAL_S`.
+
+    Until then, memory that glibc keeps counts towards the limit, and looks like memory in use.
+    """
+
+    def __init__(self) -> None:
+        self._trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+        self._due_at = 0.0
+
+    def __call__(self) -> None:
+        if self._trim is not None and time.monotonic() >= self._due_at:
+            self._due_at = time.monotonic() + TRIM_INTERVAL_S
+            threading.Thread(target=self._trim, args=(0,), name="raftkv-trim", daemon=True).start()
 
 
 class LongCollections:

@@ -126,10 +126,10 @@ async def retried_while_busy(
             return await send()
         except ResourceExhausted as error:
             is_safe = is_repeatable or error.outcome is Outcome.NOT_APPLIED
-            if error.message not in _PASSING or not is_safe or time.monotonic() + pause_s > end:
+            if not _awaited(error) or not is_safe or time.monotonic() + pause_s > end:
                 raise
             if pause_s == BUSY_PAUSE_MIN_S:
-                log.warning("waiting for %s: %s", _PASSING[error.message], error)
+                log.warning("waiting for %s: %s", _awaited(error), error)
         await _pause(random.uniform(pause_s / 2, pause_s), sender)
         pause_s = min(2 * pause_s, BUSY_PAUSE_MAX_S)
 
@@ -137,7 +137,12 @@ async def retried_while_busy(
 def is_outage(error: RequestError) -> bool:
     """Return whether a request has failed for lack of a response or of space. Closing can also cut a response off."""
     is_cut_off = isinstance(error, Cancelled) and error.outcome is Outcome.UNKNOWN
-    return is_cut_off or isinstance(error, Unavailable | DeadlineExceeded) or error.message in _PASSING
+    return is_cut_off or isinstance(error, Unavailable | DeadlineExceeded) or bool(_awaited(error))
+
+
+def _awaited(error: RequestError) -> str:
+    """Return what a worker waits for after a refusal that ends by itself; otherwise an empty string."""
+    return next((what for start, what in _PASSING.items() if error.message.startswith(start)), "")
 
 
 async def retried_through_outage(

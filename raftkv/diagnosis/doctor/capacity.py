@@ -1,4 +1,4 @@
-"""Finds members whose memory is becoming too small for the index, and quotas that differ from the cluster's."""
+"""Finds members whose memory is becoming too small for the index or for clients, and quotas that differ from the cluster's."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ MORE_MEMORY: Final = (
 def findings(cluster: Cluster) -> Iterator[Finding]:
     for report in cluster.reports:
         yield from _memory(cluster, report)
+        yield from _client_memory(report)
         yield from _quota(report)
 
 
@@ -42,6 +43,17 @@ def _memory(cluster: Cluster, report: NodeReport) -> Iterator[Finding]:
         else "all members refuse puts when the index no longer fits into the memory of a quorum",
         mend=MORE_MEMORY.format(name=name),
     )
+
+
+def _client_memory(report: NodeReport) -> Iterator[Finding]:
+    if report.storage.memory_refusal:
+        yield Finding(
+            check="client memory",
+            level=Level.WARNING,
+            what=f"{report.name} has recently refused requests for lack of memory",
+            why=f"it last {report.storage.memory_refusal}",
+            mend=f"change that client, or give {report.name} more memory (the limit of the container, or MemoryMax)",
+        )
 
 
 def _quota(report: NodeReport) -> Iterator[Finding]:

@@ -5,6 +5,7 @@ To end a call with an error, an RPC method raises `raftkv.errors.RequestError`.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
 from typing import Protocol
 
 from raftkv.net.grpc_messages import Metadata
@@ -17,6 +18,25 @@ Response = bytes | list[bytes]
 def whole(response: Response) -> bytes:
     """Return a response as one byte string, even if the response is a list of parts."""
     return response if isinstance(response, bytes) else b"".join(response)
+
+
+def chunks(parts: list[bytes], size_bytes: Callable[[], int]) -> Iterator[bytes]:
+    """Yield a response in chunks, of which `size_bytes` returns the size of the next. This empties `parts`."""
+    parts.reverse()
+    rest = memoryview(b"")
+    while parts or rest:
+        left = size_bytes()
+        chunk: list[bytes | memoryview] = [rest[:left]]
+        left, rest = left - len(chunk[0]), rest[left:]
+        while left and parts:
+            if len(parts[-1]) > left:
+                rest = memoryview(parts.pop())
+                chunk.append(rest[:left])
+                left, rest = 0, rest[left:]
+            else:
+                left -= len(parts[-1])
+                chunk.append(parts.pop())
+        yield b"".join(chunk)
 
 
 class Call(Protocol):
@@ -44,8 +64,10 @@ class Call(Protocol):
     async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
         """Send one serialized response of a stream. Returns when the client has room for the next response.
 
+        The parts of a list are removed from it as they are sent, so that their memory is freed.
+
         Raises:
-            TimeoutError: the client has read nothing for `stalled_s` seconds.
+            TimeoutError: the client has read nothing for `stalled_s` seconds, or for less while memory is short.
         """
 
     def write_now(self, response: bytes) -> bool:

@@ -61,6 +61,7 @@ class Exchange(Protocol):
 
         Raises:
             MalformedBody: the body is invalid.
+            ResourceExhausted: there was no memory for the body.
         """
 
     async def respond(self, status: int, headers: Headers, body: bytes = b"") -> None:

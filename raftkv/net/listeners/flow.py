@@ -3,31 +3,36 @@
 from __future__ import annotations
 
 import asyncio
+import math
+
+from raftkv.errors import RequestError, ResourceExhausted
+from raftkv.net.listeners.call import chunks
+from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Use
 
 AHEAD_BYTES_MAX = 64 * 1024
 """The server stops reading from the socket while more bytes than this wait for the handler. One read can exceed the
 limit.
 """
 
-PIECE_BYTES = 1 << 20
+PIECE_BYTES = 64 << 10
 """Maximum size of one write. With TLS, asyncio accepts any size, and reports a full buffer only at the next write."""
+PIECES_PER_TURN = 16
 
 
 class Flow:
-    """Buffers the data between a connection and the task that handles its requests.
+    """Buffers the data between a connection and the task that handles its requests. `budget` counts large amounts of it."""
 
-    Attributes:
-        unread_bytes: size of the response data that the client has not received yet.
-    """
-
-    def __init__(self, transport: asyncio.Transport) -> None:
+    def __init__(self, transport: asyncio.Transport, budget: MemoryBudget | None = None) -> None:
+        self._budget = budget or MemoryBudget()
+        self._share = self._budget.share(Use.BUFFERS)
+        self.refusal: RequestError | None = None
+        """Why received data was dropped. The connection must end."""
         self._transport = transport
         self._arrived = asyncio.Event()
         self._has_room = asyncio.Event()
         self._has_room.set()
         self.received = bytearray()
         """Received data that the handler has not read yet."""
-        self.unread_bytes = 0
 
     def add(self, data: bytes) -> None:
         """Add data from the client to the buffer."""
@@ -35,6 +40,18 @@ class Flow:
         self._arrived.set()
         if len(self.received) > AHEAD_BYTES_MAX:
             self._transport.pause_reading()
+
+    def count(self) -> None:
+        """Take memory for the received data, or drop it. All connections can receive before any handler runs."""
+        more = len(self.received) - self._share.bytes
+        if len(self.received) > SMALL_BYTES and not self._share.try_add(more):
+            self.refusal = self._share.refusal(more)
+            self.take()
+            self._arrived.set()
+
+    def close(self) -> None:
+        self.received.clear()
+        self._share.release()
 
     def take(self, count: int | None = None) -> bytes:
         """Remove and return the first `count` bytes of the received data, or all received data if `count` is None."""
@@ -49,6 +66,8 @@ class Flow:
         self._mark()
 
     def _mark(self) -> None:
+        if self._share.bytes > len(self.received):
+            self._share.resize(len(self.received))
         if not self.received:
             self._arrived.clear()
         else:
@@ -57,8 +76,11 @@ class Flow:
             self._transport.resume_reading()
 
     async def arrival(self) -> None:
-        """Wait until the client has sent data that the handler has not read yet."""
-        await self._arrived.wait()
+        """Wait until the client has sent data that the handler has not read yet. Raises the `refusal`."""
+        if self.refusal is None:
+            await self._arrived.wait()
+        if self.refusal is not None:
+            raise ResourceExhausted(self.refusal.message)
 
     def write(self, data: bytes) -> None:
         """Send data. Data for a client that has disconnected is discarded."""
@@ -67,21 +89,30 @@ class Flow:
 
     async def send(self, *parts: bytes) -> None:
         """Send data no faster than the client reads it. Other tasks can run between two pieces. Returns when the client
-        has received most of the data.
+        has received most of the data. While memory is short, a client that does not read is disconnected.
         """
-        left = sum(map(len, parts))
-        if left <= PIECE_BYTES:
-            parts = (b"".join(parts),)
-        for part in parts:
-            for start in range(0, len(part), PIECE_BYTES):
-                piece = part[start : start + PIECE_BYTES]
-                self.unread_bytes = left
-                left -= len(piece)
-                self.write(piece)
-                await self.room()
-                if left:
-                    await asyncio.sleep(0)
-        self.unread_bytes = 0
+        size = sum(map(len, parts))
+        if size <= PIECE_BYTES:
+            self.write(b"".join(parts))
+            if not self._has_room.is_set():
+                await self._until_read(2 * size)
+            return
+        for number, piece in enumerate(chunks(list(parts), lambda: PIECE_BYTES), 1):
+            self.write(piece)
+            del piece
+            if not self._has_room.is_set():
+                await self._until_read(size)
+            elif number % PIECES_PER_TURN == 0:
+                await asyncio.sleep(0)
+
+    async def _until_read(self, held_bytes: int) -> None:
+        with self._budget.share(Use.RESPONSES) as share:
+            share.add(held_bytes)
+            try:
+                await self._budget.unless_stalled(self.room, self._transport.get_write_buffer_size, math.inf)
+            except TimeoutError:
+                self._transport.abort()
+                await asyncio.get_running_loop().create_future()  # The end of the connection cancels this task.
 
     def hold(self) -> None:
         """Make the handler wait before it sends more data, because the client reads too slowly."""

@@ -26,6 +26,7 @@ from raftkv.net.listeners.exchange import Answer, Identity
 from raftkv.net.listeners.flow import Flow
 from raftkv.net.listeners.http1_exchange import BadRequest, Http1Exchange, next_head
 from raftkv.net.listeners.http1_short import ShortExchange, short_exchange
+from raftkv.system.memory_budget import MemoryBudget
 
 log = logging.getLogger("raftkv.http")
 
@@ -51,13 +52,15 @@ class Http1Protocol(asyncio.Protocol):
     Args:
         answer: function that handles each request.
         identity: identity in the client's certificate.
+        budget: counts unread requests and responses.
 
     Attributes:
         closed: future that is done when the connection and the task that handles its request have ended. Wait for
             `closed` with `asyncio.wait`, because a cancelled `await` would also cancel this future.
     """
 
-    def __init__(self, answer: Answer, *, identity: Identity | None = None) -> None:
+    def __init__(self, answer: Answer, *, identity: Identity | None = None, budget: MemoryBudget | None = None) -> None:
+        self._budget = budget
         self._answer = answer
         self._identity = identity
         self._loop = asyncio.get_running_loop()
@@ -70,11 +73,6 @@ class Http1Protocol(asyncio.Protocol):
         """Whether further data from the client is ignored."""
         self._is_lost = False
         self._is_stopping = False
-
-    @property
-    def unread_bytes(self) -> int:
-        """Number of bytes of the current response that the client has not received yet."""
-        return self._flow.unread_bytes
 
     def stop(self) -> None:
         """Answer the current request, or one that arrives soon, and close the connection."""
@@ -93,7 +91,7 @@ class Http1Protocol(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        self._flow = Flow(self._transport)
+        self._flow = Flow(self._transport, self._budget)
         peer = transport.get_extra_info("peername")
         self._connection = f"http:{peer_name(peer)}" if peer else f"http:{id(self):x}"
         self._is_head_begun = True
@@ -105,6 +103,13 @@ class Http1Protocol(asyncio.Protocol):
         self._flow.add(data)
         if self._exchange is None:
             self._next_request()
+        self._flow.count()
+        if self._flow.refusal is not None:
+            self._is_deaf = True
+            if self._exchange is None:
+                self._refuse(BadRequest(self._flow.refusal.message, HTTPStatus.TOO_MANY_REQUESTS))
+            else:
+                self._exchange.is_last = True
 
     def eof_received(self) -> bool:
         """Handle the end of the client's data. The client might have disconnected, or might still wait for its
@@ -120,6 +125,7 @@ class Http1Protocol(asyncio.Protocol):
 
     def connection_lost(self, _error: Exception | None) -> None:
         self._is_lost = True
+        self._flow.close()
         self._after(None)
         self._cancel()
         if self._task is None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from contextlib import suppress
 from email.utils import formatdate
 from typing import Final
@@ -13,6 +14,7 @@ from raftkv.net.http2.fields import RequestHead
 from raftkv.net.http2.hpack import Fields, encode
 from raftkv.net.listeners.exchange import NO_BODY, Answer, Headers
 from raftkv.net.listeners.served import Port, Served
+from raftkv.system.memory_budget import SMALL_BYTES, Use
 
 log = logging.getLogger("raftkv.http")
 
@@ -37,6 +39,7 @@ class Http2Exchange(Served):
     __slots__ = (
         "_awaits_continue",
         "_body",
+        "_buffered",
         "_has_begun",
         "_news",
         "_room",
@@ -62,6 +65,7 @@ class Http2Exchange(Served):
             ),
         ]
         self._body = bytearray()
+        self._buffered = port.memory.budget.share(Use.BUFFERS)
         self._news: asyncio.Future[None] | None = None
         self._room: asyncio.Future[None] | None = None
         self._has_begun = False
@@ -81,6 +85,12 @@ class Http2Exchange(Served):
                 self.carrier.reset(self, ErrorCode.INTERNAL_ERROR)
             else:
                 await self.respond(500, [("content-type", "text/plain; charset=utf-8")], b"500 Internal Server Error\n")
+        finally:
+            self._drop_body()
+
+    def _drop_body(self) -> None:
+        self._body.clear()
+        self._buffered.release()
 
     # Events of the connection -----------------------------------------------------------------------------------------
 
@@ -88,8 +98,16 @@ class Http2Exchange(Served):
         self._body += piece
         self._awaits_continue = False
         _wake(self._news)
+        more = len(self._body) - self._buffered.bytes
+        if self.task is not None and self.task.done():  # The end of the response waits for the client.
+            self._drop_body()
+        elif len(self._body) > SMALL_BYTES and not self._buffered.try_add(more):
+            self._buffered.refusal(more)
+            self.carrier.reset(self, ErrorCode.ENHANCE_YOUR_CALM)
+            self.lost()
 
     def lost(self) -> None:
+        self._drop_body()
         self.cancel_task()
 
     def sent(self) -> None:
@@ -105,7 +123,7 @@ class Http2Exchange(Served):
             self._news = self._port.loop.create_future()
             await self._news
         piece = bytes(self._body)
-        self._body.clear()
+        self._drop_body()
         self.taken(len(piece))
         return piece
 
@@ -132,15 +150,30 @@ class Http2Exchange(Served):
     async def write(self, piece: bytes) -> None:
         if piece and self.method != "HEAD":
             self.carrier.send(self, piece)
-            while self.unsent is not None:
-                self._room = self._port.loop.create_future()
-                await self._room
+            if self.unsent is not None:
+                await self._until_sent(len(piece) + len(self.unsent))
+
+    async def _until_sent(self, held_bytes: int) -> None:
+        def room() -> asyncio.Future[None]:
+            self._room = self._port.loop.create_future()
+            if self.unsent is None:
+                self._room.set_result(None)
+            return self._room
+
+        budget = self._port.memory.budget
+        with budget.share(Use.RESPONSES) as share:
+            share.add(held_bytes)
+            try:
+                await budget.unless_stalled(room, lambda: len(self.unsent or b""), math.inf)
+            except TimeoutError:
+                self.cut_off()
+                await self._port.loop.create_future()  # The cancellation ends this wait.
 
     async def end(self) -> None:
         self.carrier.end(self, None)
 
     def cut_off(self) -> None:
-        """End the exchange immediately, because the node is shutting down."""
+        """End the exchange immediately, because the node is shutting down, or needs the memory of the response."""
         self.carrier.reset(self, ErrorCode.CANCEL)
         self.lost()
 

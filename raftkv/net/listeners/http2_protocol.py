@@ -22,6 +22,7 @@ from raftkv.net.listeners.http2_exchange import CONTINUE, Http2Exchange, awaits_
 from raftkv.net.listeners.pacer import Pacer
 from raftkv.net.listeners.rpc import Rpc
 from raftkv.net.listeners.served import Served
+from raftkv.net.listeners.uploads import ClientMemory
 
 log = logging.getLogger("raftkv.server")
 
@@ -49,6 +50,7 @@ class Http2Protocol(asyncio.Protocol):
         identity: identity in the client's certificate.
         traffic: counters to which the bytes of this connection are added.
         pacer: shared by all connections of a port. After many new streams, it delays what they receive.
+        memory: counts large requests and unread responses.
 
     Attributes:
         name: unique name of this connection.
@@ -65,6 +67,7 @@ class Http2Protocol(asyncio.Protocol):
         identity: Identity | None = None,
         traffic: Traffic | None = None,
         pacer: Pacer | None = None,
+        memory: ClientMemory | None = None,
     ) -> None:
         self.loop = asyncio.get_running_loop()
         self._message_bytes_max = message_bytes_max
@@ -75,6 +78,7 @@ class Http2Protocol(asyncio.Protocol):
         self._answer = answer
         self._traffic = traffic or Traffic()
         self.pacer = pacer or Pacer()
+        self.memory = memory or ClientMemory()
         self._delayed: list[bytes] = []
         """Received data that waits for the pacer. After the second piece, nothing more is read."""
         self._waiting: OrderedDict[GrpcCall, None] = OrderedDict()
@@ -82,8 +86,6 @@ class Http2Protocol(asyncio.Protocol):
         """Number of requests on streams that later calls must not overtake."""
         self._unread_bytes = 0
         """Size of unread responses to unary calls. Streaming methods wait for the client themselves."""
-        self.unsent_pieces_bytes = 0
-        """Size of the pieces of long responses that the connection has not accepted yet."""
         self._outgoing: list[bytes] = []
         self._outgoing_bytes = 0
         self.is_collecting = False
@@ -143,11 +145,6 @@ class Http2Protocol(asyncio.Protocol):
         self.carrier.detach()
         ending = asyncio.gather(*filter(None, tasks), return_exceptions=True)
         ending.add_done_callback(lambda _: self.closed.set_result(None))
-
-    @property
-    def unread_bytes(self) -> int:
-        """Number of bytes of all responses that still wait because the client reads too slowly."""
-        return self.carrier.unsent_bytes + self.unsent_pieces_bytes
 
     @property
     def socket(self) -> Any:

@@ -29,7 +29,9 @@ from raftkv.net.listeners.ports import BACKLOG, bound_sockets
 from raftkv.net.listeners.rpc import Rpc
 from raftkv.net.listeners.tls import CertificateRefused, Tls
 from raftkv.net.listeners.tls_server import TlsServer
+from raftkv.net.listeners.uploads import ClientMemory
 from raftkv.system.log_once import LogOnce
+from raftkv.system.memory_budget import Use
 
 log = logging.getLogger("raftkv.server")
 
@@ -39,6 +41,8 @@ MACOS_FILES_MAX: Final = 10_240
 """OPEN_MAX of macOS, which reports no hard limit of open files, but can refuse a soft limit above this one."""
 FILES_RESERVED: Final = 256
 """Number of open files that are reserved for the node's log, its state and its peers, and not available for clients."""
+WRITE_BUFFER_BYTES: Final = 16 << 10
+"""Responses wait in their calls, where they are counted, when this much has not fitted into the kernel's buffer."""
 CUT_OFF_S: Final = 1.0
 """Time that clients get to receive the error responses after their calls were cut off, in seconds."""
 
@@ -71,6 +75,7 @@ class Listener:
         message_bytes_max: maximum size of a gRPC message.
         tls: TLS settings for https:// URLs; None if there is no such URL.
         traffic: counters for the bytes of HTTP/2 connections.
+        memory: counts large requests and unread responses.
     """
 
     def __init__(
@@ -83,7 +88,10 @@ class Listener:
         message_bytes_max: int = 0,
         tls: Tls | None = None,
         traffic: Traffic | None = None,
+        memory: ClientMemory | None = None,
     ) -> None:
+        self.memory = memory or ClientMemory()
+        self.is_for_clients = memory is not None
         self.rpcs = rpcs
         self.answer = answer
         self.message_bytes_max = message_bytes_max
@@ -184,11 +192,6 @@ class Listener:
     def has_connections(self) -> bool:
         return bool(self._connections)
 
-    @property
-    def unread_bytes(self) -> int:
-        """Total size, in bytes, of responses on all connections that clients have not read yet."""
-        return sum(newcomer.unread_bytes for newcomer in self._connections)
-
     def identify(self, transport: asyncio.Transport) -> Identity | None:
         """Return the identity in the client certificate of a connection. Raises CertificateRefused."""
         return None if self._tls is None else self._tls.identify(transport)
@@ -203,6 +206,9 @@ class Listener:
             self.log_once(
                 log, f"{self._flag}: refused a connection", f"the limit of {self._connections_max} is reached"
             )
+            return False
+        if self.memory.budget.is_crowded(len(self._connections)):
+            self.memory.budget.refusal(Use.BUFFERS, "", "raftkv: too many connections", "open fewer")
             return False
         self._connections[newcomer] = transport
         if not self._is_accepting:
@@ -254,9 +260,12 @@ class _UnidentifiedConnection(asyncio.Protocol):
                 identity=self._identity,
                 traffic=listener.traffic,
                 pacer=listener.pacer,
+                memory=listener.memory,
             )
         else:
-            protocol = Http1Protocol(listener.answer, identity=self._identity)
+            protocol = Http1Protocol(listener.answer, identity=self._identity, budget=listener.memory.budget)
+        if listener.is_for_clients:
+            self._transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
         self._served = protocol
         protocol.closed.add_done_callback(lambda _: listener.gone(self))
         self._transport.set_protocol(protocol)
@@ -269,10 +278,6 @@ class _UnidentifiedConnection(asyncio.Protocol):
     def connection_lost(self, _error: Exception | None) -> None:
         self._silence.cancel()
         self._listener.gone(self)
-
-    @property
-    def unread_bytes(self) -> int:
-        return 0 if self._served is None else self._served.unread_bytes
 
     @property
     def is_network_client(self) -> bool:

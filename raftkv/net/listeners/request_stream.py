@@ -6,8 +6,11 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator
 
+from raftkv.errors import RequestError, as_result
 from raftkv.net.grpc_messages import Compressed, Messages, decompressed
 from raftkv.net.http2 import Stream
+from raftkv.net.listeners.uploads import UNCOUNTED_BYTES, ClientMemory, Sender, Upload
+from raftkv.system.memory_budget import SMALL_BYTES
 
 
 class RequestStream:
@@ -20,43 +23,99 @@ class RequestStream:
     Args:
         message_bytes_max: maximum size of a request.
         encoding: the compression that the client has announced.
+        memory: counts large requests until the method has read them. Call `close` when the call ends.
     """
 
-    def __init__(self, *, message_bytes_max: int, encoding: bytes) -> None:
+    def __init__(self, *, message_bytes_max: int, encoding: bytes, memory: ClientMemory) -> None:
+        self._memory = memory
+        self._upload: Upload | None = None
+        self._waiting_bytes = 0
+        self._error: RequestError | None = None
+        """Why no more requests are accepted. The method can still answer those that it has read."""
+        self._is_closed = False
         self._encoding = encoding
         self._messages = Messages(message_bytes_max, may_be_compressed=True)
         self._waiting: deque[bytes] = deque()
         self._unread_bytes = 0
         self._news: asyncio.Future[None] | None = None
 
-    def add(self, stream: Stream, piece: bytes) -> None:
+    def add(self, stream: Stream, sender: Sender, piece: bytes) -> None:
         """Add the next part of the body. An empty part only signals the end of the body.
 
         Raises:
             TooLarge: a request exceeds the limit.
         """
-        if piece:
-            self._waiting += self._messages.cut(piece)
+        if piece and not self._is_closed:
+            messages = self._messages
+            for request in messages.cut(piece):
+                self._waiting.append(request)
+                self._waiting_bytes += len(request)
             if self._waiting:
                 self._unread_bytes += len(piece)
             else:
                 stream.taken(len(piece))
+            if self._upload is not None or messages.held or self._waiting_bytes > SMALL_BYTES:
+                self._count(sender, len(piece))
+        self._wake()
+
+    def close(self) -> None:
+        """Drop the requests that the method has not read, and all later ones."""
+        self._is_closed = True
+        self._waiting.clear()
+        self._messages.held.clear()
+        if self._upload is not None:
+            self._upload.close()
+            self._upload = None
+
+    def _count(self, sender: Sender, arrived_bytes: int) -> None:
+        incomplete_bytes = self._messages.incomplete_bytes
+        size = self._waiting_bytes + incomplete_bytes
+        if self._upload is None:
+            if size <= UNCOUNTED_BYTES:
+                return
+            self._upload = Upload(self._memory, sender, self._refuse)
+        try:
+            self._upload.resize(size)
+        except RequestError as error:
+            self._refuse(as_result(error))
+            return
+        if incomplete_bytes and not self._waiting:
+            self._upload.expect_more(arrived_bytes)
+        else:
+            self._upload.expect_nothing()
+        if not size:
+            self._upload.close()
+            self._upload = None
+
+    def _refuse(self, error: RequestError) -> None:
+        self._error = error
+        self.close()
+        self._wake()
+
+    def _wake(self) -> None:
         if self._news is not None and not self._news.done():
             self._news.set_result(None)
 
-    async def each(self, stream: Stream) -> AsyncIterator[bytes]:
+    async def each(self, stream: Stream, sender: Sender) -> AsyncIterator[bytes]:
         """Yield the serialized requests until the client has finished sending.
 
         Raises:
-            RequestError: a request cannot be decompressed.
+            RequestError: a request cannot be decompressed, finds no memory, or arrives too slowly.
         """
         loop, waiting = asyncio.get_running_loop(), self._waiting
         while True:
             while waiting:
                 request = waiting.popleft()
+                self._waiting_bytes -= len(request)
                 if isinstance(request, Compressed):
                     request = decompressed(request, self._encoding, self._messages.size_max)
                 yield request
+                del request  # It might be large, and the next one far away.
+                if self._upload is not None:
+                    self._count(sender, 0)
+            if self._error is not None:
+                error, self._error = self._error, None
+                raise error
             if self._unread_bytes:
                 unread, self._unread_bytes = self._unread_bytes, 0
                 stream.taken(unread)

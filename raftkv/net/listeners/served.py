@@ -7,6 +7,7 @@ from typing import Any, Protocol
 
 from raftkv.net.http2 import Connection, Stream
 from raftkv.net.listeners.exchange import Identity
+from raftkv.net.listeners.uploads import ClientMemory
 
 
 class Port(Protocol):
@@ -16,6 +17,7 @@ class Port(Protocol):
     carrier: Connection
     name: str
     identity: Identity | None
+    memory: ClientMemory
 
     @property
     def socket(self) -> Any: ...

@@ -29,6 +29,7 @@ from raftkv.net.listeners.rpc import MethodCounts, PendingCall, failed_to_answer
 from raftkv.server.calls.context import Context
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
+from raftkv.system.memory_budget import MemoryBudget
 
 log = logging.getLogger("raftkv.server")
 
@@ -89,6 +90,7 @@ class GroupHandler(Generic[T]):
         prepare_plain: like `prepare`, but takes a serialized request. Returns None if the request must be parsed.
         request_bytes_max: maximum size of a request in a group. A larger request is processed alone.
         writes: whether the requests can be writes of clients, which wait in the node's queue.
+        memory: the budget for the large responses of `read`.
     """
 
     prepare: Callable[[Any], T | None]
@@ -99,6 +101,7 @@ class GroupHandler(Generic[T]):
     prepare_plain: Callable[[bytes], T | None] | None = None
     request_bytes_max: int = sys.maxsize
     writes: bool = False
+    memory: MemoryBudget | None = None
 
 
 def same_answer(serve: Callable[[Any, Context], Awaitable[Message]], request: Message) -> GroupHandler[bytes]:

@@ -2,8 +2,8 @@
 
 Reads and writes share the state machine's thread. If a thousand long reads ran at once, all would finish too late, and
 would delay every write. Running a few at a time lets as many as possible finish in time. An operation that has waited
-for half of its timeout is refused, because under overload every operation would otherwise start too late to finish. To
-bound memory, no operation starts while the responses that clients have not read exceed `UNREAD_BYTES_MAX`.
+for half of its timeout is refused, because under overload every operation would otherwise start too late to finish. Even
+if the memory budget is huge, no operation starts while the responses that clients have not read exceed `UNREAD_BYTES_MAX`.
 
 Reads that share the first scan of deleted keys all end soon after it, so waiting for a slot would only get them refused.
 They take turns step by step instead.
@@ -18,12 +18,13 @@ other clients, until the server ends its call (`listeners/grpc_call.py`).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
 
 from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
 from raftkv.node import Node
+from raftkv.system.memory_budget import MemoryBudget, Use
 
 READS_AT_ONCE: Final = 4
 """Maximum number of simultaneous long operations. A write can have to wait for one step of each of them."""
@@ -46,18 +47,18 @@ class LongReadLimit:
     """Lets a few long operations run at a time. Use it only on the event loop.
 
     Args:
-        unread_bytes: returns the size of responses that clients have not read.
+        memory: the budget from which the operations take their memory; by default unlimited.
         at_once: maximum number of simultaneous operations.
     """
 
-    def __init__(self, unread_bytes: Callable[[], int] = lambda: 0, *, at_once: int = READS_AT_ONCE) -> None:
-        self._unread_bytes = unread_bytes
+    def __init__(self, memory: MemoryBudget | None = None, *, at_once: int = READS_AT_ONCE) -> None:
+        self.memory = memory or MemoryBudget()
         self._slots = asyncio.Semaphore(at_once)
         self._scan_steps = asyncio.Semaphore(SCAN_STEPS_AT_ONCE)
 
     def slot(self, timeout_s: float) -> Slot:
         """Return a context manager for one long operation. The timeout includes the wait for its start."""
-        return Slot(self._slots, self._scan_steps, self._unread_bytes, timeout_s)
+        return Slot(self._slots, self._scan_steps, self.memory, timeout_s)
 
 
 class Slot:
@@ -67,12 +68,12 @@ class Slot:
         self,
         places: asyncio.Semaphore,
         scan_steps: asyncio.Semaphore,
-        unread_bytes: Callable[[], int],
+        memory: MemoryBudget,
         timeout_s: float,
     ) -> None:
         self._slots = places
         self._scan_steps = scan_steps
-        self._unread_bytes = unread_bytes
+        self._memory = memory
         self._now = asyncio.get_running_loop().time
         self._deadline = self._now() + timeout_s
         self._has_come = False
@@ -101,7 +102,7 @@ class Slot:
             async with asyncio.timeout(self.left_s / 2):
                 await self._slots.acquire()
                 self._has_come = True
-                while self._unread_bytes() > UNREAD_BYTES_MAX:  # noqa: ASYNC110 - the readers of responses do not notify this object
+                while self._memory.used[Use.RESPONSES] > UNREAD_BYTES_MAX:  # noqa: ASYNC110 - the readers of responses do not notify this object
                     await asyncio.sleep(POLL_INTERVAL_S)
         except TimeoutError:
             raise ResourceExhausted(TOO_MANY_REQUESTS) from None

@@ -2,14 +2,16 @@
 the state machine does other work.
 
 The whole response belongs to one revision, which is fixed when reading starts.
+
+A read takes memory from the budget after each step, and waits for room before the next one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import nullcontext
 from time import monotonic
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from raftkv.errors import BATCH_ANSWERS_TOO_LARGE, ResourceExhausted
 from raftkv.node import Node
@@ -21,6 +23,9 @@ from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX
 from raftkv.state.mvcc.work_limit import Allowance
+from raftkv.system.memory_budget import Share
+
+R = TypeVar("R", bound="RangeReading")
 
 SLICE_KEYS = 100
 SLICES_AT_ONCE = 12
@@ -62,6 +67,9 @@ class RangeReading:
         self._is_first_scan = False
         """Whether the last step has found deleted keys that all other reads will skip."""
         self._parts: list[bytes] = []
+        self.size = 0
+        """Number of bytes that were read so far."""
+        self._sorted_bytes = 0
         self._rest: Iterator[bytes] | None = None
         if room is not None and room.is_spent:
             raise ResourceExhausted(BATCH_ANSWERS_TOO_LARGE)
@@ -79,9 +87,9 @@ class RangeReading:
             raise
 
     @property
-    def size(self) -> int:
-        """Number of bytes that were read so far."""
-        return sum(map(len, self._parts))
+    def held_bytes(self) -> int:
+        """The memory of the parts, and of the keys that are being sorted."""
+        return self.size + (self._sorted_bytes if self.is_long else 0)
 
     @property
     def parts(self) -> list[bytes]:
@@ -109,31 +117,40 @@ class RangeReading:
         """Whether the response is complete with one part for its keys, and one for its header."""
         return self._rest is None and len(self._parts) <= 2
 
-    async def read_rest(self, node: Node, slot: Slot) -> None:
-        """Wait for a turn among the long reads, and then read the rest of the range.
+    async def read_rest(self, node: Node, slot: Slot, share: Share | None = None) -> None:
+        """Wait for a turn among the long reads, and then read the rest of the range. `share` must include `held_bytes`,
+        and grows with it. The node's own reads have none.
 
         Raises:
             Compacted: a snapshot has replaced the state during the read.
-            ResourceExhausted: the response is too large, or the read could not start in time.
+            ResourceExhausted: the response is too large, or the read got no turn or no memory in time.
             Unavailable, DeadlineExceeded: the node stopped, or the timeout has passed.
         """
         try:
             while self.is_long:
                 if not self._is_first_scan or self.size >= PAGE_BYTES:
                     await slot.acquire()
+                held_bytes = self.held_bytes
                 async with slot.scan_step() if self._is_first_scan else nullcontext():
                     await node.read_local(self.read_on, timeout_s=slot.left_s, weight=READ_WEIGHT)
+                if share is not None:
+                    await share.wait_to_add(self.held_bytes - held_bytes, slot.left_s / 2, may_exceed=True)
+        except BaseException:
+            self._parts = []
+            raise
         finally:
             self.close(node)
 
     def take(self) -> bytes:
         """Return the part of the serialized response that was read since the last call of this method."""
         parts, self._parts = self._parts, []
+        self.size = 0
         return b"".join(parts)
 
     def close(self, node: Node) -> None:
         """Release the resources of an unfinished read, on the state machine's thread."""
         if self._rest is not None:
+            self._parts = []
             node.run(lambda _: self._close())
 
     def read_on(self, machine: StateMachine) -> None:
@@ -141,26 +158,49 @@ class RangeReading:
         counts = machine.operation_counts
         scanned_before = counts.first_scanned
         has_scan_turn, self._is_first_scan = self._is_first_scan, False
-        size = 0
+        held_max = self.held_bytes + BYTES_AT_ONCE
         end = monotonic() + STEP_S
         for _ in range(SLICES_AT_ONCE):
+            sorted_before = counts.sorted_bytes
             part = None if self._rest is None else next(self._rest, None)
+            self._sorted_bytes += counts.sorted_bytes - sorted_before
             if part is None:
                 self._rest = None
                 return
             self._add(part)
-            size += len(part)
             self._is_first_scan = counts.first_scanned > scanned_before
-            if size >= BYTES_AT_ONCE or monotonic() >= end or (self._is_first_scan and not has_scan_turn):
+            if self.held_bytes >= held_max or monotonic() >= end or (self._is_first_scan and not has_scan_turn):
                 return
 
     def _add(self, part: bytes) -> None:
         if self._room is not None and not self._room.has_room(len(part)):
             raise ResourceExhausted(BATCH_ANSWERS_TOO_LARGE)
         self._parts.append(part)
+        self.size += len(part)
 
     def _close(self) -> None:
         rest: Any = self._rest
         self._rest = None
         if rest is not None:
             rest.close()
+
+
+async def begin_with_room(node: Node, begin: Callable[[], Awaitable[R]], share: Share, timeout_s: float) -> R:
+    """Take the first step of a read, and add its memory to the empty `share`.
+
+    Only that step shows how much it needs. If there is no room, its result is dropped, and it is repeated later.
+    Otherwise, thousands of waiting reads would hold a megabyte each.
+
+    Raises:
+        ResourceExhausted: there was no room within half of the timeout.
+    """
+    reading = await begin()
+    held_bytes = reading.held_bytes
+    if share.try_add(held_bytes):
+        return reading
+    reading.close(node)
+    del reading
+    await share.wait_to_add(held_bytes, timeout_s / 2)
+    reading = await begin()
+    share.resize(reading.held_bytes)
+    return reading

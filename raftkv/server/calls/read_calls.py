@@ -4,6 +4,7 @@ A call goes to the node at once. A round of ReadIndex is a group already, so lat
 waits for its round. They must not join afterwards: the round has to begin after each of its calls has arrived.
 
 Nothing tells in advance whether a range is short. One that turns out to be long gets a task, but no second round.
+So does a read whose response finds no memory. Its task waits for room, and reads again.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from raftkv.net.listeners.rpc import MethodCounts, PendingCall, failed_to_answer
 from raftkv.net.listeners.served import Served
 from raftkv.node import Node
 from raftkv.node.requests.reads import Read
+from raftkv.pb import rpc_pb2
 from raftkv.pb.fast_parse import LocalKey
 from raftkv.server.calls.call_groups import CALLS_MAX, GRAIN_S, ReadAll, ReadLong, ReadRequest, answer_all
 from raftkv.server.calls.context import Context
@@ -28,6 +30,7 @@ from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.short_reads import LONG, RANGES_MAX
 from raftkv.state.mvcc.responses import LARGE_BYTES
+from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Use
 
 log = logging.getLogger("raftkv.server")
 
@@ -55,7 +58,9 @@ class ReadCalls:
         short_max: int,
         timeout_s: Callable[[float | None], float],
         read_long: ReadLong | None = None,
+        memory: MemoryBudget | None = None,
     ) -> None:
+        self.memory = memory or MemoryBudget()
         self.node = node
         self.read_all = read_all
         self.counts = counts
@@ -197,22 +202,40 @@ class _SharedRead:
             responses += [found] * len(calls)
         else:
             end = header_bytes(method.node, found[0])
-            for one in self._without_long(found[1]) if LONG in found[1] else found[1]:
-                responses.append(one if type(one) is not bytes else one + end if len(one) < LARGE_BYTES else [one, end])
+            for one in found[1]:
+                if type(one) is bytes and not 0 < len(one) <= SMALL_BYTES:
+                    responses += self._without_long(found[1], len(responses), end)
+                    break
+                responses.append(one + end if type(one) is bytes else one)
         count = len(responses)
         self._calls, self._requests = calls[count:], self._requests[count:]
         answer_all(calls[:count], responses, method.counts, method.loop.time() - self._began)
         if self._calls:  # The responses are large. The quorum's confirmation is valid for the others, too.
             method.node.read_then(self._run, self._complete, timeout_s=self._timeout_s, is_local=True)
 
-    def _without_long(self, answers: Sequence[bytes | RequestError]) -> list[bytes | RequestError]:
-        """Remove the long requests from this read, and return the answers to the others."""
+    def _without_long(
+        self, answers: Sequence[bytes | RequestError], first: int, end: bytes
+    ) -> list[Response | RequestError]:
+        """From position `first` on, remove the requests that are long or find no memory from this read, and return the
+        responses to the others.
+        """
         context = Context(self._key[0], self._began + self._timeout_s - self._method.loop.time())
-        short: list[bytes | RequestError] = []
-        for answer in answers:
-            if answer == LONG:
-                place = len(short)
-                self._method.continue_alone(self._requests.pop(place), self._calls.pop(place), context, self._began)
-            else:
-                short.append(answer)
+        short: list[Response | RequestError] = []
+        with self._method.memory.share(Use.READS, context.caller.user) as share:
+            for answer in answers[first:]:
+                place = first + len(short)
+                if isinstance(answer, RequestError):
+                    short.append(answer)
+                elif answer != LONG and (len(answer) <= SMALL_BYTES or share.try_add(len(answer))):
+                    short.append(answer + end if len(answer) < LARGE_BYTES else [answer, end])
+                elif isinstance(self._calls[place], Served):
+                    request = _as_message(self._requests.pop(place))
+                    self._method.continue_alone(request, self._calls.pop(place), context, self._began)
+                else:
+                    short.append(share.refusal(len(answer)))
         return short
+
+
+def _as_message(request: Any) -> Any:
+    """A plain get is given by its key alone."""
+    return rpc_pb2.RangeRequest(key=bytes(request)) if isinstance(request, bytes) else request

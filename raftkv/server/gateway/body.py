@@ -1,15 +1,17 @@
-"""Reads the JSON values of a request body one by one, within a size limit."""
+"""Reads the JSON values of a request body one by one, within a size limit and the memory budget."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from raftkv.errors import Code, RequestError
+from raftkv.errors import Code, DeadlineExceeded, RequestError
 from raftkv.net.grpc_messages import TooLarge
 from raftkv.net.listeners.exchange import Exchange, MalformedBody
+from raftkv.net.listeners.uploads import UNCOUNTED_BYTES, WRITE_WAIT_S, ClientMemory, Sender, Upload
 from raftkv.server.gateway.json_values import TRUNCATED, Malformed, item_count
+from raftkv.system.memory_budget import Use
 
 T = TypeVar("T")
 
@@ -21,14 +23,35 @@ JSON_PER_MESSAGE_BYTE = 2
 """Maximum size of a JSON body, as a multiple of the size limit for a request message. Base64 takes 4/3 of the original
 size, and field names and quotes take a little more.
 """
+TEXT_COPIES = 6
+ITEM_BYTES = 200
+"""Parsing needs this many times the size of a text, and this much for each of its items."""
 
 Parse = Callable[[str, int], tuple[T, int] | None]
 
 
 class Body:
-    """The body of one HTTP request, with one or more JSON values. `message_bytes_max` also limits its buffer."""
+    """The body of one HTTP request, with one or more JSON values. `message_bytes_max` also limits its buffer.
 
-    def __init__(self, exchange: Exchange, message_bytes_max: int) -> None:
+    Args:
+        memory, sender: count a long body until `close` is called.
+        require_login: raises RequestError if the sender must log in. It is called before a long body is read or parsed.
+    """
+
+    def __init__(
+        self,
+        exchange: Exchange,
+        message_bytes_max: int,
+        memory: ClientMemory,
+        sender: Sender,
+        require_login: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._memory = memory
+        self._sender = sender
+        self._require_login = require_login
+        self._upload: Upload | None = None
+        self._reading: asyncio.Timeout | None = None
+        self._stall: RequestError | None = None
         self._exchange = exchange
         self._message_bytes_max = message_bytes_max
         self._bytes_max = JSON_PER_MESSAGE_BYTE * message_bytes_max
@@ -44,7 +67,7 @@ class Body:
         Raises:
             Malformed: the JSON value is invalid or incomplete.
             TooLarge
-            RequestError: the HTTP body is malformed.
+            RequestError: the HTTP body is malformed, arrives too slowly, finds no memory, or needs a login.
         """
         if self._announced_bytes > self._bytes_max:
             # Refuse a large body before it is read, so that a client with `Expect: 100-continue` does not send it.
@@ -62,9 +85,21 @@ class Body:
                         return found
             await self._read_on()
 
+    def close(self) -> None:
+        if self._upload is not None:
+            self._upload.close()
+            self._upload = None
+
     async def _read_on(self) -> None:
+        expected_bytes = max(self._announced_bytes, len(self._held))
+        if expected_bytes > LONG_BYTES:
+            await self._require_login()
         try:
-            piece = await self._exchange.read()
+            if expected_bytes > UNCOUNTED_BYTES:
+                piece = await self._read_counted(expected_bytes)
+            else:
+                self.close()
+                piece = await self._exchange.read()
         except MalformedBody as error:
             raise RequestError(f"http: malformed body: {error}", code=Code.INVALID_ARGUMENT) from None
         if not piece:
@@ -73,18 +108,52 @@ class Body:
         if len(self._held) > self._bytes_max:
             raise TooLarge(len(self._held), self._message_bytes_max)
 
+    async def _read_counted(self, expected_bytes: int) -> bytes:
+        self._upload = self._upload or Upload(self._memory, self._sender, self._end_reading)
+        self._upload.resize(expected_bytes)
+        self._upload.expect_more(0)
+        try:
+            async with asyncio.timeout(None) as self._reading:
+                piece = await self._exchange.read()
+        except TimeoutError:
+            assert self._stall is not None, "a timeout without a stall"
+            raise DeadlineExceeded(self._stall.message, outcome=self._stall.outcome) from None
+        finally:
+            self._reading = None
+        self._upload.expect_more(len(piece))
+        self._upload.resize(max(expected_bytes, len(self._held) + len(piece)))
+        return piece
+
+    def _end_reading(self, error: RequestError) -> None:
+        if self._reading is not None:  # Otherwise, the client waits for the server.
+            self._stall = error
+            self._reading.reschedule(0)
+
     async def _parse(self, parse: Parse[T]) -> T | None:
-        text = self._held.decode("utf-8", "surrogateescape")
-        if len(self._held) > LONG_BYTES or item_count(text) > MANY_ITEMS:
-            found = await asyncio.to_thread(parse, text, 0)
+        held = self._held
+        items = item_count(held)
+        if len(held) > LONG_BYTES or items > MANY_ITEMS:
+            await self._require_login()
+            with self._memory.budget.share(Use.JSON, self._memory.user_of(self._sender) or "") as share:
+                await share.wait_to_add(TEXT_COPIES * len(held) + ITEM_BYTES * items, WRITE_WAIT_S)
+                found = await asyncio.to_thread(_first_value, parse, held)
         else:
-            found = parse(text, 0)
+            found = _first_value(parse, held)
         if found is None:
             return None
-        value, end = found
-        self._worth_trying_bytes = 0
-        del self._held[: len(text[:end].encode("utf-8", "surrogateescape"))]
+        value, size = found
+        self._worth_trying_bytes = self._announced_bytes = 0
+        del held[:size]
+        if self._upload is not None:
+            self._upload.expect_nothing()
         return value
+
+
+def _first_value(parse: Parse[T], held: bytearray) -> tuple[T, int] | None:
+    """Return the first value, and the size of its text in bytes."""
+    text = held.decode("utf-8", "surrogateescape")
+    found = parse(text, 0)
+    return found and (found[0], len(text[: found[1]].encode("utf-8", "surrogateescape")))
 
 
 def _content_length(exchange: Exchange) -> int:

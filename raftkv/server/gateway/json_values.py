@@ -58,9 +58,11 @@ _scan_in_c = _decoder.scan_once  # type: ignore[attr-defined]
 _scan_in_python = py_make_scanner(_decoder)
 
 
-def item_count(text: str) -> int:
+def item_count(text: str | bytearray) -> int:
     """Estimate the number of values in a JSON text, which determines how long it takes to read."""
-    return text.count(",") + text.count("{") + text.count("[")
+    if isinstance(text, str):
+        return text.count(",") + text.count("{") + text.count("[")
+    return text.count(b",") + text.count(b"{") + text.count(b"[")
 
 
 def next_value(text: str, start: int) -> tuple[Any, int] | None:

@@ -119,7 +119,13 @@ def client_answer(sources: Sources, probes: Probes, render_metrics: Render) -> A
     """Return the HTTP handler for the client port, which serves the whole API and the monitoring endpoints."""
     known = dict(sources.services.rpcs)
     known[MEMBER_LIST] = with_json_urls(known[MEMBER_LIST], sources)
-    rpcs = Rpcs(known, request_bytes_max=sources.request_bytes_max, headers=(*SERVER, *CORS))
+    rpcs = Rpcs(
+        known,
+        request_bytes_max=sources.request_bytes_max,
+        headers=(*SERVER, *CORS),
+        memory=sources.memory,
+        require_login=sources.require_login,
+    )
     return api_answer(rpcs, {**probes.paths(), "/version": probes.version, "/metrics": _metrics(render_metrics)})
 
 

@@ -10,27 +10,42 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from http import HTTPStatus
 from typing import Any, TypeVar
 
 from raftkv.errors import TOO_MANY_REQUESTS, Code, RequestError, ResourceExhausted, as_result
 from raftkv.net.grpc_messages import Metadata, TooLarge
-from raftkv.net.listeners.call import Response, whole
+from raftkv.net.listeners.call import Call, Response, whole
 from raftkv.net.listeners.exchange import CLIENT_CLOSED_REQUEST, Exchange, Headers, Identity, phrase_of
+from raftkv.net.listeners.grpc_call import RESPONSE_DROPPED
 from raftkv.net.listeners.rpc import Rpc
+from raftkv.net.listeners.uploads import WRITE_COPIES, WRITE_WAIT_S, ClientMemory
 from raftkv.pb.services import Method
 from raftkv.server.gateway.body import LONG_BYTES, Body
 from raftkv.server.gateway.json_values import Malformed, next_value
+from raftkv.server.gateway.long_json import json_pieces
 from raftkv.server.gateway.messages import read_message, to_json
 from raftkv.server.gateway.reply import Reply
+from raftkv.system.memory_budget import SMALL_BYTES, CountedParts, MemoryBudget, Share, Use
 
 T = TypeVar("T")
 
 JSON_TYPE = ("Content-Type", "application/json")
 DEADLINE_EXCEEDED = "context deadline exceeded"
+WHOLE_BYTES_MAX = 1 << 20
+"""A larger response is converted and sent in pieces, without a `Content-Length`."""
+CONVERSION_COPIES = 5
+"""Memory for converting a message, as a multiple of its size."""
+PIECE_BYTES = 2 << 20
+"""A piece of a long response is assumed to need the memory of a message of this size, because a value is not divided."""
+CONVERSION_WAIT_S = 15.0
+"""Longest wait of a unary response for that memory. Within this time, clients that do not read lose theirs."""
 _PASSED_ON = ("Grpc-Metadata-Content-Type", "application/grpc")
 _TIMEOUT = re.compile(r"0*([0-9]{1,19})([HMSmun])")
 """As in Go, the number in a `grpc-timeout` header can have up to 64 bits."""
@@ -122,6 +137,10 @@ class _PendingJsonCall:
             self.response.set_exception(error)
 
 
+async def _no_login(_call: Call) -> None:
+    """Require nothing."""
+
+
 class Rpcs:
     """Calls gRPC methods for requests that arrive as JSON over HTTP.
 
@@ -129,16 +148,28 @@ class Rpcs:
         rpcs: the handlers by path.
         request_bytes_max: maximum size of a request message.
         headers: headers of every response.
+        memory: the budget for long requests and responses; by default unlimited.
+        require_login: raises RequestError for a caller who lacks a login.
     """
 
-    def __init__(self, rpcs: Mapping[str, Rpc], *, request_bytes_max: int, headers: Headers = ()) -> None:
+    def __init__(
+        self,
+        rpcs: Mapping[str, Rpc],
+        *,
+        request_bytes_max: int,
+        headers: Headers = (),
+        memory: ClientMemory | None = None,
+        require_login: Callable[[Call], Awaitable[None]] = _no_login,
+    ) -> None:
+        self._memory = memory or ClientMemory()
+        self._require_login = require_login
         self._rpcs = rpcs
         self._request_bytes_max = request_bytes_max
         self.headers = headers
 
     async def serve(self, exchange: Exchange, method: Method) -> None:
         """Call a gRPC method with the JSON in an HTTP request, and send the response."""
-        answer = _Answer(exchange, method, self.headers)
+        answer = _Answer(exchange, method, self.headers, self._memory.budget)
         headers = dict(exchange.headers)
         try:
             async with asyncio.timeout(_timeout_s(headers.get("grpc-timeout"))) as limit:
@@ -148,20 +179,30 @@ class Rpcs:
                     connection=exchange.connection,
                     send=answer.send,
                 )
-                await self._call(method, Body(exchange, self._request_bytes_max), call)
+                answer.user = partial(self._memory.user_of, call)
+                require_login = partial(self._require_login, call)
+                with closing(Body(exchange, self._request_bytes_max, self._memory, call, require_login)) as body:
+                    await self._call(method, body, call)
+            await answer.end()
         except RequestError as error:
             failure = as_result(error)
             await answer.fail(failure.code, failure.message)
         except TimeoutError:
             await answer.fail(Code.DEADLINE_EXCEEDED, DEADLINE_EXCEEDED)
-        else:
-            await answer.end()
+        finally:
+            del answer.user  # The call refers to the answer.
 
     async def _call(self, method: Method, body: Body, call: JsonCall) -> None:
         first = await self._next(method, body)
         if first is None and not method.client_streaming:
             first = b""  # As in etcd, an empty HTTP body counts as a request without fields.
-        await call.execute(self._rpcs[method.path], first or b"", lambda: self._requests(method, body, first))
+        requests = partial(self._requests, method, body, first)
+        if first is None or len(first) <= SMALL_BYTES or method.client_streaming:
+            await call.execute(self._rpcs[method.path], first or b"", requests)
+            return
+        with self._memory.budget.share(Use.WRITES, self._memory.user_of(call) or "") as copies:
+            await copies.wait_to_add(WRITE_COPIES * len(first), WRITE_WAIT_S)
+            await call.execute(self._rpcs[method.path], first, requests)
 
     async def _requests(self, method: Method, body: Body, first: bytes | None) -> AsyncIterator[bytes]:
         """Yield the requests in an HTTP body. As in etcd, a malformed one after the first ends the stream silently."""
@@ -189,35 +230,88 @@ class Rpcs:
 class _Answer:
     """Sends the HTTP response to a call, which is one JSON value, or one line for each message of a stream."""
 
-    def __init__(self, exchange: Exchange, method: Method, headers: Headers) -> None:
+    def __init__(self, exchange: Exchange, method: Method, headers: Headers, memory: MemoryBudget) -> None:
         self._exchange = exchange
         self._method = method
         self._headers = headers
+        self._memory = memory
         self._is_begun = False
-        self._body: bytes | None = None
+        self._response: Response | None = None
+        self.user: Callable[[], str | None] = str
+        """Returns the caller's name for the log."""
 
     async def send(self, response: Response) -> None:
-        """Send a response message."""
-        parse = self._method.response_type.FromString
-        is_long = isinstance(response, list) or len(response) > LONG_BYTES
-        text = await _off_loop_if(is_long, lambda: to_json(parse(whole(response))).encode())
-        if not self._method.server_streaming:
-            assert self._body is None, f"{self._method.path} has answered already"
-            self._body = text
+        """Send a response message of a stream, or keep that of a unary call for `end`."""
+        if self._method.server_streaming:
+            await self._send(response)
+        else:
+            assert self._response is None, f"{self._method.path} has answered already"
+            self._response = response
+
+    async def end(self) -> None:
+        """Complete the HTTP response. Raises ResourceExhausted before anything of it was sent."""
+        if self._response is not None:
+            await self._send(self._response)
+        elif not self._is_begun:
+            await self._exchange.respond(HTTPStatus.OK, (*self._headers, JSON_TYPE))
+        if self._is_begun:
+            await self._exchange.end()
+
+    async def _send(self, response: Response) -> None:
+        size = len(response) if isinstance(response, bytes) else sum(map(len, response))
+        if size <= SMALL_BYTES:
+            await self._send_text(self._text_of(response))
             return
+        user = self.user() or ""
+        with self._memory.share(Use.RESPONSES) as held, self._memory.share(Use.JSON, user) as share:
+            if not self._method.server_streaming and not self._memory.can_keep(size):
+                raise self._memory.refusal(Use.RESPONSES, user, RESPONSE_DROPPED)
+            if not isinstance(response, CountedParts):
+                held.add(size)
+            if size > WHOLE_BYTES_MAX:
+                await self._send_pieces([response] if isinstance(response, bytes) else response, share)
+                return
+            await self._wait_for_room(share, size)
+            text = await _off_loop_if(size > LONG_BYTES, partial(self._text_of, response))
+            share.resize(len(text))
+            await self._send_text(text)
+
+    def _text_of(self, response: Response) -> bytes:
+        text = to_json(self._method.response_type.FromString(whole(response))).encode()
+        return b'{"result":%b}\n' % text if self._method.server_streaming else text
+
+    async def _send_text(self, text: bytes) -> None:
+        if self._method.server_streaming:
+            await self._write(text)
+        else:
+            await self._exchange.respond(HTTPStatus.OK, (*self._headers, JSON_TYPE, _PASSED_ON), text)
+
+    async def _send_pieces(self, parts: list[bytes], share: Share) -> None:
+        pieces = json_pieces(self._method.response_type.DESCRIPTOR, parts)
+        await self._wait_for_room(share, PIECE_BYTES)
+        if self._method.server_streaming:
+            await self._write(b'{"result":')
+        while (piece := await asyncio.to_thread(next, pieces, None)) is not None:
+            share.resize(len(piece))
+            await self._write(piece)
+            del piece
+            share.release()
+            await self._wait_for_room(share, PIECE_BYTES)
+        if self._method.server_streaming:
+            await self._write(b"}\n")
+
+    async def _wait_for_room(self, share: Share, message_bytes: int) -> None:
+        """Take the memory for a conversion. A stream, or a response that has begun, waits as long as it takes."""
+        if self._is_begun or self._method.server_streaming:
+            await share.wait_to_add(CONVERSION_COPIES * message_bytes, math.inf)
+        else:
+            await share.wait_to_add(CONVERSION_COPIES * message_bytes, CONVERSION_WAIT_S, text=RESPONSE_DROPPED)
+
+    async def _write(self, text: bytes) -> None:
         if not self._is_begun:
             self._is_begun = True
             await self._exchange.begin(HTTPStatus.OK, (*self._headers, JSON_TYPE, _PASSED_ON))
-        await self._exchange.write(b'{"result":%b}\n' % text)
-
-    async def end(self) -> None:
-        """Complete the HTTP response."""
-        if self._is_begun:
-            await self._exchange.end()
-        elif self._body is not None:
-            await self._exchange.respond(HTTPStatus.OK, (*self._headers, JSON_TYPE, _PASSED_ON), self._body)
-        else:
-            await self._exchange.respond(HTTPStatus.OK, (*self._headers, JSON_TYPE))
+        await self._exchange.write(text)
 
     async def fail(self, code: Code, message: str) -> None:
         """Send an error to the client, possibly after some messages of a stream."""

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AsyncExitStack
+from typing import cast
 
 from raftkv.errors import CORRUPT
 from raftkv.net.grpc_messages import GRPC_OVERHEAD_BYTES
+from raftkv.net.listeners.call import Call
+from raftkv.net.listeners.uploads import ClientMemory, Sender
 from raftkv.pb import paths
+from raftkv.server.auth.access import Access
 from raftkv.server.auth.authentication import gate_of
 from raftkv.server.auth.password_work import PasswordWork
 from raftkv.server.background.compaction import Retention
@@ -43,9 +47,12 @@ from raftkv.server.services.settings import SettingsService
 from raftkv.server.services.tie_breaker import TieBreakerService
 from raftkv.server.services.watch import WatchService
 from raftkv.server.space.alarm import SpaceAlarm
+from raftkv.server.space.client_room import ClientRoom
 from raftkv.server.space.keeper import SpaceKeeper, history_of
 from raftkv.state.lease.validate import min_ttl_s
 from raftkv.state.watch import WatchLimits
+from raftkv.system.allocator import Trimmer
+from raftkv.system.memory_budget import MemoryBudget
 
 TIMEOUT_BASE_S = 5.0
 """A request without a deadline may take this time plus two election timeouts, as in etcd."""
@@ -58,15 +65,20 @@ class AllServices:
 
     Args:
         opened: receives what must be closed when the node has stopped.
-        unread_bytes: returns the size of the responses that wait in the connections of clients.
+
+    Attributes:
+        memory: the budget from which all services and ports take the memory for clients.
     """
 
-    def __init__(self, parts: Parts, opened: AsyncExitStack, unread_bytes: Callable[[], int]) -> None:
+    def __init__(self, parts: Parts, opened: AsyncExitStack) -> None:
         config, node, machine = parts.config, parts.node, parts.machine
         self._serving = node.serving
         self.message_bytes_max = config.max_request_bytes + GRPC_OVERHEAD_BYTES
         gate = self.gate = gate_of(node, machine, config, lambda: parts.transport.profiles().values())
         opened.callback(gate.close)
+        self._machine = machine
+        budget = MemoryBudget(ClientRoom(lambda: int(parts.profiles.own().memory_bytes)), Trimmer())
+        self.memory = ClientMemory(budget, self._user_of)
         alarm = SpaceAlarm(
             node, machine, parts.capacity, parts.profiles, connected=lambda: connected_peers(parts.transport)
         )
@@ -89,7 +101,7 @@ class AllServices:
             history=lambda: history_of(parts.profiles),
             retained_revisions=lambda: Retention.of(parts.profiles).revisions,
         )
-        turns = LongReadLimit(lambda: self._batches.unread_bytes + unread_bytes())
+        turns = LongReadLimit(budget)
         ttl_s = min_ttl_s(
             election_timeout_ms=config.election_timeout_ms, heartbeat_interval_ms=config.heartbeat_interval_ms
         )
@@ -104,7 +116,7 @@ class AllServices:
             cluster_version=lambda: parts.versions.present,
         )
         timeout_s = TIMEOUT_BASE_S + 2 * max(config.election_timeout_ms / 1000, ELECTION_TIMEOUT_MIN_S)
-        self._batches = BatchStreams(self._store.batch, self._store.begin_lone)
+        self._batches = BatchStreams(self._store.batch, self._store.begin_lone, budget)
         self.leases = LeaseService(
             node,
             limits,
@@ -122,6 +134,7 @@ class AllServices:
             who=gate.who,
             audit=gate.audit,
             progress_interval_s=config.watch_progress_notify_interval_s,
+            memory=budget,
         )
         kv = KvService(node, limits, turns)
         range_streams = RangeStreamService(node, turns)
@@ -148,7 +161,7 @@ class AllServices:
             AuthService(node, gate, passwords, parts.versions, token_ttl_s=config.auth_token_ttl_s),
             FlightService(node, config.name),
             self.backups,
-            _report_service(parts, self.watches, self.backups),
+            _report_service(parts, self.watches, self.backups, budget),
             *(() if parts.drill is None else (DrillService(node, parts.drill, config.data_dir),)),
         )
         self.dispatch = Services(
@@ -173,6 +186,14 @@ class AllServices:
             call_counts=counts,
         )
 
+    async def require_login(self, call: Call) -> None:
+        """Raise the error of a method for users, if authentication is on and the caller has no valid login."""
+        if self._user_of(call) is None:
+            await self.gate.admit(call, Access.SIGNED_IN, timeout_s=TIMEOUT_BASE_S)
+
+    def _user_of(self, sender: Sender) -> str | None:
+        return self.gate.who(cast(Call, sender)).user or (None if self._machine.records.users.is_on else "")
+
     def withhold_data(self, is_wrong: bool) -> None:
         """While this member's data is wrong, send all clients that want keys, events or snapshots to other members."""
         self._serving.is_data_wrong = is_wrong
@@ -191,7 +212,7 @@ class AllServices:
         self._batches.stop()
 
 
-def _report_service(parts: Parts, watches: WatchService, backups: BackupService) -> ReportService:
+def _report_service(parts: Parts, watches: WatchService, backups: BackupService, memory: MemoryBudget) -> ReportService:
     return ReportService(
         parts.node,
         parts.config,
@@ -208,4 +229,5 @@ def _report_service(parts: Parts, watches: WatchService, backups: BackupService)
         capacity=parts.capacity,
         growth=parts.growth,
         backups=backups,
+        memory=memory,
     )

@@ -4,8 +4,8 @@
                      └───► a lone get or put ─────► begin_lone ─────────────────────────────────┘
 
 A batch is in progress from its arrival until its response is sent. While a stream has the maximum number in progress,
-the server reads no more from it. A client that reads nothing of a response for STALLED_S counts as disconnected. These
-two limits bound the memory of a stream. When the client disconnects, its waiting batches are cancelled.
+the server reads no more from it. A client that reads nothing of a response for STALLED_S counts as disconnected. Large
+batches wait for memory. When the client disconnects, its waiting batches are cancelled.
 
 Before the server ends a stream, it answers every batch that it has read. If the stream ends with the status
 `not-applied`, the unanswered batches were never read. If it breaks, the client does not know whether they were applied.
@@ -25,9 +25,12 @@ from raftkv.errors import (
     DeadlineExceeded,
     Outcome,
     RequestError,
+    ResourceExhausted,
 )
 from raftkv.net.listeners.call import Call, Response
+from raftkv.net.listeners.grpc_call import RESPONSE_DROPPED
 from raftkv.net.listeners.rpc import parsed
+from raftkv.net.listeners.uploads import WRITE_COPIES, WRITE_WAIT_S
 from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.reads import Read
 from raftkv.pb import store_pb2
@@ -37,6 +40,7 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import time_budget_s
 from raftkv.server.calls.open_streams import OpenStreams
 from raftkv.state.mvcc.responses import LARGE_BYTES
+from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Use
 
 IN_FLIGHT_MAX: Final = 32
 """Maximum number of batches in progress on one stream. raftkv's own client sends at most four at a time."""
@@ -57,7 +61,10 @@ BeginLone = Callable[[bytes, Context, Callable[[list[bytes]], None]], Reply | Re
 class BatchStreams:
     """Serves all streams of batches that clients open to a node."""
 
-    def __init__(self, execute: CarryOut, begin_lone: BeginLone = lambda *_: None) -> None:
+    def __init__(
+        self, execute: CarryOut, begin_lone: BeginLone = lambda *_: None, memory: MemoryBudget | None = None
+    ) -> None:
+        self._memory = memory or MemoryBudget()
         self._execute = execute
         self._begin_lone = begin_lone
         self._streams: OpenStreams[_Stream] = OpenStreams(
@@ -68,15 +75,10 @@ class BatchStreams:
 
     async def serve(self, requests: AsyncIterator[bytes], call: Call, context: Context) -> None:
         """Serve one stream of batches."""
-        stream = _Stream(self._execute, self._begin_lone, call, context)
+        stream = _Stream(self._execute, self._begin_lone, self._memory, call, context)
         with self._streams.admitted(call, stream):
             await call.write(_TAKEN)
             await stream.run(requests)
-
-    @property
-    def unread_bytes(self) -> int:
-        """Total size in bytes of the responses that wait to be sent."""
-        return sum(stream.unread_bytes for stream in self._streams)
 
     def endings(self) -> list[Callable[[], None]]:
         """See `OpenStreams.endings`."""
@@ -90,13 +92,15 @@ class BatchStreams:
 class _Stream:
     """One stream of batches, with the batches in progress."""
 
-    def __init__(self, execute: CarryOut, begin_lone: BeginLone, call: Call, context: Context) -> None:
+    def __init__(
+        self, execute: CarryOut, begin_lone: BeginLone, memory: MemoryBudget, call: Call, context: Context
+    ) -> None:
+        self._memory = memory
         self._execute = execute
         self._begin_lone = begin_lone
         self._call = call
         self._context = context
         self._default_timeout_s = context.timeout_s
-        self.unread_bytes = 0
         self._in_flight: set[asyncio.Task[None]] = set()
         self._lone: Reply | Read | None = None
         """The batch without a task. It begins only while no other one is in progress."""
@@ -161,7 +165,8 @@ class _Stream:
                 if is_alone and (reply := self._begin_lone(request.batch, context, respond)) is not None:
                     self._lone = None if reply.done() else reply
                 else:
-                    self._begin(self._answer(request, context))
+                    self._begin(self._answer(request.number, request.batch, context))
+                del raw, request  # They might be large, and the next batch far away.
                 while len(in_flight) + (self._lone is not None) >= IN_FLIGHT_MAX:
                     self._has_room.clear()
                     await self._has_room.wait()
@@ -185,26 +190,49 @@ class _Stream:
         self._lone = None
         self._has_room.set()
         encoded, size = _numbered(number, response)
-        if self._writing.locked() or isinstance(encoded, list) or not self._call.write_now(encoded):
+        if (
+            self._writing.locked()
+            or isinstance(encoded, list)
+            or size > SMALL_BYTES
+            or not self._call.write_now(encoded)
+        ):
             self._begin(self._send(encoded, size))
 
-    async def _answer(self, request: store_pb2.NumberedRequest, context: Context) -> None:
+    async def _answer(self, number: int, batch: bytes, context: Context) -> None:
+        execute = self._execute if len(batch) <= SMALL_BYTES else self._execute_large
         try:
-            encoded, size = _numbered(request.number, await self._execute(request.batch, context))
+            encoded, size = _numbered(number, await execute(batch, context))
+            if size > SMALL_BYTES and not self._memory.can_keep(size):
+                dropped = self._memory.refusal(Use.RESPONSES, context.caller.user, RESPONSE_DROPPED)
+                raise ResourceExhausted(dropped.message, outcome=Outcome.UNKNOWN)
         except RequestError as error:
-            failure = store_pb2.NumberedResponse(number=request.number, failure=wire.encode_error(error))
+            failure = store_pb2.NumberedResponse(number=number, failure=wire.encode_error(error))
             encoded, size = failure.SerializeToString(), 0
+        del batch
         await self._send(encoded, size)
+
+    async def _execute_large(self, batch: bytes, context: Context) -> list[bytes]:
+        user = context.caller.user
+        with self._memory.share(Use.UPLOADS, user) as upload, self._memory.share(Use.WRITES, user) as copies:
+            if not upload.try_add(len(batch)):
+                raise upload.refusal(len(batch))
+            await copies.wait_to_add(WRITE_COPIES * len(batch), min(WRITE_WAIT_S, context.timeout_s / 2))
+            return await self._execute(batch, context)
 
     async def _send(self, encoded: Response, size: int) -> None:
         """Raises DeadlineExceeded if the client does not read the response."""
-        self.unread_bytes += size
-        async with self._writing:
-            self.unread_bytes -= size  # From now on, the connection counts the bytes of this response.
-            try:
-                await self._call.write(encoded, stalled_s=dispatch.STALLED_S)
-            except TimeoutError:
-                raise DeadlineExceeded(TIMED_OUT, outcome=Outcome.UNKNOWN) from None
+        if self._writing.locked():  # The call counts only the response that it is writing.
+            with self._memory.share(Use.RESPONSES) as share:
+                share.add(size)
+                await self._writing.acquire()
+        else:
+            await self._writing.acquire()
+        try:
+            await self._call.write(encoded, stalled_s=dispatch.STALLED_S)
+        except TimeoutError:
+            raise DeadlineExceeded(TIMED_OUT, outcome=Outcome.UNKNOWN) from None
+        finally:
+            self._writing.release()
 
     def _context_of(self, request: store_pb2.NumberedRequest) -> Context:
         if not request.hold_ms:

@@ -5,7 +5,8 @@ a size limit. The operations of a batch run concurrently, as if different caller
 certain order must wait for each response before it sends the next operation.
 
 A batch has one response. It therefore neither pauses after a large page nor waits for a slot for range deletions, as a
-unary call does: that would delay its other callers, too.
+unary call does: that would delay its other callers, too. Nor does it wait for memory: the client repeats a read that has
+found none as a unary call, as it does if the responses are too large together.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from typing import Any
 from raftkv import wire
 from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import (
+    BATCH_ANSWERS_TOO_LARGE,
     NO_LEADER,
     REQUEST_TOO_LARGE,
     STOPPED,
@@ -28,6 +30,7 @@ from raftkv.errors import (
     InvalidArgument,
     Outcome,
     RequestError,
+    ResourceExhausted,
     Unavailable,
     as_result,
 )
@@ -54,11 +57,14 @@ from raftkv.state.machine import StateMachine
 from raftkv.state.machine.plain_puts import PutResponses
 from raftkv.state.mvcc.responses import LARGE_BYTES, LargeResponse
 from raftkv.state.mvcc.work_limit import Allowance
+from raftkv.system.memory_budget import SMALL_BYTES, Share, Use
 
 TOO_MANY_COMMANDS = f"raftkv: too many commands in one batch: more than {BATCH_COMMANDS_MAX}"
 VERSION_TOO_LOW = "raftkv: this command needs cluster version {version}, which this member has not applied"
 ANSWERS_BYTES_MAX = 64 * 1024 * 1024
 """Maximum total size of the range responses in a batch. Thousands of small requests could each return a megabyte."""
+ANSWER_COPIES = 3
+"""The response to a short range is copied into a message, and from there into the serialized batch."""
 JOB_GETS_MAX = 256
 """Maximum number of gets in one step of the state machine's thread. A long range counts as `JOB_GETS_PER_RANGE`."""
 JOB_GETS_PER_RANGE = 64
@@ -141,6 +147,8 @@ class StoreService:
 
         def complete(answers: Sequence[Any] | RequestError) -> None:
             answers = [answers] if isinstance(answers, RequestError) else answers
+            if type(answers) is list and type(answers[0]) is bytes and not self._has_room(len(answers[0])):
+                answers = [ResourceExhausted(BATCH_ANSWERS_TOO_LARGE)]
             self._counts.add_batch(request.commands, answers, time.monotonic() - began)
             respond([*_respond(node, request, answers, limits), _version_field(self._cluster_version())])
 
@@ -152,6 +160,9 @@ class StoreService:
                 lambda machine: machine.gets([key], caller), complete, timeout_s=timeout_s, is_short=True
             )
         return None
+
+    def _has_room(self, response_bytes: int) -> bool:
+        return response_bytes <= SMALL_BYTES or self._slots.memory.has_room(Use.READS, response_bytes)
 
     async def batch(self, raw: bytes, context: Context) -> list[bytes]:
         """Process the operations of a batch independently. Returns the pieces of the serialized BatchResponse.
@@ -174,7 +185,8 @@ class StoreService:
             if self._limits.admits(len(raw)) and (puts := door.check_if_plain(request)) is not None:
                 answers = await self._put_all(puts, context)
             else:
-                await self._execute(request, known, context)
+                with self._slots.memory.share(Use.READS, context.caller.user) as share:
+                    await self._execute(request, known, context, share)
         except BaseException as error:
             # If the client has disconnected, its writes might be applied nevertheless.
             self._record(request, [error if answer is None else answer for answer in known], context, began)
@@ -196,8 +208,10 @@ class StoreService:
         if self._audit is not None:
             self._audit.note_commands(request.commands, answers, context)
 
-    async def _execute(self, request: store_pb2.BatchRequest, answers: list[Any], context: Context) -> None:
-        """Set the answer to each command."""
+    async def _execute(
+        self, request: store_pb2.BatchRequest, answers: list[Any], context: Context, share: Share
+    ) -> None:
+        """Set the answer to each command. `share` grows with the responses to reads."""
         steps = self._next_steps(request, answers)
         room = Allowance(ANSWERS_BYTES_MAX)
         work: list[Coroutine[Any, Any, None]] = []
@@ -206,9 +220,9 @@ class StoreService:
         if steps.waiting_writes:
             work.append(self._write_later(request, steps.waiting_writes, answers, context))
         if steps.reads:
-            work.append(self._read(request, steps.reads, answers, context, room, self._node.read))
+            work.append(self._read(request, steps.reads, answers, context, room, share, self._node.read))
         if steps.local_reads:
-            work.append(self._read(request, steps.local_reads, answers, context, room, self._node.read_local))
+            work.append(self._read(request, steps.local_reads, answers, context, room, share, self._node.read_local))
         if len(work) == 1:
             await work[0]  # Most batches contain only one kind of operation, and need no additional task.
         else:
@@ -299,6 +313,7 @@ class StoreService:
         answers: list[Any],
         context: Context,
         room: Allowance,
+        share: Share,
         read: Any,
     ) -> None:
         """Read the ranges of a batch in groups, and complete each group before the next one starts.
@@ -316,18 +331,31 @@ class StoreService:
                     readings = await read(job, timeout_s=slot.left_s, is_short=is_short)
                 except RequestError as error:
                     readings = [as_result(error)] * len(positions)
+                readings = self._with_room(readings, share)
                 for position, reading in zip(positions, readings, strict=False):
-                    answers[position] = await self._finish(reading, slot)
+                    answers[position] = await self._finish(reading, slot, share)
                 positions = positions[len(readings) :]
                 read = self._node.read_local
 
-    async def _finish(self, reading: RangeReading | RequestError, slot: Slot) -> bytes | RequestError:
+    def _with_room(self, readings: list[Any], share: Share) -> list[Any]:
+        """Add the results of one step to `share`, and replace the large ones with an error if there is no room."""
+        if share.try_add(ANSWER_COPIES * sum(one.held_bytes for one in readings if type(one) is RangeReading)):
+            return readings
+        for place, one in enumerate(readings):
+            if type(one) is RangeReading and not share.try_add(ANSWER_COPIES * one.held_bytes):
+                one.close(self._node)
+                readings[place] = ResourceExhausted(BATCH_ANSWERS_TOO_LARGE)
+        return readings
+
+    async def _finish(self, reading: RangeReading | RequestError, slot: Slot, share: Share) -> bytes | RequestError:
         if isinstance(reading, RequestError):
             return reading
         try:
             if reading.is_long:
-                await reading.read_rest(self._node, slot)
-            return reading.response
+                await reading.read_rest(self._node, slot, share)
+            if not self._has_room(reading.size):  # For the copy that joins its parts.
+                return ResourceExhausted(BATCH_ANSWERS_TOO_LARGE)
+            return reading.take()
         except RequestError as error:
             return as_result(error)
 

@@ -18,8 +18,9 @@ Source: etcd 3.7.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable
 from contextlib import aclosing
+from functools import partial
 from typing import Final
 
 from raftkv.errors import AUTH_REVISION_OLD, COMPACTED, Compacted, InvalidArgument, Unimplemented
@@ -29,11 +30,12 @@ from raftkv.pb.encode_responses import streamed_range
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import ServeMany
 from raftkv.server.calls.long_reads import LongReadLimit, let_writes_pass
-from raftkv.server.calls.ranges import READ_WEIGHT, RangeReading
+from raftkv.server.calls.ranges import READ_WEIGHT, RangeReading, begin_with_room
 from raftkv.server.calls.responses import header_bytes
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc import validate
+from raftkv.system.memory_budget import Share, Use
 
 MESSAGE_BYTES_MIN: Final = 256 * 1024
 """A message is sent as soon as it has this size. It can be larger, because the data of one step is never divided. It
@@ -41,6 +43,8 @@ stays below 4 MiB, the default limit of gRPC clients, unless a value exceeds the
 """
 STEP_S: Final = 60.0
 """Time limit for each step of a long range after the first, including the wait for other long reads."""
+STEP_BYTES: Final = 2 << 20
+"""A step waits for this much memory, which it rarely exceeds."""
 NO_CUSTOM_ORDER: Final = "RangeStream does not support custom sort orders"
 NO_REVISION_FILTERS: Final = "RangeStream does not support revision filters"
 
@@ -65,48 +69,55 @@ class RangeStreamService:
             Compacted: the revision was compacted, possibly after some messages were sent.
             FutureRevision, PermissionDenied, Unauthenticated, Unavailable, DeadlineExceeded: the same errors as for
                 `Range`.
-            ResourceExhausted: too many other long reads were running.
+            ResourceExhausted: too many other long reads were running, or the member has no memory left for clients.
         """
         _check(request)
-        with self._sorted_slots.slot(context.timeout_s) as slot:
+        share = self._slots.memory.share(Use.READS, context.caller.user)
+        with share, self._sorted_slots.slot(context.timeout_s) as slot:
             if request.sort_target != rpc_pb2.RangeRequest.KEY:
                 await slot.acquire()
-            async with aclosing(self._messages(request, context)) as messages:
+            async with aclosing(self._messages(request, context, share)) as messages:
                 async for message in messages:
                     yield message
 
-    async def _messages(self, request: rpc_pb2.RangeRequest, context: Context) -> AsyncGenerator[bytes, None]:
+    async def _messages(
+        self, request: rpc_pb2.RangeRequest, context: Context, share: Share
+    ) -> AsyncGenerator[bytes, None]:
         read, now = self._node.read_local if request.serializable else self._node.read, asyncio.get_running_loop().time
         began = now()
-        streamed = await read(
-            lambda machine: _StreamedRange(machine, request, context.caller),
-            timeout_s=context.timeout_s,
-            weight=READ_WEIGHT,
-        )
-        reading = streamed.reading
+
+        def begin() -> Awaitable[_StreamedRange]:
+            first_step = partial(_StreamedRange, request=request, caller=context.caller)
+            return read(first_step, timeout_s=context.timeout_s, weight=READ_WEIGHT)
+
+        reading = await begin_with_room(self._node, begin, share, context.timeout_s)
         try:
             while reading.is_long:
                 if reading.size >= MESSAGE_BYTES_MIN and not reading.has_header:
                     await let_writes_pass(self._node, now() - began)
+                    share.add(-reading.size)  # The call counts what its client does not read at once.
                     yield streamed_range(reading.take())
                     began = now()
                 with self._slots.slot(STEP_S) as slot:
                     await slot.acquire()
-                    await self._node.read_local(streamed.read_on, timeout_s=slot.left_s, weight=READ_WEIGHT)
+                    await share.wait_to_add(STEP_BYTES, slot.left_s / 2, may_exceed=True)
+                    await self._node.read_local(reading.read_next, timeout_s=slot.left_s, weight=READ_WEIGHT)
+                    share.resize(reading.held_bytes)
         finally:
             reading.close(self._node)
+        share.release()
         yield streamed_range(reading.take() + header_bytes(self._node, reading.revision))
 
 
-class _StreamedRange:
+class _StreamedRange(RangeReading):
     """A range that is read in steps, during which users and roles must not change. Only for the state machine's thread."""
 
     def __init__(self, machine: StateMachine, request: rpc_pb2.RangeRequest, caller: Caller) -> None:
         self._revision = request.revision if request.revision > 0 else machine.revision
         self._users_revision = machine.records.users.revision
-        self.reading = RangeReading(machine, request, caller, joined_bytes_max=MESSAGE_BYTES_MIN)
+        super().__init__(machine, request, caller, joined_bytes_max=MESSAGE_BYTES_MIN)
 
-    def read_on(self, machine: StateMachine) -> None:
+    def read_next(self, machine: StateMachine) -> None:
         """Read the next part of the range.
 
         Raises:
@@ -116,7 +127,7 @@ class _StreamedRange:
             raise Compacted(COMPACTED)
         if machine.records.users.is_on and machine.records.users.revision != self._users_revision:
             raise InvalidArgument(AUTH_REVISION_OLD)
-        self.reading.read_on(machine)
+        self.read_on(machine)
 
 
 def _check(request: rpc_pb2.RangeRequest) -> None:

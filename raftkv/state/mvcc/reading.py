@@ -58,6 +58,8 @@ VALUES_MERGED: Final = 10
 """Number of keys per slice of a response that is sorted by value. Comparing two large values can take 0.1 ms."""
 COUNTED_KEYS: Final = 500
 """Number of keys per slice, if the keys are only counted."""
+SORTED_KEY_BYTES: Final = 280
+"""Memory of the objects with which a key is sorted, besides its bytes and those of its value."""
 
 _rank_of = itemgetter(0)
 
@@ -430,9 +432,15 @@ class _Order:
 
     def _sort(self, run: list[tuple[Any, Found]]) -> None:
         if self._kept_max and self._runs:
+            self._store.operation_counts.sorted_bytes -= self._size_of(self._runs[-1])
             run = self._runs.pop() + run
         run.sort(key=_rank_of, reverse=self._is_descending)
         self._runs.append(run[: self._kept_max])
+        self._store.operation_counts.sorted_bytes += self._size_of(self._runs[-1])
+
+    def _size_of(self, run: list[tuple[Any, Found]]) -> int:
+        values_bytes = sum(map(len, map(_rank_of, run))) if self._target == VALUE else 0
+        return SORTED_KEY_BYTES * len(run) + sum(len(one[0]) for _, one in run) + values_bytes
 
     def all(self) -> Iterator[Found]:
         """Yield all added keys in the requested sort order, and stop at the request's limit."""

@@ -35,14 +35,15 @@ form a separate group, which reads the deletions from the history (`bulk_deletio
     watcher          one watch with its position      delivery    delivers the events of a revision to a group
     work             long work in small pieces        hub         all watches of a node
     limits           limits of all that               cohorts     watchers that wait to read the history
+    held_events      memory of events that many share
 
-Each call of `Hub.step` does a limited amount of work, whatever the clients do. The memory for the events of one
-revision is limited, too, to about twice the maximum size of all response queues (outboxes) together.
+Each call of `Hub.step` does a limited amount of work, whatever the clients do. Large events take their memory from
+the member's budget. A watcher waits until its events of one revision fit, and ends with a reason if they never can.
 
 Source: etcd. The test tests/server/services/test_watch.py compares raftkv's watch responses with those of etcd. The groups of
 live watchers and the cohorts are modelled on etcd's synced and unsynced groups.
 
-Limits: if many watchers get the same events, a response is still encoded for each watcher. A watcher that is far behind
+Limits: if many watchers get the same events, a small response is still copied for each watcher. A watcher that is far behind
 gets every event, not only the last event of each key. Watchers that share a scan catch up together, even if some of them
 are quiet.
 """

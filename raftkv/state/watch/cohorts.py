@@ -159,6 +159,7 @@ class Cohorts:
                 return _with_search(run)
             if run is not None:
                 run.reader.close()
+                run.delivery.clear()
         return None
 
     def _run_of(self, revision: int) -> Run | None:

@@ -1,4 +1,8 @@
-"""Collects the events of one revision for a group of watchers, then queues them on the watchers' streams."""
+"""Collects the events of one revision for a group of watchers, then queues them on the watchers' streams.
+
+A watcher gets a revision whole, so its events must fit into the memory budget. If they find no room now, the watcher
+*starves*: it holds nothing, and reads the revision again later. If they can never fit, the watch ends.
+"""
 
 from __future__ import annotations
 
@@ -7,13 +11,20 @@ from collections.abc import Callable, Iterable
 from raftkv.state.mvcc.store import Change
 from raftkv.state.watch import responses
 from raftkv.state.watch.group import WatcherGroup
+from raftkv.state.watch.held_events import HeldEvents
 from raftkv.state.watch.limits import WatchLimits
 from raftkv.state.watch.outbox import surely_refused
 from raftkv.state.watch.watcher import Watcher
 from raftkv.state.watch.work import Pieces
+from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Use
 
 YIELD_AFTER = 20
 """Number of watchers that are processed without an interruption."""
+EVENT_BYTES = 48
+REFERENCE_BYTES = 16
+"""Memory of an event besides its content, and of each watcher's references to it."""
+REVISION_PART = 0.875
+"""A watcher's events of one revision may take this part of the budget. The rest might never be free."""
 
 
 class Delivery:
@@ -26,11 +37,25 @@ class Delivery:
     Args:
         park: called with a watcher whose stream has a full outbox, and the revision at which the watcher must continue.
         read_again: called with the same arguments if a watcher needs previous values, but these were not read.
+        starve: called with the same arguments, and the bytes for which the watcher should wait.
+        refuse: called with the same arguments if the watch must end, because the revision is too large.
     """
 
     def __init__(
-        self, limits: WatchLimits, *, park: Callable[[Watcher, int], None], read_again: Callable[[Watcher, int], None]
+        self,
+        limits: WatchLimits,
+        memory: MemoryBudget,
+        *,
+        park: Callable[[Watcher, int], None],
+        read_again: Callable[[Watcher, int], None],
+        starve: Callable[[Watcher, int, int], None],
+        refuse: Callable[[Watcher, int], None],
     ) -> None:
+        self._memory = memory
+        self._share = memory.share(Use.READS)
+        self._offered: HeldEvents | None = None
+        self._starve = starve
+        self._refuse = refuse
         self._limits = limits
         self._park = park
         self._read_again = read_again
@@ -42,13 +67,17 @@ class Delivery:
         self._lacking: dict[Watcher, None] = {}
         self._held = 0
         self._look_at = self._limits.events_gathered
+        self._uncounted_bytes = 0
+        self._share.release()
+        if self._offered is not None:
+            self._offered.release()
+            self._offered = None
 
     def gather(self, group: WatcherGroup, changes: Iterable[Change], *, has_previous: bool) -> Pieces:
         """Collect the events for each watcher whose keys have changed. All changes must have the same revision. More
         changes of that revision can follow in the next call.
 
-        If a watcher's events do not fit into its outbox, its delivery stops early. Collected events therefore take at
-        most about twice the memory of all outboxes together.
+        If a watcher's events do not fit into its outbox, or into the memory, its delivery stops early.
         """
         looked_at = 0
         for change in changes:
@@ -75,10 +104,36 @@ class Delivery:
                     continue
                 self._wanted.setdefault(watcher, []).append(event)
                 self._held += 1
+                self._uncounted_bytes += REFERENCE_BYTES
+            if plain or full:
+                self._uncounted_bytes += len(plain) + len(full) + EVENT_BYTES
+                if self._uncounted_bytes > SMALL_BYTES:
+                    yield from self._count(group, revision)
             if looked_at > YIELD_AFTER:
                 yield 1 + looked_at // 5
                 looked_at = 0
         yield 1
+
+    def _count(self, group: WatcherGroup, revision: int) -> Pieces:
+        """Take memory for the latest events. Without room, keep at most one watcher, which might fit alone."""
+        more, self._uncounted_bytes = self._uncounted_bytes, 0
+        if self._share.try_add(more, may_exceed=True):
+            return
+        bytes_max = int(REVISION_PART * self._memory.room.size_bytes)
+        self._share.release()
+        wanted, self._wanted, self._held = self._wanted, {}, 0
+        is_shared = len(wanted) > 1
+        for watcher, events in wanted.items():
+            size = sum(map(len, events)) + (EVENT_BYTES + REFERENCE_BYTES) * len(events)
+            if watcher.group is not group:
+                continue
+            if size > bytes_max:
+                self._refuse(watcher, revision)
+            elif is_shared and not self._wanted and self._share.try_add(size, may_exceed=True):
+                self._wanted[watcher], self._held = events, len(events)
+            else:
+                self._starve(watcher, revision, min(2 * size, bytes_max))
+            yield 1 + len(events) // 200
 
     def _park_refused(self, revision: int) -> None:
         for watcher in surely_refused(self._wanted):
@@ -93,10 +148,13 @@ class Delivery:
 
         The header of a response has the revision of its last event, because some clients resume after that revision.
         """
+        if self._share.bytes:
+            self._offered = HeldEvents(self._memory, self._share.bytes + self._uncounted_bytes)
+            self._share.release()
         for watcher, events in self._wanted.items():
             is_there = watcher.group is group and watcher.next_revision <= revision
             if is_there and watcher.wants_events:
-                if watcher.outbox.offer(watcher, events, revision):
+                if watcher.outbox.offer(watcher, events, revision, self._offered):
                     watcher.resume_revision = revision
                 else:
                     self._park(watcher, revision)

@@ -7,8 +7,8 @@ from functools import lru_cache
 
 from raftkv.pb import rpc_pb2
 from raftkv.pb.encode_responses import event_field
-from raftkv.state.mvcc.responses import LARGE_BYTES, PART_BYTES
 from raftkv.state.mvcc.store import Change
+from raftkv.system.memory_budget import SMALL_BYTES, CountedParts
 
 Header = Callable[[int], rpc_pb2.ResponseHeader]
 """Function that returns a response header with a given revision."""
@@ -81,8 +81,7 @@ def with_events(
 
 
 def _joined(head: bytes, events: Sequence[bytes]) -> bytes | list[bytes]:
-    size = sum(map(len, events))
-    if size < LARGE_BYTES:
-        return b"".join((head, *events))
-    count = max(1, PART_BYTES * len(events) // size)  # Large events are not copied.
-    return [head, *(b"".join(events[start : start + count]) for start in range(0, len(events), count))]
+    """The events of a large response are not copied, because all its watchers share them."""
+    parts = CountedParts((head,))
+    parts += events
+    return parts if sum(map(len, events)) > SMALL_BYTES else b"".join(parts)

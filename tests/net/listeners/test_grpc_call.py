@@ -241,8 +241,8 @@ async def test_a_client_that_reads_nothing_of_a_long_response_loses_its_call(mon
     call.finish()
     await asyncio.to_thread(channel.exchange, time.monotonic() + WAIT_S)  # Sends the request, and reads no further.
 
-    await eventually(lambda: port.unread_bytes)
-    await eventually(lambda: not port.unread_bytes)
+    await eventually(lambda: port.memory.budget.used_bytes)
+    await eventually(lambda: not port.memory.budget.used_bytes)
 
     channel.close()
     await port.close(0.0)

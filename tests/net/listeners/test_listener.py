@@ -59,9 +59,9 @@ async def test_unread_response_bytes_are_counted_until_the_client_disconnects(
     _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context)
     writer.write(REQUESTS[version])
 
-    await eventually(lambda: listener.unread_bytes > BODY_BYTES // 2)
+    await eventually(lambda: listener.memory.budget.used_bytes > BODY_BYTES // 2)
     writer.transport.abort()
-    await eventually(lambda: listener.unread_bytes == 0)
+    await eventually(lambda: listener.memory.budget.used_bytes == 0)
     await listener.close(0.0)
 
 
@@ -82,9 +82,9 @@ async def test_the_unsent_pieces_of_a_grpc_response_are_counted() -> None:
     writer.write(frames.PREFACE + frames.settings({}) + frames.frame(frames.HEADERS, frames.END_HEADERS, 1, head))
     writer.write(frames.frame(frames.DATA, frames.END_STREAM, 1, framed(b"")))
 
-    await eventually(lambda: listener.unread_bytes > BODY_BYTES // 2)
+    await eventually(lambda: listener.memory.budget.used_bytes > BODY_BYTES // 2)
     writer.transport.abort()
-    await eventually(lambda: listener.unread_bytes == 0)
+    await eventually(lambda: listener.memory.budget.used_bytes == 0)
     await listener.close(0.0)
 
 

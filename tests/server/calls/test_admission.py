@@ -197,7 +197,9 @@ async def test_a_batch_does_not_pause_after_a_large_page(monkeypatch):
     monkeypatch.setattr(long_reads, "asyncio", SimpleNamespace(**vars(asyncio) | {"sleep": pytest.fail}))
     page = rpc_pb2.RangeResponse(kvs=[{"value": bytes(PAGE_BYTES)}]).SerializeToString()
     machine = SimpleNamespace(
-        revision=1, operation_counts=SimpleNamespace(first_scanned=0), range_slices=lambda *_: iter([page])
+        revision=1,
+        operation_counts=SimpleNamespace(first_scanned=0, sorted_bytes=0),
+        range_slices=lambda *_: iter([page]),
     )
     store = Store()
     store.node.proposals_pending = 1

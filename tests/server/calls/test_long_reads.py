@@ -10,6 +10,7 @@ import pytest
 
 from raftkv.errors import ResourceExhausted
 from raftkv.server.calls.long_reads import UNREAD_BYTES_MAX, LongReadLimit, let_writes_pass
+from raftkv.system.memory_budget import Use
 from tests.node.support import settled
 from tests.support import moved_clock
 
@@ -71,8 +72,9 @@ async def test_a_long_read_does_not_start_after_half_of_its_timeout(monkeypatch:
 
 @pytest.mark.long
 async def test_long_reads_wait_while_too_many_responses_are_unread() -> None:
-    unread = [UNREAD_BYTES_MAX + 1]
-    turns = LongReadLimit(lambda: unread[0], at_once=1)
+    turns = LongReadLimit(at_once=1)
+    unread = turns.memory.share(Use.RESPONSES)
+    unread.add(UNREAD_BYTES_MAX + 1)
     with turns.slot(0.01) as late, pytest.raises(ResourceExhausted, match="too many requests"):
         await late.acquire()
     with turns.slot(10.0) as slot:
@@ -80,7 +82,7 @@ async def test_long_reads_wait_while_too_many_responses_are_unread() -> None:
         await settled()
         assert not coming.done()
 
-        unread[0] = 0
+        unread.release()
 
         await coming
 

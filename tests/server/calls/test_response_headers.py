@@ -70,7 +70,7 @@ async def test_the_last_header_of_a_range_response_is_complete() -> None:
     found = rpc_pb2.RangeResponse(header=REVISION_ONLY, count=3).SerializeToString()
     machine = SimpleNamespace(
         revision=REVISION_ONLY.revision,
-        operation_counts=SimpleNamespace(first_scanned=0),
+        operation_counts=SimpleNamespace(first_scanned=0, sorted_bytes=0),
         range_slices=lambda *_: iter([found]),
     )
 

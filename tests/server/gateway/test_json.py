@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import json
 import random
 import sys
 import threading
+from functools import partial
 
 import pytest
 from google.protobuf.json_format import MessageToJson
 
+from raftkv.net.listeners.uploads import ClientMemory
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.server.gateway.body import Body
 from raftkv.server.gateway.json_values import ITEMS_IN_C_MAX, TRUNCATED, Malformed, next_value
@@ -189,7 +192,7 @@ async def test_only_json_that_is_quick_to_read_is_read_on_the_event_loop(text, i
     def parse(text, _start):
         return (threading.current_thread(), len(text)) if text else None
 
-    thread = await Body(Sent(text), 1 << 20).next(parse)
+    thread = await Body(Sent(text), 1 << 20, ClientMemory(), None, partial(asyncio.sleep, 0)).next(parse)
 
     assert (thread is threading.current_thread()) == is_on_loop
 

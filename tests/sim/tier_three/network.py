@@ -55,6 +55,9 @@ class Socket(asyncio.Transport):
     def get_write_buffer_size(self) -> int:
         return 0
 
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """A simulated socket never pauses its writer."""
+
     def write(self, data: Any) -> None:
         if not self._is_closing:
             self._send(bytes(data))

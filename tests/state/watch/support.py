@@ -7,11 +7,13 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
+from raftkv.net.listeners.call import whole
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.history import ChangeReader
 from raftkv.state.mvcc.store import Store
 from raftkv.state.watch import Budget, Hub, Outbox, WatchLimits
+from raftkv.system.memory_budget import MemoryBudget
 from tests.state.mvcc.support import apply_delete, apply_txn
 
 Event = tuple[int, bytes, bool]
@@ -34,7 +36,7 @@ class Client:
         """Read up to `count` more responses and return them."""
         taken = []
         while len(taken) < count and (raw := self.outbox.take()) is not None:
-            taken.append(rpc_pb2.WatchResponse.FromString(raw))
+            taken.append(rpc_pb2.WatchResponse.FromString(whole(raw)))
         self.read += taken
         return taken
 
@@ -50,12 +52,13 @@ def event_of(event: mvcc_pb2.Event) -> Event:
 class Driver:
     """The apply thread, the event loop and the clients of one hub."""
 
-    def __init__(self, store: Store, limits: WatchLimits | None = None) -> None:
+    def __init__(self, store: Store, limits: WatchLimits | None = None, memory: MemoryBudget | None = None) -> None:
         self.store = store
         self.limits = limits or WatchLimits()
-        self.hub = Hub(self.limits, header)
+        self.memory = memory or MemoryBudget()
+        self.hub = Hub(self.limits, header, self.memory)
         self.hub.begin(store.revision)
-        self.budget = Budget(self.limits.outboxes_bytes)
+        self.budget = Budget(self.limits.outboxes_bytes, self.memory)
         self.log: list[Event] = []
         self._read_on()
         self._is_live_in_flight = False

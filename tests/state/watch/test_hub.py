@@ -9,6 +9,7 @@ from itertools import pairwise
 
 import pytest
 
+from raftkv.net.listeners.call import chunks
 from raftkv.pb import rpc_pb2
 from raftkv.state.mvcc import bulk_deletions
 from raftkv.state.mvcc.store import Change, Store
@@ -99,8 +100,10 @@ def test_a_large_response_with_events_is_in_parts(size: int, parts: int) -> None
     (response,) = responses.with_events(rpc_pb2.ResponseHeader(revision=2), 1, events)
 
     assert isinstance(response, list)
-    assert len(response) <= parts
-    assert b"".join(response).endswith(b"".join(events))
+    assert all(part is event for part, event in zip(response[1:], events, strict=True))
+    sent = list(chunks(response, lambda: 1_000_000))
+    assert len(sent) <= parts
+    assert b"".join(sent).endswith(b"".join(events))
 
 
 def test_the_created_response_has_the_revision_at_which_the_watch_starts(driver: Driver) -> None:

@@ -1,0 +1,106 @@
+"""Counts the memory of requests from their first byte on, and ends those whose clients stop sending.
+
+An upload that finds no room is refused at once. It cannot wait, because HTTP/2 lets its client send a megabyte anyway.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final, Protocol
+
+from raftkv.errors import DeadlineExceeded, Outcome, RequestError
+from raftkv.net.grpc_messages import Metadata
+from raftkv.net.listeners.exchange import Identity
+from raftkv.system.memory_budget import MemoryBudget, Use
+
+UNCOUNTED_BYTES: Final = 4 << 10
+"""A request of up to this size takes little more memory than its call, and is not counted."""
+CHECK_S: Final = 3.0
+STEADY_BYTES: Final = 16 << 10
+"""While memory is short, an upload ends unless this much arrives within each `CHECK_S`."""
+SILENT_CHECKS_MAX: Final = 10
+"""Otherwise, it ends after this many checks without a byte."""
+WRITE_COPIES: Final = 3
+"""While a request is executed, it also exists as a parsed message, a command, and a part of a log entry."""
+WRITE_WAIT_S: Final = 5.0
+"""Longest wait for the memory for these copies."""
+STALLED: Final = "raftkv: the request has arrived too slowly"
+
+
+class Sender(Protocol):
+    """What identifies the client of a call."""
+
+    @property
+    def metadata(self) -> Metadata: ...
+
+    @property
+    def identity(self) -> Identity | None: ...
+
+
+@dataclass(frozen=True, slots=True)
+class ClientMemory:
+    """The memory for the clients of a port; by default unlimited.
+
+    Attributes:
+        user_of: returns the name of a call's user; empty if it needs no login, and None if it lacks one.
+    """
+
+    budget: MemoryBudget = field(default_factory=MemoryBudget)
+    user_of: Callable[[Sender], str | None] = lambda _: ""
+
+
+class Upload:
+    """The received bytes of one call. Call `close` when the call ends.
+
+    Args:
+        on_stall: gets the error with which the call must end, because its client does not send the rest.
+
+    Attributes:
+        user: the caller's name; empty without a login.
+    """
+
+    __slots__ = ("_arrived_bytes", "_budget", "_on_stall", "_share", "_silent_checks", "_timer", "user")
+
+    def __init__(self, memory: ClientMemory, sender: Sender, on_stall: Callable[[RequestError], None]) -> None:
+        user = memory.user_of(sender)
+        self.user = user or ""
+        self._budget = memory.budget
+        self._share = memory.budget.share(Use.STRANGERS if user is None else Use.UPLOADS, self.user)
+        self._on_stall: Callable[[RequestError], None] | None = on_stall
+        self._timer: asyncio.TimerHandle | None = None
+        self._arrived_bytes = self._silent_checks = 0
+
+    def resize(self, size_bytes: int) -> None:
+        """Hold memory for this many bytes, which have arrived or are announced. Raises ResourceExhausted."""
+        more = size_bytes - self._share.bytes
+        if more and not self._share.try_add(more):
+            raise self._share.refusal(more)
+
+    def expect_more(self, arrived_bytes: int) -> None:
+        """Note that some bytes have arrived, and that the client must send more."""
+        self._arrived_bytes += arrived_bytes
+        if self._timer is None and self._on_stall is not None:
+            self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._check)
+
+    def expect_nothing(self) -> None:
+        """Note that the request is complete, or that the client has to wait."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        self._arrived_bytes = self._silent_checks = 0
+
+    def close(self) -> None:
+        self.expect_nothing()
+        self._on_stall = None  # It refers to the call.
+        self._share.release()
+
+    def _check(self) -> None:
+        arrived_bytes, self._arrived_bytes, self._timer = self._arrived_bytes, 0, None
+        self._silent_checks = 0 if arrived_bytes else self._silent_checks + 1
+        if self._silent_checks >= SILENT_CHECKS_MAX or (arrived_bytes < STEADY_BYTES and self._budget.is_short):
+            assert self._on_stall is not None, "a closed upload has no timer"
+            self._on_stall(DeadlineExceeded(STALLED, outcome=Outcome.NOT_APPLIED))
+        else:
+            self.expect_more(0)

@@ -1,0 +1,388 @@
+"""One budget for all memory that clients cause, so that a request fails instead of the member.
+
+    upload ─► waiting write                  range, sorting, events of a revision ─► response ─► the client reads it
+    UPLOADS,  WRITES        JSON             READS                                   RESPONSES
+    STRANGERS, BUFFERS
+
+Work takes a `Share` before it allocates, and releases it when it ends. Each `Use` may fill only a part of the budget,
+so a flood of one kind leaves room for the others. One read at a time may exceed its part, up to the whole budget.
+Reads that grow together therefore cannot block each other.
+
+Work of up to `SMALL_BYTES` never waits. Raft and the state machine take no shares, so no result of the log depends
+on memory. Their memory, and any copy that nobody counts, makes the budget smaller (`server.space.client_room`).
+
+Use a budget only on the event loop.
+
+Source: the memory monitors and accounts of CockroachDB (pkg/util/mon).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sys
+import time
+from collections import Counter, deque
+from collections.abc import Awaitable, Callable
+from enum import Enum
+from math import inf
+from typing import Final, NamedTuple, Self
+
+from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
+from raftkv.system.log_once import LogOnce
+
+log = logging.getLogger("raftkv.server")
+
+SMALL_BYTES: Final = 32 << 10
+SMALL_ROOM_BYTES: Final = 8 << 20
+"""Small shares may exceed the part of their use by this much."""
+LONE_BYTES_MAX: Final = 16 << 20
+"""One request of up to this size proceeds even if responses have used up the budget."""
+READS_LEVEL: Final = 0.75
+"""Reads stop when the budget is this full, because their responses can stay for long."""
+HUGE_PART: Final = 0.125
+"""Only a read that needs more than this part of the budget may go beyond `READS_LEVEL`."""
+OVERDRAFT_PART: Final = 0.0625
+"""A finished response is dropped if it overdraws the budget by more than this part."""
+FEW_OPEN: Final = 500
+"""So many connections or streams are not the reason for a lack of memory."""
+MEASURE_S: Final = 0.05
+MEASURE_BYTES: Final = 4 << 20
+"""The size of the budget is measured again after `MEASURE_S`, or after requests for this many bytes."""
+HOPELESS_S: Final = 0.3
+"""Time for which a share that exceeds the whole budget waits, because freed memory might still count as used."""
+RECHECK_S: Final = 60.0
+"""The same for a waiter that holds no memory yet."""
+SHORT_S: Final = 3.0
+"""Memory counts as *short* for this time after a request has found no room."""
+RECENT_S: Final = 600.0
+STALLED_WHILE_SHORT_S: Final = 10.0
+"""While memory is short, a client that reads nothing for this time loses its response."""
+
+
+class Use(Enum):
+    """What memory is needed for. The values are the labels of the metrics."""
+
+    UPLOADS = "uploads"
+    STRANGERS = "strangers"
+    """Uploads of callers without a login, while authentication is on."""
+    BUFFERS = "buffers"
+    """What has arrived of plain HTTP requests ahead of their handlers."""
+    WRITES = "writes"
+    """The copies of large requests that are being executed."""
+    JSON = "json"
+    READS = "reads"
+    RESPONSES = "responses"
+    """Finished responses that clients have not read. They never wait for room, but leave less for the other uses."""
+
+    __hash__ = object.__hash__  # Enum's own is written in Python.
+
+
+PARTS: Final = {
+    Use.UPLOADS: 1 / 2,
+    Use.STRANGERS: 1 / 32,
+    Use.BUFFERS: 1 / 8,
+    Use.WRITES: 1 / 4,
+    Use.JSON: 1 / 4,
+    Use.READS: 1 / 4,
+}
+_REMEDIES: Final = {
+    Use.UPLOADS: "send fewer large requests at once",
+    Use.STRANGERS: "log in",
+    Use.BUFFERS: "send fewer large requests at once",
+    Use.WRITES: "send fewer large requests at once",
+    Use.JSON: "use gRPC, or send smaller requests",
+    Use.READS: "read in pages (limit) or with RangeStream",
+    Use.RESPONSES: "ask for less",
+}
+
+
+class Room(NamedTuple):
+    """A member's memory limit, and how much of it clients may use. `is_critical`: the member has almost reached it."""
+
+    limit_bytes: int
+    size_bytes: int
+    is_critical: bool = False
+
+
+class CountedParts(list[bytes]):
+    """The parts of a response for which its sender holds a share, because several responses have the same parts."""
+
+    __slots__ = ()
+
+
+class _Waiter(NamedTuple):
+    share: Share
+    more: int
+    may_exceed: bool
+    granted: asyncio.Future[None]
+
+
+class MemoryBudget:
+    """The memory for the clients of one member. Without arguments, it is unlimited.
+
+    Args:
+        measure: returns the current room, given the bytes that all shares have.
+        on_short: called when a request has found no room.
+
+    Attributes:
+        used_bytes: total size of all shares.
+        used: the same for each use.
+        waits, refusals: how many requests have waited for room or were refused, since the start.
+    """
+
+    def __init__(
+        self,
+        measure: Callable[[int], Room] = lambda _: Room(sys.maxsize, sys.maxsize),
+        on_short: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._measure = measure
+        self._on_short = on_short
+        self._room = measure(0)
+        self._measured_at = self._short_at = -inf
+        self._asked_bytes = 0
+        self._exceeding: Share | None = None
+        """The read that may exceed the part of its use."""
+        self._waiting: dict[Use, deque[_Waiter]] = {use: deque() for use in Use}
+        """Each waiter has a timeout. Beyond it, the request is refused."""
+        self._growing: deque[_Waiter] = deque()
+        """The waiters that might become `_exceeding`. They hold memory, so they go first."""
+        self._waiter_count = 0
+        self._is_granting = self._is_polling = False
+        self._log_once = LogOnce()
+        self.used_bytes = 0
+        self.used = dict.fromkeys(Use, 0)
+        self.waits: Counter[Use] = Counter()
+        self.refusals: Counter[Use] = Counter()
+        self._last_refusal = (-inf, "")
+
+    def share(self, use: Use, user: str = "") -> Share:
+        """Return an empty share. `user` is for the log."""
+        return Share(self, use, user)
+
+    @property
+    def room(self) -> Room:
+        now = time.monotonic()
+        if now >= self._measured_at + MEASURE_S or self._asked_bytes >= MEASURE_BYTES:
+            self._room, self._measured_at, self._asked_bytes = self._measure(self.used_bytes), now, 0
+        return self._room
+
+    @property
+    def is_short(self) -> bool:
+        return time.monotonic() < self._short_at + SHORT_S
+
+    @property
+    def recent_refusal(self) -> str:
+        """The last refusal with its user, if it was within `RECENT_S`; otherwise empty."""
+        at, text = self._last_refusal
+        return text if time.monotonic() < at + RECENT_S else ""
+
+    def has_room(self, use: Use, size_bytes: int, *, may_exceed: bool = False) -> bool:
+        """Return whether `Share.try_add` would succeed for a new share."""
+        with self.share(use) as share:
+            return share.try_add(size_bytes, may_exceed=may_exceed)
+
+    def is_crowded(self, open_count: int) -> bool:
+        """Return whether further connections or streams must be refused. Each takes too little for a share."""
+        self._asked_bytes += SMALL_BYTES
+        if open_count < FEW_OPEN or not self.room.is_critical:
+            return False
+        self._note_shortage()
+        return True
+
+    def can_keep(self, response_bytes: int) -> bool:
+        """Return whether a finished response may wait for its client."""
+        self._asked_bytes += response_bytes
+        return self.used_bytes + response_bytes <= (1 + OVERDRAFT_PART) * self.room.size_bytes
+
+    def refusal(self, use: Use, user: str, text: str, remedy: str = "") -> ResourceExhausted:
+        """Count and log a refusal, and return its error, which begins with `text`."""
+        limit_mib, size_mib = self.room.limit_bytes >> 20, self.room.size_bytes >> 20
+        message = (
+            f"{text}: this member's memory limit of {limit_mib} MiB leaves {size_mib} MiB for all clients; "
+            f"{remedy or _REMEDIES[use]}, or raise the limit"
+        )
+        what = f"refused a request of {f'user {user[:100]!r}' if user else 'a client without a login'}"
+        self._note_shortage()
+        self.refusals[use] += 1
+        self._last_refusal = time.monotonic(), f"{what}: {message}"
+        self._log_once(log, what, message, key=use.value)
+        return ResourceExhausted(message)
+
+    async def unless_stalled(
+        self, wait: Callable[[], Awaitable[object]], unsent_bytes: Callable[[], int], stalled_s: float | None
+    ) -> None:
+        """Await `wait()`, which ends when a client has read a response. It is called again after each interruption.
+
+        Raises:
+            TimeoutError: `unsent_bytes` has stayed the same for `stalled_s`, or for less while memory is short. Never
+                if `stalled_s` is None.
+        """
+        if stalled_s is None:
+            await wait()
+            return
+        silent_s, step_s = 0.0, min(stalled_s, STALLED_WHILE_SHORT_S / 5)
+        while True:
+            before = unsent_bytes()
+            try:
+                async with asyncio.timeout(step_s):
+                    await wait()
+                    return
+            except TimeoutError:
+                silent_s = silent_s + step_s if unsent_bytes() == before else 0.0
+                if silent_s >= stalled_s or (silent_s >= STALLED_WHILE_SHORT_S and self.is_short):
+                    raise
+
+    # For shares -------------------------------------------------------------------------------------------------------
+
+    def count(self, share: Share, more: int) -> None:
+        self.used_bytes += more
+        self.used[share.use] += more
+        if more < 0:
+            if share is self._exceeding and not share.bytes:
+                self._exceeding = None
+            if self._waiter_count:
+                self._grant_soon()
+
+    def admits(self, share: Share, more: int, *, may_exceed: bool) -> bool:
+        """Return whether a share may grow now. It does not overtake those that wait, unless it is small or growing."""
+        is_small = share.bytes + more <= SMALL_BYTES
+        if is_small and share.use is Use.READS:
+            return True
+        if (is_small or may_exceed or not self._waiting[share.use]) and self._fits(share, more, may_exceed):
+            return True
+        self._note_shortage()
+        return False
+
+    async def wait(self, share: Share, more: int, timeout_s: float, *, may_exceed: bool) -> bool:
+        """Add to a share as soon as there is room. Returns False if there was none in time."""
+        loop = asyncio.get_running_loop()
+        waiter, now = _Waiter(share, more, may_exceed, loop.create_future()), loop.time
+        end = now() + timeout_s
+        line = self._growing if may_exceed else self._waiting[share.use]
+        line.append(waiter)
+        self._waiter_count += 1
+        self.waits[share.use] += 1
+        if not self._is_polling:
+            self._poll()
+        try:
+            await asyncio.wait([waiter.granted], timeout=min(timeout_s, HOPELESS_S))
+            while not (waiter.granted.done() or now() >= end or self._is_hopeless(waiter)):
+                await asyncio.wait([waiter.granted], timeout=min(end - now(), HOPELESS_S if may_exceed else RECHECK_S))
+        finally:
+            if not waiter.granted.done():
+                line.remove(waiter)
+                self._waiter_count -= 1
+        return waiter.granted.done()
+
+    def _is_hopeless(self, waiter: _Waiter) -> bool:
+        """The budget can shrink while a read waits. Its memory is then needed for the node itself."""
+        return waiter.share.bytes + waiter.more > self.room.size_bytes
+
+    def _fits(self, share: Share, more: int, may_exceed: bool) -> bool:
+        self._asked_bytes += more
+        use, size = share.use, self.room.size_bytes
+        own, of_use, total = share.bytes + more, self.used[use] + more, self.used_bytes + more
+        part = PARTS[use] * size
+        if use is not Use.READS:
+            if own <= SMALL_BYTES:
+                return of_use <= part + SMALL_ROOM_BYTES
+            is_alone = own == of_use
+            return (is_alone and own <= LONE_BYTES_MAX) or (total <= size and (is_alone or of_use <= part))
+        exceeding = self._exceeding
+        of_others = of_use - exceeding.bytes if exceeding is not None and exceeding is not share else of_use
+        if of_others <= part and total <= READS_LEVEL * size:
+            return True
+        level = 1.0 if own > HUGE_PART * size else READS_LEVEL
+        if (may_exceed or own > part) and exceeding in (None, share) and total <= level * size:
+            self._exceeding = share
+            return True
+        return False
+
+    def _note_shortage(self) -> None:
+        self._short_at = time.monotonic()
+        self._on_short()
+
+    def _grant_soon(self) -> None:
+        """Grant in the next iteration of the event loop, so that a read can first become a response."""
+        if not self._is_granting:
+            self._is_granting = True
+            asyncio.get_running_loop().call_soon(self._grant)
+
+    def _poll(self) -> None:
+        """The budget can also grow without a release, so measure it regularly while requests wait."""
+        self._is_polling = bool(self._waiter_count)
+        if self._is_polling:
+            self._note_shortage()
+            self._grant_soon()
+            asyncio.get_running_loop().call_later(MEASURE_S, self._poll)
+
+    def _grant(self) -> None:
+        self._is_granting = False
+        for waiter in list(self._growing):
+            if self._try_grant(waiter):
+                self._growing.remove(waiter)
+        for line in self._waiting.values():
+            while line and self._try_grant(line[0]):
+                line.popleft()
+
+    def _try_grant(self, waiter: _Waiter) -> bool:
+        if not self._fits(waiter.share, waiter.more, waiter.may_exceed):
+            return False
+        waiter.share.add(waiter.more)
+        waiter.granted.set_result(None)
+        self._waiter_count -= 1
+        return True
+
+
+class Share:
+    """The memory of one piece of work. The end of a `with` block releases it."""
+
+    __slots__ = ("_budget", "_user", "bytes", "use")
+
+    def __init__(self, budget: MemoryBudget, use: Use, user: str) -> None:
+        self._budget = budget
+        self._user = user
+        self.use = use
+        self.bytes = 0
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
+    def add(self, more: int) -> None:
+        """Count memory that is already allocated, even beyond the budget. A negative number releases memory."""
+        self.bytes += more
+        assert self.bytes >= 0, f"released {-more} of {self.bytes - more} bytes"
+        self._budget.count(self, more)
+
+    def resize(self, size_bytes: int) -> None:
+        """Like `add`, with the new total."""
+        if size_bytes != self.bytes:
+            self.add(size_bytes - self.bytes)
+
+    def release(self) -> None:
+        self.resize(0)
+
+    def try_add(self, more: int, *, may_exceed: bool = False) -> bool:
+        """Add `more` if there is room. With `may_exceed`, a read can become the one that exceeds the part of reads."""
+        if more > 0 and not self._budget.admits(self, more, may_exceed=may_exceed):
+            return False
+        self.add(more)
+        return True
+
+    async def wait_to_add(self, more: int, timeout_s: float, *, may_exceed: bool = False, text: str = "") -> None:
+        """Like `try_add`, but wait for room. Raises the `refusal`, soon if the whole budget is too small."""
+        if self.try_add(more, may_exceed=may_exceed):
+            return
+        if not await self._budget.wait(self, more, timeout_s, may_exceed=may_exceed):
+            raise self.refusal(more, text)
+
+    def refusal(self, more: int, text: str = "") -> ResourceExhausted:
+        """Count and log that `more` has not fitted, and return the error. `text` replaces the start of its message."""
+        if not text and self.bytes + more > self._budget.room.size_bytes:
+            what = "response" if self.use in (Use.READS, Use.RESPONSES) else "request"
+            text = f"raftkv: the {what} is too large"
+        return self._budget.refusal(self.use, self._user, text or TOO_MANY_REQUESTS)

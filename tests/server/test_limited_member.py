@@ -1,0 +1,178 @@
+"""A member whose clients ask for more than its memory limit."""
+
+from __future__ import annotations
+
+import json
+import random
+import re
+import subprocess
+import sys
+import urllib.request
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+import pytest
+
+import raftkv
+from raftkv.errors import ResourceExhausted
+from raftkv.lab.cluster import LocalCluster
+from raftkv.net.caller import Caller, Timeouts
+from raftkv.net.grpc_messages import framed
+from raftkv.pb import paths, rpc_pb2, store_pb2
+from tests.rigs.memory_loads import WAIT_S, Target, as_json, serve_with_limit, under
+from tests.support import wait_for
+
+LIMIT_MIB = 120
+"""It leaves the smallest budget, 16 MiB, however much the member needs for itself."""
+VALUE = bytes(250_000)
+COUNT = 100
+SOME = {"key": b"big/", "range_end": b"big/040"}
+"""These fit."""
+
+
+@pytest.fixture(scope="module")
+def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
+    command, parent = serve_with_limit(LIMIT_MIB << 20), tmp_path_factory.mktemp("limited")
+    with LocalCluster.temporary(nodes=1, proxy=False, command=command, parent=parent) as cluster:
+        cluster.up()
+        with caller_of(Target(cluster.endpoint("n1"))) as caller:
+            for number in range(COUNT):
+                caller.call(paths.PUT, key=b"big/%03d" % number, value=VALUE)
+            caller.call(paths.USER_ADD, name="root", password="secret")
+            caller.call(paths.ROLE_ADD, name="root")
+            caller.call(paths.USER_GRANT_ROLE, user="root", role="root")
+            caller.call(paths.AUTH_ENABLE)
+            token = caller.call(paths.AUTHENTICATE, name="root", password="secret").token
+        yield Target(cluster.endpoint("n1"), token)
+        assert "Traceback" not in cluster.log_path("n1").read_text()
+
+
+def caller_of(target: Target) -> Caller:
+    return Caller([target.endpoint], Timeouts(call_s=WAIT_S, dial_s=WAIT_S), token=target.token)
+
+
+def client_of(target: Target) -> raftkv.Client:
+    return raftkv.connect(target.endpoint, user="root", password="secret", timeout=WAIT_S)
+
+
+def command(target: Target, *words: str) -> bytes:
+    flags = [f"--endpoints={target.endpoint}", "--user=root:secret", f"--command-timeout={WAIT_S:g}s"]
+    return subprocess.run([sys.executable, "-m", "raftkv", *flags, *words], capture_output=True, check=False).stdout
+
+
+def metric(target: Target, name: str) -> float:
+    """Return the sum over all labels."""
+    with urllib.request.urlopen(f"http://{target.endpoint}/metrics", timeout=WAIT_S) as response:
+        values = re.findall(rf"^raftkv_client_memory_{name}\b\S* (\S+)$", response.read().decode(), re.MULTILINE)
+    assert values
+    return sum(map(float, values))
+
+
+@pytest.mark.parametrize("options", [{}, {"sort_target": "VALUE", "keys_only": True}], ids=["plain", "sorted"])
+def test_a_range_is_refused_only_if_it_cannot_fit(target: Target, options: dict[str, object]) -> None:
+    refusals = metric(target, "refusals_total")
+    with caller_of(target) as caller:
+        with pytest.raises(ResourceExhausted, match=f"too large: .* limit of {LIMIT_MIB} MiB .* read in pages"):
+            caller.call(paths.RANGE, **under(b"big/"), **options)
+
+        assert len(caller.call(paths.RANGE, **SOME, **options).kvs) == 40
+        assert len(caller.call(paths.RANGE, **under(b"big/"), **options, limit=3, sort_order="DESCEND").kvs) == 3
+    assert metric(target, "refusals_total") == refusals + 1
+
+
+def test_reads_that_do_not_fit_together_wait_for_each_other(target: Target) -> None:
+    requests = [rpc_pb2.RangeRequest(**SOME), *[rpc_pb2.RangeRequest(key=b"big/000")] * 49]
+
+    assert target.at_once(paths.RANGE, requests, calls=200) == {"OK": 200}
+
+
+def test_a_json_range_needs_little_more_memory_than_its_data(target: Target) -> None:
+    status, body = target.post("/v3/kv/range", as_json(**SOME))
+
+    found = json.loads(body)
+    assert (status, found["count"], len(found["kvs"])) == (200, "40", 40)
+    assert found["header"]["member_id"]
+    assert target.post("/v3/kv/range", as_json(**under(b"big/")))[0] == 429
+
+
+def test_long_json_without_a_login_is_refused_before_it_is_parsed(target: Target) -> None:
+    malformed = b"[" + b"{}," * 1000 + b"x"
+
+    assert b"user name is empty" in Target(target.endpoint).post("/v3/kv/txn", malformed)[1]
+    assert b"invalid JSON" in target.post("/v3/kv/txn", malformed)[1]
+
+
+def test_a_watch_whose_revision_cannot_fit_ends_with_the_reason(target: Target) -> None:
+    with client_of(target) as kv:
+        for number in range(COUNT):
+            kv.put(f"old/{number}", VALUE)
+        with kv.watch(prefix="old/", previous=True) as large, kv.watch(prefix="old/") as small:
+            kv.delete(prefix="old/")
+
+            with pytest.raises(ResourceExhausted, match=f"limit of {LIMIT_MIB} MiB .* without previous values"):
+                large.next(timeout=WAIT_S)
+            assert len(small.next(timeout=WAIT_S)) == COUNT
+
+
+@pytest.mark.long
+def test_the_doctor_names_the_user_who_was_refused(target: Target) -> None:
+    target.at_once(paths.RANGE, [rpc_pb2.RangeRequest(**under(b"big/"))], calls=1)
+
+    findings = json.loads(command(target, "doctor", "--json"))["findings"]
+
+    assert ["user 'root'" in one["why"] for one in findings if one["check"] == "client memory"] == [True]
+
+
+def _numbered(*commands: store_pb2.Command) -> store_pb2.NumberedRequest:
+    return store_pb2.NumberedRequest(number=1, batch=store_pb2.BatchRequest(commands=commands).SerializeToString())
+
+
+PUT = rpc_pb2.PutRequest(key=b"put", value=bytes(60_000), prev_kv=True)
+RANGES = [
+    rpc_pb2.RangeRequest(key=b"big/000"),
+    rpc_pb2.RangeRequest(key=b"big/", range_end=b"big/010"),
+    rpc_pb2.RangeRequest(**under(b"big/")),
+    rpc_pb2.RangeRequest(**SOME, sort_target="VALUE"),
+    rpc_pb2.RangeRequest(**SOME, revision=10**9),
+]
+WATCH = rpc_pb2.WatchCreateRequest(**under(b"big/"), start_revision=1)
+CALLS = [
+    *((path, one) for path in (paths.RANGE, paths.RANGE_STREAM) for one in RANGES),
+    *((paths.BATCHES, _numbered(store_pb2.Command(range=one))) for one in RANGES),
+    (paths.PUT, PUT),
+    (paths.PUT, rpc_pb2.PutRequest(value=PUT.value)),
+    (paths.TXN, rpc_pb2.TxnRequest(success=[{"request_put": PUT}, {"request_range": RANGES[1]}])),
+    (paths.BATCHES, _numbered(store_pb2.Command(put=PUT), store_pb2.Command(range=RANGES[0]))),
+    (paths.WATCH, rpc_pb2.WatchRequest(create_request=WATCH)),
+]
+POSTS = [
+    ("/v3/kv/range", as_json(key=b"big/000")),
+    ("/v3/kv/range", as_json(**SOME)),
+    ("/v3/kv/put", as_json(key=b"put", value=PUT.value)),
+    ("/v3/watch", b'{"create_request": {"key": "AA==", "range_end": "AA==", "start_revision": 1}}'),
+]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_budget_returns_to_zero_after_cancelled_failed_and_abandoned_calls(target: Target, seed: int) -> None:
+    chance, work = random.Random(seed), (CALLS + POSTS) * 3
+    chance.shuffle(work)
+    with ExitStack() as stack, client_of(target) as kv:
+        connections = []
+        for path, request in work:
+            who = target if chance.random() < 0.9 else Target(target.endpoint)
+            missing_bytes = chance.choice([0, 0, 0, 5])
+            if isinstance(request, bytes):
+                connections.append(who.post_without_reading(stack, path, request, missing_bytes=missing_bytes))
+            else:
+                body = framed(request.SerializeToString())[: -missing_bytes or None]
+                connections.append(who.call_without_reading(stack, path, body, is_whole=chance.random() < 0.8))
+            if chance.random() < 0.4:
+                connections.pop(chance.randrange(len(connections))).close()
+            if chance.random() < 0.3:
+                kv.put("small", "passes")
+        wait_for(lambda: metric(target, "bytes") > 0, "the use of the budget")
+        with kv.lock("lock", timeout=WAIT_S):
+            assert kv.get("small").text == "passes"
+
+    wait_for(lambda: metric(target, "bytes") == 0, "the release of all shares")

@@ -1,0 +1,139 @@
+"""The memory budget: who gets room, who waits, and who is refused."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+import pytest
+
+from raftkv.errors import ResourceExhausted
+from raftkv.system import memory_budget
+from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Room, Use
+from tests.node.support import settled
+
+MIB = 1 << 20
+WAIT_S = 60.0
+
+
+def budget_of(size_bytes: int = 400 * MIB) -> MemoryBudget:
+    return MemoryBudget(lambda _: Room(2 * size_bytes, size_bytes))
+
+
+def test_a_flood_of_one_use_leaves_room_for_the_others() -> None:
+    budget = budget_of()
+
+    while budget.share(Use.STRANGERS).try_add(MIB):
+        pass
+
+    assert budget.used_bytes == 12 * MIB
+    assert all(budget.has_room(use, 50 * MIB) for use in (Use.UPLOADS, Use.WRITES, Use.JSON, Use.READS))
+
+
+def test_small_work_and_one_large_request_pass_while_the_budget_is_used_up() -> None:
+    budget = budget_of()
+    budget.share(Use.RESPONSES).add(500 * MIB)
+
+    assert budget.share(Use.UPLOADS).try_add(2 * MIB)
+    assert not budget.has_room(Use.UPLOADS, 2 * MIB)
+    assert not budget.has_room(Use.READS, SMALL_BYTES + 1)
+    assert budget.has_room(Use.UPLOADS, SMALL_BYTES)
+    assert budget.has_room(Use.READS, SMALL_BYTES)
+
+
+def test_many_small_uploads_are_limited_too() -> None:
+    budget = budget_of()
+
+    while budget.share(Use.UPLOADS).try_add(SMALL_BYTES):
+        pass
+
+    assert budget.used_bytes == 208 * MIB
+
+
+def test_one_read_at_a_time_may_take_the_whole_budget() -> None:
+    budget = budget_of()
+    first, second = budget.share(Use.READS), budget.share(Use.READS)
+
+    assert first.try_add(150 * MIB, may_exceed=True)
+    assert not second.try_add(150 * MIB, may_exceed=True)
+    assert second.try_add(MIB)
+    assert first.try_add(249 * MIB, may_exceed=True)
+    first.release()
+    assert second.try_add(399 * MIB, may_exceed=True)
+    assert not second.try_add(1, may_exceed=True)
+
+
+async def test_waiting_requests_get_room_in_the_order_of_their_arrival() -> None:
+    budget = budget_of()
+    holder, large, later = (budget.share(Use.WRITES) for _ in range(3))
+    holder.add(90 * MIB)
+    waits = [asyncio.create_task(large.wait_to_add(95 * MIB, WAIT_S))]
+    waits.append(asyncio.create_task(later.wait_to_add(6 * MIB, WAIT_S)))
+    await settled()
+    assert (large.bytes, later.bytes) == (0, 0)
+
+    holder.release()
+    await waits[0]
+    assert (large.bytes, later.bytes) == (95 * MIB, 0)
+    large.release()
+    await waits[1]
+
+    assert (budget.used_bytes, budget.waits[Use.WRITES], budget.refusals.total()) == (6 * MIB, 2, 0)
+
+
+async def test_a_waiting_request_notices_that_the_budget_has_grown() -> None:
+    room = [Room(0, 100 * MIB)]
+    budget = MemoryBudget(lambda _: room[0])
+    budget.share(Use.RESPONSES).add(100 * MIB)
+    waiting = asyncio.create_task(budget.share(Use.READS).wait_to_add(MIB, WAIT_S))
+    await settled()
+
+    room[0] = Room(0, 200 * MIB)
+
+    await waiting
+
+
+async def test_what_can_never_fit_is_refused_soon_with_the_limit_and_the_remedy() -> None:
+    share = budget_of().share(Use.READS)
+
+    with pytest.raises(ResourceExhausted, match=r"too large: .* limit of 800 MiB leaves 400 MiB .* read in pages"):
+        await asyncio.wait_for(share.wait_to_add(401 * MIB, 3600.0, may_exceed=True), WAIT_S)
+
+
+async def test_a_request_that_finds_no_room_in_time_gets_too_many_requests() -> None:
+    budget = budget_of()
+    budget.share(Use.RESPONSES).add(400 * MIB)
+
+    with pytest.raises(ResourceExhausted, match=r"^etcdserver: too many requests: .* limit of 800 MiB"):
+        await budget.share(Use.READS).wait_to_add(MIB, 0.01)
+
+    assert budget.used[Use.READS] == 0
+
+
+def test_refusals_are_logged_once_with_their_user(caplog: pytest.LogCaptureFixture) -> None:
+    budget = budget_of()
+    assert not budget.recent_refusal
+
+    with caplog.at_level(logging.WARNING):
+        for _ in range(100):
+            budget.share(Use.READS, "ann").refusal(MIB)
+
+    assert ["user 'ann'" in line for line in caplog.messages] == [True]
+    assert "user 'ann'" in budget.recent_refusal
+    assert budget.refusals[Use.READS] == 100
+
+
+async def test_a_stalled_client_ends_early_only_while_memory_is_short(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(memory_budget, "STALLED_WHILE_SHORT_S", 0.01)
+    monkeypatch.setattr(memory_budget, "SHORT_S", 3600.0)
+    budget, unsent = budget_of(), iter(range(10**9))
+    stalled = asyncio.create_task(budget.unless_stalled(asyncio.Event().wait, lambda: 1, 3600.0))
+    steady = asyncio.create_task(budget.unless_stalled(asyncio.Event().wait, lambda: next(unsent), 3600.0))
+    await asyncio.sleep(0.05)
+    assert not stalled.done()
+
+    budget.share(Use.READS).refusal(MIB)
+
+    with pytest.raises(TimeoutError):
+        await stalled
+    assert steady.cancel()
