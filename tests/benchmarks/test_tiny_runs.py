@@ -24,6 +24,7 @@ TINY = [
     "import_export --keys=1000",
     "job_queue --finished=100 --backlog=100 --waiting=64 --repeats=1 --seconds=0.2",
     "job_queue --many=lock --workers=2 --seconds=0.5",
+    "memory --values=10 --clients=0.01 --no-cgroups --limit=1024",
     "ordinary.steady --rates=50 --seconds=0.5 --repeats=1",
     "ordinary.workers --processes=1 --seconds=0.1 --repeats=1",
     "permissions --roles=2 --ranges=2 --callers=2 --seconds=1 --repeats=1",
