@@ -6,7 +6,9 @@ The functions import protobuf only when they are called, so that --help and shel
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from raftkv.cli.clients import HALF, await_names, caller_of
@@ -20,11 +22,18 @@ if TYPE_CHECKING:
 
 def call(settings: Settings, path: str, request: Message | None = None, /, **fields: Any) -> Any:
     """Send one request like `Caller.call`, on a connection of its own."""
+    with calling(settings, path, fields.get("key", getattr(request, "key", b""))) as send:
+        return send(request, **fields)
+
+
+@contextmanager
+def calling(settings: Settings, path: str, key: bytes) -> Iterator[Callable[..., Any]]:
+    """Yield a function that sends requests about `key` to one method, all on the same connection."""
     with caller_of(settings) as caller:
         try:
-            return caller.call(path, request, **fields)
+            yield partial(caller.call, path)
         except PermissionDenied as error:
-            error.add_note(_denial(settings, path, fields.get("key", getattr(request, "key", b""))))
+            error.add_note(_denial(settings, path, key))
             raise
 
 

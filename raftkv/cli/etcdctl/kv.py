@@ -8,9 +8,10 @@ from typing import Any
 
 import click
 
-from raftkv.cli.answers import call, show_answer
+from raftkv.cli.answers import call, calling, show_answer
 from raftkv.cli.clients import caller_of
 from raftkv.cli.etcdctl import requests
+from raftkv.cli.etcdctl.paged_range import read_in_pages
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.goformat import quote
 from raftkv.cli.lazy import command, takes
@@ -147,9 +148,11 @@ def get(
 
     style = {"value_only": print_value_only, "count_only": options["count_only"]}
     show = _print_raw if raw else printer(settings, "get", **style)
-    found = (
-        call(settings, paths.RANGE_STREAM, request).range_response if stream else call(settings, paths.RANGE, request)
-    )
+    if stream:
+        found = call(settings, paths.RANGE_STREAM, request).range_response
+    else:
+        with calling(settings, paths.RANGE, request.key) as read:
+            found = read_in_pages(read, request)
     show(found)
     if found.more and found.kvs and settings.write_out == "simple":  # The other formats have the field `more`.
         sys.stdout.flush()
