@@ -33,6 +33,7 @@ uncommitted ones.
     selection       finds the visible keys       key_blocks      cached counts and answers of ranges
     comparisons     the comparisons of a txn     read_txns       txns that only read
     short_ranges    a range in one step          range_options   filters and orders of ranges
+    value_ranks     sort keys for values that do not fit into memory
     creation_order  keys by create revision, for the queues behind locks
     derived         keeps the caches and the free jobs current
     free_jobs       the free jobs of queues      sorted_keys     a large sorted set

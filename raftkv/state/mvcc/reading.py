@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from functools import partial
 from heapq import merge
 from itertools import islice
 from operator import itemgetter
@@ -53,6 +54,7 @@ from raftkv.state.mvcc.short_ranges import (
 )
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.validate import FROM_KEY
+from raftkv.state.mvcc.value_ranks import ValueRanks
 
 VALUES_MERGED: Final = 10
 """Number of keys per slice of a response that is sorted by value. Comparing two large values can take 0.1 ms."""
@@ -145,7 +147,7 @@ def read_range_slices(
             slices = select_slices(
                 store, request.key, request.range_end, revision, slice_keys, looked, with_deleted=with_deleted
             )
-            pieces = _range_pieces(store, request, slices, present, slice_keys)
+            pieces = _range_pieces(store, request, slices, present, slice_keys, is_write=looked is not None)
         yield from pinned(store, revision, pieces) if pin else pieces
 
     return short_or_long()
@@ -304,7 +306,13 @@ def _slice_pieces(
 
 
 def _range_pieces(
-    store: Store, request: RangeRequest, slices: Iterator[Slice], present: int, slice_keys: int
+    store: Store,
+    request: RangeRequest,
+    slices: Iterator[Slice],
+    present: int,
+    slice_keys: int,
+    *,
+    is_write: bool = False,
 ) -> Iterator[bytes]:
     """Yield the keys and values of each slice, and at the end the header, `more` and `count`."""
     limit = max(request.limit, 0)
@@ -327,7 +335,7 @@ def _range_pieces(
         is_first_come = (
             is_match is None and limit and request.sort_order == RangeRequest.NONE
         )  # etcd 3.4's rule for a limit without a sort order.
-        in_order = _Order(store, request, limit)
+        in_order = _Order(store, request, limit, is_write=is_write)
         for piece in slices:
             count += len(piece.keys)
             matching = piece.found if is_match is None else [one for one in piece.found if is_match(one)]
@@ -402,8 +410,10 @@ class _Order:
     Keys with equal values of the sort field stay in key order.
     """
 
-    def __init__(self, store: Store, request: RangeRequest, limit: int) -> None:
+    def __init__(self, store: Store, request: RangeRequest, limit: int, *, is_write: bool) -> None:
         self._store = store
+        self._ranks = ValueRanks(partial(_value_of, store)) if is_write else None
+        self._held_bytes = 0
         self._limit = limit or None
         self._kept_max = limit if 0 < limit <= SLICE_KEYS else None
         """Number of keys that are kept while sorting, for a small limit; None keeps all."""
@@ -421,7 +431,8 @@ class _Order:
         run: list[tuple[Any, Found]] = []
         size = 0
         for one in found:
-            run.append((value := self._rank(one), one))
+            value = _value_of(self._store, one[1])
+            run.append((value if self._ranks is None else self._ranks.rank(value, one[1], self._held_bytes), one))
             size += len(value)
             if size >= SLICE_BYTES:
                 self._sort(run)
@@ -431,12 +442,14 @@ class _Order:
         yield b""
 
     def _sort(self, run: list[tuple[Any, Found]]) -> None:
+        held_before = self._held_bytes
         if self._kept_max and self._runs:
-            self._store.operation_counts.sorted_bytes -= self._size_of(self._runs[-1])
+            self._held_bytes -= self._size_of(self._runs[-1])
             run = self._runs.pop() + run
         run.sort(key=_rank_of, reverse=self._is_descending)
         self._runs.append(run[: self._kept_max])
-        self._store.operation_counts.sorted_bytes += self._size_of(self._runs[-1])
+        self._held_bytes += self._size_of(self._runs[-1])
+        self._store.operation_counts.sorted_bytes += self._held_bytes - held_before
 
     def _size_of(self, run: list[tuple[Any, Found]]) -> int:
         values_bytes = sum(map(len, map(_rank_of, run))) if self._target == VALUE else 0
@@ -448,7 +461,9 @@ class _Order:
         return (one for _, one in islice(merged, self._limit))
 
     def _rank(self, found: Found) -> Any:
-        if self._target == VALUE:
-            return mvcc_pb2.KeyValue.FromString(self._store.value(found[1])).value
         rank = RANK_OF_VERSION.get(self._target)
         return found[0] if rank is None else rank(found[1])
+
+
+def _value_of(store: Store, packed: bytes) -> bytes:
+    return mvcc_pb2.KeyValue.FromString(store.value(packed)).value
