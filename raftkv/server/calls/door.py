@@ -1,14 +1,16 @@
 """The one way by which the commands of clients enter the log.
 
     bytes ──► parse ──► check ──────────────► Checked ──► submit ──► the log
-                 └────► check_if_plain ─────────┘
+                 ├────► check_if_plain ─────────┤
+                 └────► check_txn ──────────────┘
 
 Every member applies an entry, also after each restart, so one bad entry stops them all. Protobuf has many encodings for
 a message, and a field can replace an earlier one. The door therefore trusts no look at raw bytes. It parses commands at
 the depth that they have in an entry, validates the result, and logs the usual encoding of that result.
 
 Services have validated their requests before, to give each call etcd's error (`write_checks`). The door does not rely
-on that. Permissions depend on the state, so the state machine checks them.
+on that. The txn of a unary call is validated only here, to save time. Permissions depend on the state, so the state machine
+checks them.
 """
 
 from __future__ import annotations
@@ -28,12 +30,13 @@ from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.turns import Reaches
 from raftkv.node.requests.write_queue import Renewal
 from raftkv.pb import store_pb2
+from raftkv.pb.encode_requests import command_head
 from raftkv.pb.txns import Txn
 from raftkv.server.calls.context import Context
 from raftkv.state.auth import Caller
 from raftkv.state.auth.authorization import is_for_members
 from raftkv.state.machine.plain_puts import MANY_COMMANDS, plain_puts
-from raftkv.state.machine.write_cost import Reach, reach_of
+from raftkv.state.machine.write_cost import Reach, reach_of, reach_of_txn
 from raftkv.state.mvcc import validate
 
 WRITES: Final = frozenset(CLIENT_COMMANDS) - {"range"}
@@ -96,6 +99,34 @@ def check(batch: store_pb2.BatchRequest, kinds: Container[str] = WRITES, *, is_n
             reaches[position] = reach
     batch.DiscardUnknownFields()
     return Checked(batch.SerializeToString(), len(commands), reaches)
+
+
+def check_txn(txn: Txn, ops_max: int) -> Checked:
+    """Like `check`, for the txn of a parsed request. See `validate.check_decoded` for the arguments."""
+    validate.check_decoded(txn, ops_max)
+    request = txn.request
+    request.DiscardUnknownFields()
+    if txn.has_nested:
+        _discard_nested(txn)
+    serialized = request.SerializeToString()
+    data = command_head("txn", len(serialized)) + serialized
+    if txn.has_nested:  # Any other txn has only a few levels.
+        parse(data)
+    reach = reach_of_txn(txn)
+    return Checked(data, 1, None if reach is None else {0: reach})
+
+
+def joined(parts: Sequence[Checked]) -> Checked:
+    """Return the commands of several parts, in their order."""
+    if len(parts) == 1:
+        return parts[0]
+    count, reaches = 0, {}
+    for _, part_count, part_reaches in parts:
+        if part_reaches:
+            for position, reach in part_reaches.items():
+                reaches[count + position] = reach
+        count += part_count
+    return Checked(b"".join([part.data for part in parts]), count, reaches)
 
 
 def _discard_nested(txn: Txn) -> None:

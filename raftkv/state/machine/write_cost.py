@@ -39,7 +39,7 @@ Reach = Txn | Deletion | bytes | int
 def reach_of(command: store_pb2.Command, kind: str | None, txn: Txn | None) -> Reach | None:
     """Return the reach of a valid command, if it has one. A claim has none, because its work has a fixed limit."""
     if txn is not None:
-        return txn if txn.value_reads or txn.read_ranges or txn.deleted_ranges else None
+        return reach_of_txn(txn)
     match kind:
         case "put":
             return command.put.key if reads_previous(command.put) else None
@@ -56,6 +56,10 @@ def reach_of(command: store_pb2.Command, kind: str | None, txn: Txn | None) -> R
             return command.lock.lease
         case _:
             return None
+
+
+def reach_of_txn(txn: Txn) -> Reach | None:
+    return txn if txn.value_reads or txn.read_ranges or txn.deleted_ranges else None
 
 
 def values_read(reach: Reach) -> float:

@@ -9,6 +9,7 @@ import raftkv
 from raftkv.command_table import COMMANDS
 from raftkv.errors import KEY_NOT_PROVIDED, InvalidArgument
 from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb.txns import Txn
 from raftkv.pb.varint import varint
 from raftkv.server.calls import door
 from raftkv.state.machine.plain_puts import plain_puts
@@ -51,6 +52,22 @@ def test_commands_enter_the_log_in_their_usual_encoding_without_other_fields():
 @pytest.mark.parametrize("depth", [0, 30, 31, TXN_NESTING_MAX])
 def test_unknown_fields_are_removed_at_every_depth(depth):
     assert door.check(door.parse(batch(nested_put(depth, 20)))).data == batch(nested_put(depth, 0))
+
+
+@pytest.mark.parametrize("depth", [0, 1, 31])
+def test_the_txn_of_a_call_enters_the_log_like_one_in_a_batch(depth):
+    request = store_pb2.Command.FromString(nested_put(depth, 20)).txn
+
+    assert door.check_txn(Txn(request), 128).data == batch(nested_put(depth, 0))
+    with pytest.raises(InvalidArgument, match=KEY_NOT_PROVIDED):
+        door.check_txn(Txn(rpc_pb2.TxnRequest(success=[{"request_put": {}}])), 128)
+
+
+def test_joined_commands_keep_the_positions_of_their_reaches():
+    increment = store_pb2.Command(increment={"key": b"n"})
+    parts = [batch(PUT, increment), batch(PUT), batch(increment)]
+
+    assert door.joined([door.check(door.parse(one)) for one in parts]) == door.check(door.parse(b"".join(parts)))
 
 
 def test_a_txn_is_refused_if_only_its_log_entry_would_be_too_deep():
