@@ -114,6 +114,7 @@ class _Share:
 
     def begin(self, write: _Write, cost: float) -> None:
         cost = min(cost, self._cost_max + 1)
+        write.reaches = None  # Decoded txns are many objects, which the garbage collector would visit.
         self._in_flight.append((write, cost))
         self._cost += cost
 
@@ -197,12 +198,16 @@ class Turns:
 
     def _begins_unseen(self, write: _Write, reaches: Reaches) -> bool:
         """Spare a write the look if it would go at once even at its highest cost."""
-        reads = list(map(values_read, reaches.by_position.values()))
-        cost = UNSEEN_READ_COST * sum(reads)
-        if max(reads) <= UNSEEN_READS_EACH_MAX and cost <= TURN_COST and self._cheap.has_room(TURN_COST + cost):
+        cost = 0.0
+        for reach in reaches.by_position.values():
+            if (count := values_read(reach)) > UNSEEN_READS_EACH_MAX:
+                cost = math.inf
+                break
+            cost += UNSEEN_READ_COST * count
+        if cost <= TURN_COST and self._cheap.has_room(TURN_COST + cost):
             self._cheap.begin(write, cost)
             return True
-        if len(reads) == 1 and self._costly.has_room(math.inf):
+        if len(reaches.by_position) == 1 and self._costly.has_room(math.inf):
             self._costly.begin(write, math.inf)
             return True
         return False
@@ -221,8 +226,10 @@ class Turns:
             return
         self._is_releasing = True
         try:
-            self._look(self._short_looks, is_short=True)
-            self._look(self._long_looks, is_short=False)
+            if self._short_looks:
+                self._look(self._short_looks, is_short=True)
+            if self._long_looks:
+                self._look(self._long_looks, is_short=False)
             while (write := self._cheap.next() or self._costly.next()) is not None:
                 if write.has_left is not None and write.has_left() and not write.submission.future.done():
                     write.submission.future.set_exception(Unavailable(TIMED_OUT, outcome=Outcome.NOT_APPLIED))
@@ -276,7 +283,7 @@ class Turns:
 
     def _look(self, writes: deque[_Write], *, is_short: bool) -> None:
         """A short look does not wait for the write that is being applied. A long one needs the apply thread."""
-        if not writes or self._is_looking[is_short]:
+        if self._is_looking[is_short]:
             return
         self._is_looking[is_short] = True
         job = partial(_costs, self._estimator, [one.reaches for one in islice(writes, LOOKS_MAX)], is_short=is_short)
@@ -333,10 +340,11 @@ def _costs(
         return total
 
     def look(store: Store) -> list[float]:
-        costs, end = [], estimator.spent + all_max
+        costs = []
+        estimator.begin()
         for reaches in writes:
             costs.append(cost_of(store, reaches))
-            if estimator.spent >= end:
+            if estimator.spent >= all_max:
                 break
         return costs
 

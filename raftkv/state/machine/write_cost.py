@@ -31,6 +31,8 @@ LOOKUP: Final = 4
 """The cost of finding a key, or the start of a range."""
 SLICE_KEYS: Final = 1000
 SIZES_MAX: Final = 1024
+VALUES_PER_CHECK: Final = 8
+"""The event loop reads so many values before it checks whether it has waited for the disk."""
 
 Reach = Txn | Deletion | bytes | int
 """A txn, the deletion of a range, the key whose value a command reads, or the ID of the lease that it ends."""
@@ -73,14 +75,20 @@ class Estimator:
     """Estimates costs. Like a short range, it may run on the event loop, during a commit, and between two steps.
 
     Attributes:
-        spent: the sum of all estimates, each at most its limit. Callers bound their work with it.
+        spent: the sum of the estimates since `begin`, each at most its limit. Callers bound their work with it.
     """
 
     def __init__(self) -> None:
         self.spent = 0.0
         self._left = 0.0
+        self._ranges: dict[tuple[bytes, bytes, bool, bool, int], tuple[float, bool]] = {}
+        """The cost of each range since `begin`, and whether it was counted to its end."""
         self._large_sizes: dict[bytes, int] = {}
         """By packed version, so that a burst reads a large value once. It is cleared when it has `SIZES_MAX`."""
+
+    def begin(self) -> None:
+        """Call this before the first estimate, and whenever the store might have changed."""
+        self.spent, self._ranges = 0.0, {}
 
     def cost(self, store: Store, reach: Reach, limit: int) -> float:
         """Return the cost of a write; infinite if it reaches `limit`, or cannot be found quickly."""
@@ -112,13 +120,14 @@ class Estimator:
 
     def _add_read(self, store: Store, request: rpc_pb2.RangeRequest) -> None:
         key, range_end, revision = request.key, request.range_end, request.revision
-        with_values = request.sort_target == request.VALUE or not (request.count_only or request.keys_only)
-        if store.compact_revision <= revision < store.revision and revision > 0:
+        count_only = request.count_only
+        with_values = not (count_only or request.keys_only) or request.sort_target == request.VALUE
+        if revision > 0 and store.compact_revision <= revision < store.revision:
             self._add(store, key, range_end, with_values=False, with_deleted=True)
             self._add(store, key, range_end, with_values=with_values, revision=revision)
-        elif not (range_end and _is_cached(store, request)):
+        elif not (range_end and (count_only or request.limit) and _is_cached(store, request)):
             self._add(store, key, range_end, with_values=with_values)
-        elif self._left > 0 and not request.count_only:
+        elif self._left > 0 and not count_only:
             first, _ = select_slice(store, key, _end_of(range_end), store.revision, request.limit)
             self._left -= LOOKUP + first.looked_at
             self._add_values(store, first.versions if with_values else ())
@@ -135,14 +144,26 @@ class Estimator:
     ) -> None:
         """Count a key or a range. Deleted keys count until a scan has found them (`sparse_ranges`)."""
         self._left -= LOOKUP
-        if self._left <= 0:
+        if self._left <= 0 or store.disk_waits.must_stop():
+            self._left = 0
             return
         if not range_end:
             if with_values and (packed := store.version_at(key, revision) if revision else store.latest(key)):
                 self._add_values(store, (packed,))
             return
+        name, before = (key, range_end, with_values, with_deleted, revision), self._left
+        known, is_whole = self._ranges.get(name, (0.0, False))
+        if is_whole or known >= before:
+            self._left -= known
+            return
+        self._add_range(store, *name)
+        self._ranges[name] = before - self._left, self._left > 0
+
+    def _add_range(
+        self, store: Store, key: bytes, range_end: bytes, with_values: bool, with_deleted: bool, revision: int
+    ) -> None:
         end = _end_of(range_end)
-        if might_have_long_keys(store, key, end) or store.disk_waits.must_stop():
+        if might_have_long_keys(store, key, end):
             self._left = 0
         elif with_deleted or (not with_values and store.derived.sparse_ranges.at(key, end) == (None, end)):
             self._left -= count_entries(store, key, end, math.ceil(self._left))
@@ -155,16 +176,18 @@ class Estimator:
                 self._add_values(store, piece.versions if with_values else ())
 
     def _add_values(self, store: Store, versions: Iterable[bytes]) -> None:
-        for packed in versions:
-            if self._left <= 0 or store.disk_waits.must_stop():
-                self._left = 0
-                return
-            size = self._large_sizes.get(packed) or len(store.value(packed))
+        left, sizes, read = self._left, self._large_sizes, store.value
+        for count, packed in enumerate(versions, start=1):
+            if left <= 0 or (count % VALUES_PER_CHECK == 0 and store.disk_waits.must_stop()):
+                left = 0
+                break
+            size = sizes.get(packed) or len(read(packed))
             if size >= LARGE_BYTES:
-                if len(self._large_sizes) >= SIZES_MAX:
-                    self._large_sizes.clear()
-                self._large_sizes[packed] = size
-            self._left -= LOOKUP + size / BYTES_PER_KEY
+                if len(sizes) >= SIZES_MAX:
+                    sizes.clear()
+                sizes[packed] = size
+            left -= LOOKUP + size / BYTES_PER_KEY
+        self._left = left
 
 
 def _is_cached(store: Store, request: rpc_pb2.RangeRequest) -> bool:
