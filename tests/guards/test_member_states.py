@@ -284,3 +284,20 @@ def test_a_restored_member_serves_root_without_a_quorum(site):
 
     site.root = site.log_in("root")
     assert site.do(paths.RANGE, key=KEY, serializable=True).kvs[0].value == b"old"
+
+
+@pytest.mark.parametrize("is_signed", [False])
+def test_a_watch_at_an_emptied_member_that_has_met_nobody_gets_nothing_from_its_cluster(site):
+    """The member cannot tell this from a first start, so it accepts the watch."""
+    site.cluster.partition(site.member)
+    site.cluster.kill(site.member)
+    shutil.rmtree(site.cluster.data_path(site.member))
+    site.cluster.start([site.member])
+    site.disconnect()
+    request = rpc_pb2.WatchRequest(create_request={"key": KEY, "start_revision": 1})
+    watching = by_grpc(site.channel(site.member, Login()), paths.WATCH, request, is_following=True)
+
+    site.cluster.heal()
+
+    result = watching()
+    assert (result.refusals != [], [one for one in result.responses if one.events]) == (True, [])

@@ -7,15 +7,16 @@ import pytest
 
 from raftkv.errors import Outcome, PermissionDenied, Unauthenticated, Unavailable
 from raftkv.node.membership.members import Members
-from raftkv.pb import paths, rpc_pb2, store_pb2
+from raftkv.pb import paths, peer_pb2, rpc_pb2, store_pb2
 from raftkv.server.auth import access
+from raftkv.server.auth.access import Access
 from raftkv.server.auth.authentication import USERS_UNCONFIRMED, Gate
 from raftkv.server.auth.blank_member import BlankMember
 from raftkv.server.calls.call_groups import same_answer
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Services
 from raftkv.server.services.maintenance import MaintenanceService
-from raftkv.state.auth import THE_NODE, Caller
+from raftkv.state.auth import THE_NODE, Caller, UserTable
 from raftkv.state.auth.caller import ALWAYS_VALID
 from tests.node.support import TIMEOUT_S, cluster, commands, settled
 from tests.state.auth.support import change, switching_on
@@ -218,7 +219,47 @@ async def test_a_member_is_blank_while_auth_enable_is_only_in_its_log(tmp_path, 
 
         blank = BlankMember(late.node, lambda: late.machine.records.users, list)
 
-        assert [blank.withholds(one) for one in (access.Access.BY_KEYS, access.Access.MONITOR)] == [is_enabled] * 2
+        assert [blank.withholds(one) for one in (Access.BY_KEYS, Access.MONITOR)] == [is_enabled] * 2
         late.applier.release()
         await blank.catch_up(timeout_s=TIMEOUT_S)
-        assert not blank.withholds(access.Access.BY_KEYS)
+        assert not blank.withholds(Access.BY_KEYS)
+
+
+@pytest.mark.parametrize(
+    ("name", "peers", "withheld"),
+    [
+        ("founder", [], []),
+        ("", [], [Access.BACKUP, Access.MONITOR]),
+        ("", [False, False], []),
+        ("founder", [False, True], [Access.BACKUP, Access.MONITOR]),
+        ("", [False, None], [Access.BACKUP]),
+    ],
+)
+def test_what_an_empty_member_withholds_depends_on_whether_its_peers_have_users(name, peers, withheld):
+    raft = SimpleNamespace(node_id=1, commit_index=0, applied_index=0, first_index=1, entries=lambda _: ())
+    node = SimpleNamespace(raft=raft, members=[rpc_pb2.Member(ID=1, name=name)])
+
+    blank = BlankMember(node, UserTable, lambda: [peer_pb2.Profile(has_users=one) for one in peers])
+
+    assert list(filter(blank.withholds, (Access.ANYBODY, Access.BACKUP, Access.MONITOR))) == withheld
+
+
+@pytest.mark.parametrize("has_users", [False, True])
+async def test_a_watch_that_began_at_a_blank_member_continues_only_in_a_cluster_without_users(tmp_path, has_users):
+    async with cluster(tmp_path) as members:
+        late, call = members[2], AdminsCall()
+        records = late.machine.records
+        blank = BlankMember(late.node, lambda: records.users, list)
+        blank.is_blank = True
+
+        async def serve(_requests, call, _context):
+            await apply(members[1], *switching_on()[: 3 if has_users else 2])
+            await blank.catch_up(timeout_s=TIMEOUT_S)
+            await call.write(b"an old event")
+
+        gate = Gate(late.node, users=lambda: records.users, tokens=lambda: records.tokens, blank=blank)
+        rpc = Services(late.node, {}, gate=gate, streams={paths.WATCH: serve}, timeout_s=TIMEOUT_S).rpcs[paths.WATCH]
+
+        await asyncio.gather(rpc.streaming(None, call), return_exceptions=True)
+
+        assert call.results == ([] if has_users else [b"an old event"])

@@ -124,8 +124,7 @@ class Gate:
             PermissionDenied: the caller's roles do not allow the method.
             Unavailable: this member is blank, or has been without a quorum for too long.
         """
-        if self._blank is not None:
-            timeout_s = await self._catch_up(self._blank, access, timeout_s)
+        timeout_s = await self.catch_up(access, timeout_s)
         caller = self.find(call, access)
         if caller is None:
             is_confirmed = await self._freshness.confirm(timeout_s=timeout_s / 2)
@@ -142,17 +141,23 @@ class Gate:
                 caller = STRANGER if isinstance(error, Unauthenticated) else NOBODY
         return caller
 
-    async def _catch_up(self, blank: BlankMember, access: Access, timeout_s: float) -> float:
-        """Wait while a blank member withholds a method, and return what remains of the timeout."""
+    @property
+    def blank(self) -> BlankMember | None:
+        """None if this member knows the users of its cluster."""
+        return self._blank if self._blank is not None and self._blank.is_blank else None
+
+    async def catch_up(self, access: Access, timeout_s: float) -> float:
+        """Wait while a blank member withholds a method, and return what remains of the timeout. Raises Unavailable."""
+        if self._blank is None or not self._blank.withholds(access):
+            return timeout_s
         began = time.monotonic()
-        if blank.withholds(access):
-            try:
-                await blank.catch_up(timeout_s=timeout_s)
-            except Unavailable as error:
-                # After `no leader`, etcd's client would give up its watches instead of moving them.
-                if access is Access.BY_WATCH and error.message == NO_LEADER:
-                    raise Unavailable(NOT_CAUGHT_UP, outcome=Outcome.NOT_APPLIED) from None
-                raise
+        try:
+            await self._blank.catch_up(timeout_s=timeout_s)
+        except Unavailable as error:
+            # After `no leader`, etcd's client would give up its watches instead of moving them.
+            if access is Access.BY_WATCH and error.message == NO_LEADER:
+                raise Unavailable(NOT_CAUGHT_UP, outcome=Outcome.NOT_APPLIED) from None
+            raise
         return max(0.0, timeout_s - (time.monotonic() - began))
 
     async def confirm_users(self, *, timeout_s: float) -> None:
@@ -171,8 +176,7 @@ class Gate:
         Raises:
             Unavailable: this member is blank, or has been without a quorum for too long.
         """
-        if self._blank is not None:
-            timeout_s = await self._catch_up(self._blank, Access.SIGNED_IN, timeout_s)
+        timeout_s = await self.catch_up(Access.SIGNED_IN, timeout_s)
         is_confirmed = await self._freshness.confirm(timeout_s=timeout_s / 2)
         self.check_freshness()
         return self._users(), is_confirmed

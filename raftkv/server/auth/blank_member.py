@@ -3,11 +3,15 @@
 An empty list of users means that a cluster is open. A new member has one, too, and while it replays the log, it has
 the users of every earlier day. Such a member is *blank* until a quorum has confirmed once that it has caught up.
 
-| a blank member | in a cluster that might have users | otherwise |
+Each peer says whether it has users, before it sends any entry.
+
+| what a blank member knows | keys, snapshots, changes | logins, and reports about itself |
 |---|---|---|
-| keys, snapshots, the log, changes | waits, then refuses | waits, then refuses |
-| logins, and reports about itself | waits, then refuses | answers, so that the doctor can explain a first start |
-| health checks and metrics | answers | answers |
+| there are users, or it joins and has met no peer | wait, then refuse | wait, then refuse |
+| a peer of release 0.12 or earlier does not say | wait, then refuse | answer |
+| no peer has users, or it is a founder that has met none | answer | answer |
+
+Health checks and metrics are always answered.
 """
 
 from __future__ import annotations
@@ -59,17 +63,26 @@ class BlankMember:
         unapplied = () if users().is_on else user_changes(raft, after=raft.applied_index)
         self._is_enabling = any(change.HasField("enable") for change in unapplied)
         self.is_blank = self._is_joining or self._is_enabling or not raft.commit_index
+        self._has_found_users = False
 
     def withholds(self, access: Access) -> bool:
         """Return whether a method must wait for `catch_up`."""
         if not self.is_blank or access is Access.ANYBODY:
             return False
-        return access not in _ABOUT_ITSELF or self._might_have_users()
-
-    def _might_have_users(self) -> bool:
         profiles = self._profiles()
-        is_uninformed = self._is_joining and not profiles
-        return is_uninformed or self._is_enabling or self._users().is_on or any(one.has_users for one in profiles)
+        if self._is_enabling or self._users().is_on or any(one.has_users for one in profiles):
+            return True
+        if self._is_joining and not profiles:
+            return True
+        return access not in _ABOUT_ITSELF and not all(one.HasField("has_users") for one in profiles)
+
+    def check_early_watch(self) -> None:
+        """Raise Unavailable unless a watch that began while this member was blank may send a response.
+
+        In a cluster with users, its events could be those from before `auth enable`.
+        """
+        if self._has_found_users or self.withholds(Access.BY_WATCH):
+            raise Unavailable(NOT_CAUGHT_UP, outcome=Outcome.NOT_APPLIED)
 
     async def catch_up(self, *, timeout_s: float) -> None:
         """Wait until this member is not blank. As for any request, the wait continues during an election.
@@ -87,6 +100,7 @@ class BlankMember:
                 if self.is_blank and (has_leader or now() + RETRY_S >= end):
                     raise Unavailable(NOT_CAUGHT_UP, outcome=Outcome.NOT_APPLIED) from None
             else:
+                self._has_found_users |= self.is_blank and self._users().is_on
                 self.is_blank = False
 
     async def end_soon(self) -> None:

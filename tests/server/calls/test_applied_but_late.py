@@ -63,7 +63,7 @@ async def test_an_interrupted_physical_compaction_has_an_unknown_outcome(
 class Done(Members):
     """The leader has already made every change."""
 
-    async def change(self, change: store_pb2.MemberChange, *, timeout_s: float) -> MemberTable:
+    async def change(self, change: store_pb2.MemberChange, **_: object) -> MemberTable:
         return MemberTable((rpc_pb2.Member(ID=7),))
 
 
