@@ -74,6 +74,7 @@ class RequestGroup(Generic[T]):
     caller: Caller
     timeout_s: float
     connection: str = SEVERAL
+    calls: Sequence[PendingCall] = ()
 
 
 @immutable(kw_only=True)
@@ -191,7 +192,9 @@ class CallGroups(Generic[T]):
         self._in_flight += 1
         self._counts.started += count
         self._counts.received += count
-        together = RequestGroup(group.requests, caller, self._timeout_s(group.calls[0].deadline), connection)
+        together = RequestGroup(
+            group.requests, caller, self._timeout_s(group.calls[0].deadline), connection, group.calls
+        )
         self._execute(together, partial(self._answer, group, self._loop.time()))
         # Calls that are answered at once never overlap, so they would always look like those of a lone caller.
         self._is_lone = count == 1 and was_idle and self._in_flight > 0
