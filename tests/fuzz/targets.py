@@ -1,9 +1,10 @@
 """The targets, with valid inputs to begin from. The first two bytes of an input choose a parser and an argument."""
 
+import asyncio
 import gzip
 import json
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from types import SimpleNamespace
@@ -26,6 +27,7 @@ from raftkv.net.listeners.http1 import Http1Protocol
 from raftkv.net.listeners.http1_exchange import BadRequest, Http1Exchange, next_head
 from raftkv.net.listeners.http1_short import short_exchange
 from raftkv.net.listeners.http2_protocol import Http2Protocol
+from raftkv.net.listeners.uploads import ClientMemory
 from raftkv.pb import paths, peer_pb2, rpc_pb2, store_pb2
 from raftkv.pb.fast_parse import LocalKey, has_only_key_and_value, plain_key
 from raftkv.pb.txns import Txn
@@ -296,7 +298,11 @@ def json_body(data, size):
             return pieces.pop(0) if pieces else b""
 
         with suppress(Malformed):
-            return await Body(SimpleNamespace(headers=[], read=read), len(data)).next(next_value)
+            body = Body(
+                SimpleNamespace(headers=[], read=read), len(data), ClientMemory(), None, lambda: asyncio.sleep(0)
+            )
+            with closing(body):
+                return await body.next(next_value)
         return None
 
     async def compare():
