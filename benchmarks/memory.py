@@ -15,8 +15,10 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import asdict, dataclass
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Final
 
@@ -42,6 +44,7 @@ TTL_S: Final = 5
 HOLD_S: Final = 3.0
 """Time for which stalled clients stay."""
 POLL_S: Final = 0.01
+PROBE_EVERY_S: Final = 0.2
 CGROUPS: Final = Path("/sys/fs/cgroup")
 
 
@@ -181,7 +184,9 @@ LOADS: Final[dict[str, Callable[[Site], Statuses]]] = {
 
 @dataclass(frozen=True)
 class Run:
-    """`peak_mib` is the private memory of the largest member. `refused` and `failed` count calls."""
+    """`peak_mib` is the private memory of the largest member. `refused` and `failed` count calls. `silent_s` is the
+    longest time for which the liveness probes of the first member have failed.
+    """
 
     peak_mib: int
     ended_members: int
@@ -189,6 +194,7 @@ class Run:
     served: int
     refused: int
     failed: int
+    silent_s: float
     seconds: float
 
 
@@ -268,9 +274,22 @@ def measure(site: Site, load: Callable[[Site], Statuses], killed_above: float) -
                 if size > killed_above:
                     cluster.kill(name)
 
-    with ExitStack() as stack, ThreadPoolExecutor(1) as pool:
+    def probe() -> float:
+        longest_s, answered_at = 0.0, time.monotonic()
+        while not is_over.wait(PROBE_EVERY_S):
+            with (
+                suppress(OSError, HTTPException),
+                closing(HTTPConnection(site.first.endpoint, timeout=1)) as connection,
+            ):
+                connection.request("GET", "/livez")
+                if connection.getresponse().status == HTTPStatus.OK:
+                    answered_at = time.monotonic()
+            longest_s = max(longest_s, time.monotonic() - answered_at)
+        return longest_s
+
+    with ExitStack() as stack, ThreadPoolExecutor(2) as pool:
         locks = [_hold_lock(site, name, stack) for name in pids]
-        sampling, began = pool.submit(sample), time.monotonic()
+        sampling, probing, began = pool.submit(sample), pool.submit(probe), time.monotonic()
         try:
             statuses = load(site)
         except (RequestError, OSError) as error:
@@ -287,7 +306,9 @@ def measure(site: Site, load: Callable[[Site], Statuses], killed_above: float) -
     served, refused = statuses.pop("OK", 0), statuses.pop("RESOURCE_EXHAUSTED", 0)
     if statuses:
         note(f"  other statuses: {dict(statuses)}")
-    return Run(peak_bytes >> 20, len(ended), lost_count, served, refused, statuses.total(), seconds)
+    return Run(
+        peak_bytes >> 20, len(ended), lost_count, served, refused, statuses.total(), round(probing.result(), 1), seconds
+    )
 
 
 @benchmark("memory")
