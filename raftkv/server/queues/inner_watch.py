@@ -31,7 +31,8 @@ class InnerWatch:
         self._service = service
         self._context = context
         self._watches = watches
-        self._responses: asyncio.Queue[bytes] = asyncio.Queue(WAITING_MAX)
+        self._responses: asyncio.Queue[Response] = asyncio.Queue(WAITING_MAX)
+        """Large responses wait in parts, which all watchers share."""
 
     async def next(self) -> rpc_pb2.WatchResponse:
         """Return the next response that has events or ends a watch.
@@ -46,7 +47,7 @@ class InnerWatch:
                 if not taking.done():
                     self._serving.result()
                     raise AssertionError("a watch ended without a reason")
-                response = rpc_pb2.WatchResponse.FromString(taking.result())
+                response = rpc_pb2.WatchResponse.FromString(whole(taking.result()))
             finally:
                 taking.cancel()
             if response.events or response.canceled:
@@ -82,4 +83,4 @@ class InnerWatch:
 
     async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
         async with asyncio.timeout(stalled_s):
-            await self._responses.put(whole(response))
+            await self._responses.put(response)
