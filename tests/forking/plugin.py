@@ -24,7 +24,6 @@ REAL_STARTS = (
     "tests/cli/serve/test_health_check.py",
     "tests/server/startup/test_node_process.py",
     "tests/server/test_tls_start.py",
-    "tests/storage_faults/",
     # Signals and standard streams.
     "tests/cli/etcdctl/test_protections.py",
     "tests/cli/keys/test_import.py",
@@ -38,7 +37,7 @@ REAL_STARTS = (
     "tests/year/",
     # Installation and the reaper.
     "tests/docs/test_production.py",
-    "tests/lab/cluster/",
+    "tests/lab/cluster/test_local_script.py",
     "tests/system/",
     "tests/test_cluster_files.py",
     "tests/test_install_script.py",

@@ -50,6 +50,7 @@ def leading(cluster: LocalCluster) -> list[str]:
 
 
 @pytest.mark.long
+@pytest.mark.real_starts
 def test_a_local_cluster_of_three_has_one_leader_and_serves_requests(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(nodes=3)
     cluster.up()
@@ -133,6 +134,7 @@ def test_a_stopped_node_has_its_data_after_a_restart(make_cluster: MakeCluster) 
 
 
 @pytest.mark.long
+@pytest.mark.real_starts
 def test_a_process_that_exits_by_itself_is_reported_as_crashed(make_cluster: MakeCluster) -> None:
     cluster = make_cluster()
     cluster.start()
