@@ -244,7 +244,7 @@ def _plain_pieces(
     left = 0 if request.count_only else limit or sys.maxsize
     end = None if request.range_end == FROM_KEY else request.range_end
     start = request.key if end is None or request.key < end else None
-    blocks, keys_only = store.blocks, request.keys_only
+    blocks, keys_only = store.derived.blocks, request.keys_only
     count = 0
     # If a slice was full, the next slice can begin at the end of the range, and is then empty.
     while start is not None and start != end:
@@ -300,7 +300,7 @@ def _slice_pieces(
     else:
         first_two = list(islice(answers, 2))
         if len(first_two) == 1:
-            store.blocks.keep(block, first_two[0], revision, keys_only=keys_only)
+            store.derived.blocks.keep(block, first_two[0], revision, keys_only=keys_only)
         yield from first_two
         yield from answers
 
@@ -357,7 +357,7 @@ def _created_pieces(
     """Like `_range_pieces`, for the key that was created first or last. The first search caches the range."""
     start, end = request.key, request.range_end
     is_present = store.read_revision == revision  # The read is at the current revision.
-    order = store.creation_orders.find((start, end)) if is_present else None
+    order = store.derived.creation_orders.find((start, end)) if is_present else None
     if order is None:
         slices = select_slices(store, start, end, revision, slice_keys, looked)
         if is_present and end != FROM_KEY:
@@ -376,11 +376,11 @@ def _created_pieces(
 
 def _cached_by_creation(store: Store, range_: tuple[bytes, bytes], slices: Iterator[Slice]) -> Iterator[Slice]:
     """Yield the slices of a range at the current revision, and add their keys to `creation_order`."""
-    order = store.creation_orders.begin(range_)
+    order = store.derived.creation_orders.begin(range_)
     for piece in slices:
         order.add((VERSION.unpack(packed)[2], key) for key, packed in piece.found)
         yield piece
-    store.creation_orders.end(range_, order)
+    store.derived.creation_orders.end(range_, order)
 
 
 def _found_pieces(store: Store, found: list[Found], *, keys_only: bool) -> Iterator[bytes]:
