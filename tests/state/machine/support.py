@@ -8,7 +8,8 @@ from pathlib import Path
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
 from raftkv.raft.types import Entry, EntryKind, Membership
-from raftkv.state.auth import Caller
+from raftkv.state.auth import NOBODY, THE_NODE, Caller
+from raftkv.state.auth.authorization import is_for_members
 from raftkv.state.machine import AppliedBatch, Bootstrap, StateMachine, StoreLimits
 
 CLUSTER = 0xC1
@@ -76,14 +77,20 @@ def batch(
     term: int = 1,
     caller: Caller | None = None,
 ) -> Entry:
-    """An entry with commands. Its sequence number defaults to its index; `caller` has requested all of them."""
+    """An entry with commands. Its sequence number defaults to its index; `caller` has requested all of them.
+
+    Without one, the member is the caller of the commands that only members create.
+    """
+    callers = [] if caller is None else [_caller(caller, len(commands))]
+    if caller is None and origin and any(map(is_for_members, commands)):
+        callers = [_caller(THE_NODE if is_for_members(one) else NOBODY, 1) for one in commands]
     payload = store_pb2.CommandBatch(
         origin=origin,
         incarnation=incarnation,
         sequence=index if sequence is None else sequence,
         settled_below=settled_below,
         commands=commands,
-        callers=[] if caller is None else [_caller(caller, len(commands))],
+        callers=callers,
     )
     return Entry(index, term, EntryKind.COMMANDS, payload.SerializeToString())
 
