@@ -4,8 +4,8 @@ The writes of a batch are copied to the log without being converted. The reads o
 a size limit. The operations of a batch run concurrently, as if different callers had sent them. A caller that needs a
 certain order must wait for each response before it sends the next operation.
 
-A batch has one response. It therefore neither pauses after a large page nor waits for a slot for range deletions, as a
-unary call does: that would delay its other callers, too. Nor does it wait for memory: the client repeats a read that has
+A batch has one response. It therefore does not pause after a large page, as a unary call does: that would delay its
+other callers, too. Nor does it wait for memory: the client repeats a read that has
 found none as a unary call, as it does if the responses are too large together.
 """
 

@@ -7,17 +7,19 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftkv.errors import TOO_MANY_REQUESTS, Code, RequestError
+from raftkv.errors import Code, RequestError
 from raftkv.node.health.serving import Serving
+from raftkv.node.requests.turns import Reaches
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES
+from raftkv.pb.txns import Deletion
 from raftkv.server.calls import long_reads
 from raftkv.server.calls.call_groups import RequestGroup
 from raftkv.server.calls.counts import CallCounts
 from raftkv.server.calls.long_reads import PAGE_BYTES, LongReadLimit
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.batches import StoreService
-from raftkv.server.services.kv import DELETES_AT_ONCE, KvService
+from raftkv.server.services.kv import KvService
 from raftkv.state.auth import NOBODY
 from tests.server.gates import by_nobody
 from tests.support import eventually
@@ -38,6 +40,7 @@ class Store:
         self.applies.set()
         self.waits = 0
         self.keys = []
+        self.reaches = []
         self.deadlines = []
         self.counts = CallCounts()
         self.serving = Serving(timeout_s=1)
@@ -63,7 +66,8 @@ class Store:
         await self.has_room.wait()
         return False
 
-    async def _submit(self, commands, count, *, timeout_s, **_):
+    async def _submit(self, commands, count, *, timeout_s, reaches, **_):
+        self.reaches.append(reaches)
         batch = store_pb2.BatchRequest.FromString(commands).commands
         self.keys += [one.put.key or one.delete_range.key for one in batch]
         self.deadlines.append(time.monotonic() + timeout_s)
@@ -146,20 +150,12 @@ async def test_a_group_takes_no_evictable_value_that_must_wait():
     assert groups[paths.PUT].prepare(PUT.put) is not None
 
 
-async def test_only_unary_range_deletions_wait_for_a_slot():
+async def test_the_node_gets_the_reach_of_a_range_deletion(route):
     store = Store()
-    store.applies.clear()
-    in_flight = asyncio.gather(*(store.unary(RANGE_DELETION) for _ in range(DELETES_AT_ONCE)))
-    await eventually(lambda: len(store.keys) == DELETES_AT_ONCE)
 
-    refused = await store.unary(RANGE_DELETION, timeout_s=0.02)
-    mixed = asyncio.gather(*(store.batch(RANGE_DELETION, PUT) for _ in range(2 * DELETES_AT_ONCE)))
-    await eventually(lambda: store.keys.count(b"a") == 3 * DELETES_AT_ONCE)
-    store.applies.set()
+    assert await route(store, RANGE_DELETION) + await route(store, DELETION) == ["", ""]
 
-    assert refused == [TOO_MANY_REQUESTS]
-    assert await mixed == [["", ""]] * 2 * DELETES_AT_ONCE
-    assert await in_flight == [[""]] * DELETES_AT_ONCE
+    assert store.reaches == [Reaches({0: Deletion(b"a", b"b", False)}), None]
 
 
 async def test_a_batch_that_is_refused_whole_counts_each_command():
@@ -209,15 +205,13 @@ async def test_a_batch_does_not_pause_after_a_large_page(monkeypatch):
     assert await store.batch(store_pb2.Command(range={"key": b"a", "range_end": b"b"})) == [""]
 
 
-async def test_range_deletions_join_groups_only_while_few_are_in_flight():
-    store, completions, request = Store(), [], RANGE_DELETION.delete_range
-    store.node.submit_then = lambda _commands, _count, complete, **_: completions.append(complete)
+async def test_the_node_gets_the_reach_and_the_connection_of_each_deletion_in_a_group():
+    store, given = Store(), []
+    store.node.submit_then = lambda *_, reaches, **__: given.append(reaches)
     handler = store.kv.grouped()[paths.DELETE_RANGE]
+    prepared = [handler.prepare(one.delete_range) for one in (DELETION, RANGE_DELETION)]
+    calls = [SimpleNamespace(connection=name) for name in "ab"]
 
-    *prepared, beyond = (handler.prepare(request) for _ in range(DELETES_AT_ONCE + 1))
-    assert (all(prepared), beyond) == (True, None)
-    assert handler.prepare(rpc_pb2.DeleteRangeRequest(key=b"one")) is not None
+    handler.execute(RequestGroup(prepared, NOBODY, TIMEOUT_S, calls=calls), lambda _: None)
 
-    handler.execute(RequestGroup(prepared, NOBODY, TIMEOUT_S), lambda _: None)
-    completions[0](RequestError("the member stops"))
-    assert handler.prepare(request) is not None
+    assert (given[0].by_position, given[0].connection_of(1)) == ({1: Deletion(b"a", b"b", False)}, "b")
