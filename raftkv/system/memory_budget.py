@@ -40,8 +40,12 @@ LONE_BYTES_MAX: Final = 16 << 20
 """One request of up to this size proceeds even if responses have used up the budget."""
 READS_LEVEL: Final = 0.75
 """Reads stop when the budget is this full, because their responses can stay for long."""
+REQUESTS_LEVEL: Final = 0.875
+"""The same for requests, of which Raft makes further copies."""
 HUGE_PART: Final = 0.125
-"""Only a read that needs more than this part of the budget may go beyond `READS_LEVEL`."""
+"""Only a read that needs more than this part of the budget may go beyond `READS_LEVEL`, and only while the other
+uses together have less.
+"""
 OVERDRAFT_PART: Final = 0.0625
 """A finished response is dropped if it overdraws the budget by more than this part."""
 FEW_OPEN: Final = 500
@@ -122,7 +126,7 @@ class MemoryBudget:
     """The memory for the clients of one member. Without arguments, it is unlimited.
 
     Args:
-        measure: returns the current room, given the bytes that all shares have.
+        measure: returns the current room, given the bytes of reads and responses.
         on_short: called when a request has found no room.
 
     Attributes:
@@ -164,7 +168,9 @@ class MemoryBudget:
     def room(self) -> Room:
         now = time.monotonic()
         if now >= self._measured_at + MEASURE_S or self._asked_bytes >= MEASURE_BYTES:
-            self._room, self._measured_at, self._asked_bytes = self._measure(self.used_bytes), now, 0
+            # Other shares are taken in advance. If they counted as allocated, they would hide the node's own memory.
+            self._room = self._measure(self.used[Use.READS] + self.used[Use.RESPONSES])
+            self._measured_at, self._asked_bytes = now, 0
         return self._room
 
     @property
@@ -230,7 +236,10 @@ class MemoryBudget:
                     return
             except TimeoutError:
                 silent_s = silent_s + step_s if unsent_bytes() == before else 0.0
-                if silent_s >= stalled_s or (silent_s >= STALLED_WHILE_SHORT_S and self.is_short):
+                is_in_the_way = self.is_short and (
+                    silent_s >= STALLED_WHILE_SHORT_S or (silent_s and self._is_critical)
+                )
+                if silent_s >= stalled_s or is_in_the_way:
                     raise
 
     # For shares -------------------------------------------------------------------------------------------------------
@@ -266,7 +275,7 @@ class MemoryBudget:
         if not self._is_polling:
             self._poll()
         try:
-            await asyncio.wait([waiter.granted], timeout=min(timeout_s, HOPELESS_S))
+            await asyncio.wait([waiter.granted], timeout=min(timeout_s, 0 if self._is_critical else HOPELESS_S))
             while not (waiter.granted.done() or now() >= end or self._is_hopeless(waiter)):
                 await asyncio.wait([waiter.granted], timeout=min(end - now(), HOPELESS_S if may_exceed else RECHECK_S))
         finally:
@@ -277,23 +286,34 @@ class MemoryBudget:
 
     def _is_hopeless(self, waiter: _Waiter) -> bool:
         """The budget can shrink while a read waits. Its memory is then needed for the node itself."""
-        return waiter.share.bytes + waiter.more > self.room.size_bytes
+        share = waiter.share
+        return share.bytes + waiter.more > self.room.size_bytes or (
+            waiter.may_exceed and share.use is Use.READS and self._is_critical
+        )
+
+    @property
+    def _is_critical(self) -> bool:
+        """Whether the member has almost reached its limit, and clients are a reason."""
+        return self.room.is_critical and self.used_bytes > 2 * LONE_BYTES_MAX
 
     def _fits(self, share: Share, more: int, may_exceed: bool) -> bool:
         self._asked_bytes += more
         use, size = share.use, self.room.size_bytes
         own, of_use, total = share.bytes + more, self.used[use] + more, self.used_bytes + more
         part = PARTS[use] * size
+        if own <= SMALL_BYTES:
+            return of_use <= part + SMALL_ROOM_BYTES
+        if self._is_critical:
+            return False
         if use is not Use.READS:
-            if own <= SMALL_BYTES:
-                return of_use <= part + SMALL_ROOM_BYTES
-            is_alone = own == of_use
-            return (is_alone and own <= LONE_BYTES_MAX) or (total <= size and (is_alone or of_use <= part))
+            if own == of_use:
+                return own <= LONE_BYTES_MAX or total <= size
+            return of_use <= part and total <= REQUESTS_LEVEL * size
         exceeding = self._exceeding
         of_others = of_use - exceeding.bytes if exceeding is not None and exceeding is not share else of_use
         if of_others <= part and total <= READS_LEVEL * size:
             return True
-        level = 1.0 if own > HUGE_PART * size else READS_LEVEL
+        level = 1.0 if own > HUGE_PART * size > total - of_use else READS_LEVEL
         if (may_exceed or own > part) and exceeding in (None, share) and total <= level * size:
             self._exceeding = share
             return True

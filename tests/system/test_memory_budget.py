@@ -63,6 +63,28 @@ def test_one_read_at_a_time_may_take_the_whole_budget() -> None:
     assert not second.try_add(1, may_exceed=True)
 
 
+def test_shares_that_are_taken_in_advance_do_not_count_as_allocated(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(memory_budget, "MEASURE_S", 0.0)
+    budget = MemoryBudget(lambda allocated_bytes: Room(0, allocated_bytes))
+    for use in Use:
+        budget.share(use).add(MIB)
+
+    assert budget.room.size_bytes == 2 * MIB
+
+
+async def test_close_to_the_limit_only_small_work_passes_and_a_long_read_ends() -> None:
+    budget = MemoryBudget(lambda _: Room(0, 400 * MIB, is_critical=True))
+    read = budget.share(Use.READS)
+    assert read.try_add(40 * MIB)
+
+    with pytest.raises(ResourceExhausted):
+        await asyncio.wait_for(read.wait_to_add(MIB, 3600.0, may_exceed=True), WAIT_S)
+
+    assert not budget.has_room(Use.UPLOADS, MIB)
+    assert budget.has_room(Use.UPLOADS, SMALL_BYTES)
+    assert [budget.is_crowded(count) for count in (499, 500)] == [False, True]
+
+
 async def test_waiting_requests_get_room_in_the_order_of_their_arrival() -> None:
     budget = budget_of()
     holder, large, later = (budget.share(Use.WRITES) for _ in range(3))
