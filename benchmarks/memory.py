@@ -336,13 +336,17 @@ def main(
             command = stack.enter_context(release_command()) if system == "release" else COMMANDS[system]
             cluster, is_enforced = stack.enter_context(limited_cluster(command, limit_bytes, may_use_cgroups=cgroups))
             lines.append(f"{system}: the limit is {'that of a cgroup' if is_enforced else 'checked by sampling'}")
-            site = Site(cluster, prepare(cluster, values or int(DATA_SHARE * limit_bytes / len(VALUE))), clients)
+            try:
+                site = Site(cluster, prepare(cluster, values or int(DATA_SHARE * limit_bytes / len(VALUE))), clients)
+            except RequestError as error:
+                lines.append(f"{system}: the data could not be stored under this limit: {error}")
+                continue
             for load, row in runs.items():
                 row[system] = measure(site, LOADS[load], float("inf") if is_enforced else limit_bytes)
                 note(f"{load}, {system}: {fields(asdict(row[system]))}")
     lines += [f"{load}, {system}: {fields(asdict(run))}" for load, row in runs.items() for system, run in row.items()]
-    ours = [row["raftkv"] for row in runs.values() if "raftkv" in row]
-    return Result({"runs": runs}, lines, not any(run.ended_members or run.lost_locks for run in ours))
+    ours = [row.get("raftkv") for row in runs.values() if "raftkv" in systems]
+    return Result({"runs": runs}, lines, all(run and not (run.ended_members or run.lost_locks) for run in ours))
 
 
 if __name__ == "__main__":
