@@ -926,10 +926,9 @@ class AsyncRange(AsyncIterator[KeyValue]):
         while True:
             for item in self._items:
                 return item
-            page = self._pages.next_page()
-            if page is None:
+            if self._pages.is_done:
                 raise StopAsyncIteration
-            self._items = iter(self._pages.got(await self._read(page)))
+            self._items = iter(await self._pages.read(self._read))
 
     async def _read(self, page: Operation[RangeResult]) -> RangeResult:
         return await self._client.sender.send(page, self._timeout)

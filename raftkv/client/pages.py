@@ -14,12 +14,13 @@ page is full, the next page begins with the next subrange.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from raftkv.client import calls
 from raftkv.client.operation import Operation
 from raftkv.client.values import KeyValue, RangeResult
+from raftkv.errors import ResourceExhausted
 from raftkv.pb import rpc_pb2
 from raftkv.pb.key_ranges import WHOLE_END, prefix_end
 
@@ -28,6 +29,7 @@ PAGE_MAX: Final = 10_000
 _PAGE_BYTES: Final = 4 << 20
 _PAGE_S: Final = 1.0  # Target duration of a request over a slow connection, which is shorter than any sensible timeout.
 _GROWTH_MAX: Final = 4
+_SHRINKING: Final = 16
 _STRETCH_PAGES: Final = 8
 _COMPARED_BYTES: Final = 8
 """To estimate the distance between two keys, the client compares this number of bytes after their common prefix."""
@@ -74,6 +76,18 @@ class Pages:
             self._request.revision = self.revision
         self._asked_at = self._now()
         return calls.long_range_page(self._request) if self._is_long else calls.range_page(self._request)
+
+    async def read(self, perform: Callable[[Operation[RangeResult]], Awaitable[RangeResult]]) -> tuple[KeyValue, ...]:
+        """Return the items of the next page. If a server has no memory for it, ask for fewer keys."""
+        while True:
+            page = self.next_page()
+            assert page is not None, "the last page was read"
+            try:
+                return self.got(await perform(page))
+            except ResourceExhausted:
+                if not self._paged or self._request.limit == 1:
+                    raise
+                self._page, self._is_long = max(1, self._request.limit // _SHRINKING), True
 
     def got(self, result: RangeResult) -> tuple[KeyValue, ...]:
         """Process a response that contains one page, and return the items of this page."""

@@ -114,6 +114,20 @@ def test_a_watch_whose_revision_cannot_fit_ends_with_the_reason(target: Target) 
             assert len(small.next(timeout=WAIT_S)) == COUNT
 
 
+def test_the_client_reads_more_than_the_budget(target: Target) -> None:
+    with client_of(target) as kv:
+        assert sum(len(item.value) for item in kv.range(prefix="big/")) == COUNT * len(VALUE)
+        with kv.mirror("big/") as mirror:
+            assert len(mirror) == COUNT
+
+
+@pytest.mark.long
+def test_commands_read_more_than_the_budget(target: Target) -> None:
+    assert command(target, "get", "big/", "--prefix", "--raw") == VALUE * COUNT
+    assert len(command(target, "ls", "big/").splitlines()) == COUNT
+    assert command(target, "export", "big/").count(b'"big/') == COUNT
+
+
 @pytest.mark.long
 def test_the_doctor_names_the_user_who_was_refused(target: Target) -> None:
     target.at_once(paths.RANGE, [rpc_pb2.RangeRequest(**under(b"big/"))], calls=1)

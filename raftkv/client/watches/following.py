@@ -177,8 +177,8 @@ class StateReading:
     async def _read(self, engine: Engine, revision: int) -> Found:
         pages = Pages(calls.range_request(**self._where, revision=revision))
         items: list[KeyValue] = []
-        while (page := pages.next_page()) is not None:
-            items += pages.got(await engine.perform(page, self._timeout))
+        while not pages.is_done:
+            items += await pages.read(lambda page: engine.perform(page, self._timeout))
         return pages.revision, items
 
 

@@ -217,8 +217,8 @@ class MirrorTask:
         pages = Pages(range_request(prefix=self.prefix, serializable=True))
         items: dict[bytes, KeyValue] = {}
         try:
-            while (page := pages.next_page()) is not None:
-                items |= {item.key: item for item in pages.got(await engine.perform(page, self._timeout))}
+            while not pages.is_done:
+                items |= {item.key: item for item in await pages.read(lambda page: engine.perform(page, self._timeout))}
         except RequestError:  # The caller reports the first error.
             return False
         self.is_stale = True
