@@ -185,7 +185,13 @@ def test_the_budget_returns_to_zero_after_cancelled_failed_and_abandoned_calls(t
                 connections.pop(chance.randrange(len(connections))).close()
             if chance.random() < 0.3:
                 kv.put("small", "passes")
-        wait_for(lambda: metric(target, "bytes") > 0, "the use of the budget")
+
+        def is_in_use() -> bool:
+            """On a slow host, the member might have ended all earlier calls."""
+            target.call_without_reading(stack, paths.RANGE, framed(RANGES[0].SerializeToString()))
+            return metric(target, "bytes") > 0
+
+        wait_for(is_in_use, "the use of the budget")
         with kv.lock("lock", timeout=WAIT_S):
             assert kv.get("small").text == "passes"
 
