@@ -7,6 +7,7 @@ import pytest
 
 from raftkv import errors
 from raftkv.pb.store_pb2 import Command
+from raftkv.state.mvcc.read_txns import TOO_LARGE
 from raftkv.version import EQUAL_WORK, EXISTING_KEYS, JOB_CLAIMS
 from tests.versions.programs import random_log
 from tests.versions.releases import since
@@ -23,13 +24,17 @@ REFUSALS = (
     errors.COMPARES_TOO_MUCH,
 )
 LATER_REFUSALS = (errors.TOO_MANY_REQUESTS, errors.COMPARES_TOO_LARGE, errors.DELETIONS_TOO_MUCH)
+FORMER_ERRORS_OF_READS = {
+    f"read 8 Outcome.NOT_APPLIED {TOO_LARGE}\n": f"read 8 Outcome.UNKNOWN {errors.ANSWER_TOO_LARGE.format(size=0)}\n"
+}
+"""Up to release 0.12, a txn that only reads was refused with the error of a write. No member stores that error."""
 
 
 def results(version, *arguments):
     with version.run("random_log.py", *arguments) as program:
         lines = program.stdout.readlines()
         assert program.wait() == 0
-    return lines
+    return [FORMER_ERRORS_OF_READS.get(line, line) for line in lines]
 
 
 def test_the_random_log_draws_every_kind_of_command():
