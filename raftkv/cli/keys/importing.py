@@ -35,7 +35,7 @@ raftkv import templates/ --prefix mail/         one key for each file
 consul kv export | raftkv import -
 raftkv export app/ | raftkv import - --strip-prefix app/ --prefix staging/
 """
-_NOT_IN_UNDO: Final = ("write_out", "hex", "debug", "password", "auth_jwt_token", "order")
+_NOT_IN_UNDO: Final = ("write_out", "hex", "debug", "password", "auth_jwt_token", "order", "chosen")
 """The global flags that are secrets, or do not concern the connection."""
 
 
