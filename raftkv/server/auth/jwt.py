@@ -6,7 +6,7 @@ As in etcd, a token has the claims `username`, `revision` and `exp`. A node that
 but cannot create them.
 
 A restore or a force takes the users' revision back, so a token from before would outlive the next password. The claim
-`raftkv_password` therefore ties a token to its user's stored hash. That is salted, so the claim allows no guessing.
+`password_mark` therefore ties a token to its user's stored hash. That is salted, so the claim allows no guessing.
 
 Source: RFC 7515, 7518, 7519; etcd server/auth/jwt.go and options.go.
 """
@@ -92,7 +92,7 @@ class JsonWebTokens:
             raise RequestError(VERIFY_ONLY, code=Code.UNKNOWN)
         claims = {"username": user, "revision": revision, "exp": int(time.time() + self._ttl_s)}
         if password_hash:
-            claims["raftkv_password"] = _mark_of(password_hash)
+            claims["password_mark"] = _mark_of(password_hash)
         return jwt.encode(claims, self._private, self._method)
 
     def read(self, token: str) -> Claims | None:
@@ -105,7 +105,7 @@ class JsonWebTokens:
                 return None
             if not isinstance(user, str) or not user or not 0 <= revision <= REVISION_MAX:
                 return None
-            return Claims(Caller(user, int(revision)), float(expires), claims.get("raftkv_password"))
+            return Claims(Caller(user, int(revision)), float(expires), claims.get("password_mark"))
         except (jwt.PyJWTError, KeyError, ValueError, TypeError, OverflowError):
             return None
 

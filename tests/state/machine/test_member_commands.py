@@ -58,4 +58,4 @@ def test_the_leaders_advance_of_the_clock_needs_no_caller(machine):
 
     machine.apply([batch(machine.applied_index + 1, advance, origin=0)], wanted=None)
 
-    assert machine.clock.now_ms == 250
+    assert machine.clock.clock_ms == 250
