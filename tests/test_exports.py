@@ -102,6 +102,7 @@ def test_the_client_imports_no_dependency_of_the_server_or_the_command() -> None
         "net.client_tls",
         "net.connect_reason",
         "net.connecting",
+        "net.credentials",
         "net.endpoints",
         "net.grpc_messages",
         "net.grpc_status",
