@@ -28,6 +28,7 @@ import raftkv
 from benchmarks.harness.release import release_command
 from benchmarks.harness.runner import Result, benchmark, fields, option
 from benchmarks.harness.systems import COMMANDS, QUOTA_BYTES, note
+from raftkv.cli.options import FiniteRange
 from raftkv.errors import RequestError
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.caller import Caller, Timeouts
@@ -316,7 +317,7 @@ def measure(site: Site, load: Callable[[Site], Statuses], killed_above: float) -
 @option("--load", "loads", type=click.Choice(list(LOADS)), multiple=True, default=list(LOADS))
 @option("--limit", "limit_mib", type=click.IntRange(128), default=256, help="Memory limit of each member, in MiB.")
 @option("--values", type=click.IntRange(10), default=None, help="Values of 1 MB. By default, more than the limit.")
-@option("--clients", type=click.FloatRange(0), default=1.0, help="Factor for the number of clients in each load.")
+@option("--clients", type=FiniteRange(0), default=1.0, help="Factor for the number of clients in each load.")
 @option("--cgroups/--no-cgroups", default=True, help="Whether to let the kernel enforce the limit, if it can.")
 def main(
     systems: Sequence[str], loads: Sequence[str], limit_mib: int, values: int | None, clients: float, cgroups: bool
