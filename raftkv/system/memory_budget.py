@@ -50,9 +50,11 @@ OVERDRAFT_PART: Final = 0.0625
 """A finished response is dropped if it overdraws the budget by more than this part."""
 FEW_OPEN: Final = 500
 """So many connections or streams are not the reason for a lack of memory."""
+OPEN_BYTES: Final = 16 << 10
+"""What each of them can need at once when its client stops reading."""
 MEASURE_S: Final = 0.05
-MEASURE_BYTES: Final = 4 << 20
-"""The size of the budget is measured again after `MEASURE_S`, or after requests for this many bytes."""
+MEASURE_PART: Final = 1 / 16
+"""The size of the budget is measured again after `MEASURE_S`, or after requests for this part of it."""
 HOPELESS_S: Final = 0.3
 """Time for which a share that exceeds the whole budget waits, because freed memory might still count as used."""
 RECHECK_S: Final = 60.0
@@ -167,7 +169,7 @@ class MemoryBudget:
     @property
     def room(self) -> Room:
         now = time.monotonic()
-        if now >= self._measured_at + MEASURE_S or self._asked_bytes >= MEASURE_BYTES:
+        if now >= self._measured_at + MEASURE_S or self._asked_bytes >= MEASURE_PART * self._room.size_bytes:
             # Other shares are taken in advance. If they counted as allocated, they would hide the node's own memory.
             self._room = self._measure(self.used[Use.READS] + self.used[Use.RESPONSES])
             self._measured_at, self._asked_bytes = now, 0
@@ -191,7 +193,7 @@ class MemoryBudget:
     def is_crowded(self, open_count: int) -> bool:
         """Return whether further connections or streams must be refused. Each takes too little for a share."""
         self._asked_bytes += SMALL_BYTES
-        if open_count < FEW_OPEN or not self.room.is_critical:
+        if open_count < FEW_OPEN or not (self.room.is_critical or self.room.size_bytes < open_count * OPEN_BYTES):
             return False
         self._note_shortage()
         return True

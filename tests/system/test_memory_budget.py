@@ -85,6 +85,10 @@ async def test_close_to_the_limit_only_small_work_passes_and_a_long_read_ends() 
     assert [budget.is_crowded(count) for count in (499, 500)] == [False, True]
 
 
+def test_connections_are_refused_before_their_stalls_could_exceed_the_budget() -> None:
+    assert [budget_of(32 * MIB).is_crowded(count) for count in (2048, 2049)] == [False, True]
+
+
 async def test_waiting_requests_get_room_in_the_order_of_their_arrival() -> None:
     budget = budget_of()
     holder, large, later = (budget.share(Use.WRITES) for _ in range(3))
