@@ -50,6 +50,8 @@ MEMBER_COMMANDS: Final = 12
 """From this cluster version on, a command that only members create is refused if its caller is a client."""
 CLOCK_AHEAD: Final = 12
 """From this cluster version on, the replicated clock runs during a backlog, and all members count the renewals in it."""
+TIMELINES: Final = 12
+"""From this cluster version on, a restore or `--force-new-cluster` records where the new history has branched off."""
 CLUSTER_VERSION: Final = 12
 """The highest *cluster version* that this release supports.
 

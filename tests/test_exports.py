@@ -110,6 +110,7 @@ def test_the_client_imports_no_dependency_of_the_server_or_the_command() -> None
         "net.namespace",
         "net.pem",
         "net.same_cluster",
+        "net.timelines",
         "net.http2",
         "pb",
     }

@@ -573,12 +573,13 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
         Raises:
             ConfigError: an argument is out of range, or contradicts another.
-            Compacted: raised during the iteration if a compaction has deleted changes before the watch received them.
+            Compacted: raised during the iteration if a compaction has deleted changes before the watch received them,
+                or if a restore has taken back changes that it has received.
         """
         request = watch_request(key, end, prefix=prefix, revision=revision, previous=previous, only=only)
         seconds = self.sender.seconds(timeout)
         made_at = None if revision else self.sender.revision_now(request.key, seconds)
-        cursor = WatchCursor(request, progress=progress)
+        cursor = WatchCursor(request, progress=progress, history=self.sender.access.cluster.history)
         return AsyncWatch(lambda: self.sender.engine().watch_pool(), cursor, seconds, made_at=made_at)
 
     def lease(

@@ -236,7 +236,7 @@ class Client(Closing):
         timeout: Duration | None = None,
     ) -> Watch:
         request = watch_request(key, end, prefix=prefix, revision=revision, previous=previous, only=only)
-        cursor = WatchCursor(request, progress=progress)
+        cursor = WatchCursor(request, progress=progress, history=self.sender.access.cluster.history)
         return self._kept(Watch(self.sender.runner, cursor, self.sender.seconds(timeout)))
 
     @described_by(AsyncClient.lease)

@@ -214,6 +214,14 @@ GENERAL: Final = (
         "value. Give it to all members.",
     ),
     ServeFlag(
+        "--bump-revision",
+        "N",
+        "With --force-new-cluster and --mark-compacted: add this number to the revision, so that no lost revision or "
+        "fencing token is used again.",
+        allowed=Range(0, 10**15, "revisions"),
+    ),
+    ServeFlag("--mark-compacted", SWITCH, "With --bump-revision: mark all older revisions as compacted."),
+    ServeFlag(
         "--auto-rebuild",
         SWITCH,
         "If this member's data is damaged or lost, replace this member by a new one, which copies the data "

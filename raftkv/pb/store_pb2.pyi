@@ -384,20 +384,40 @@ class AlarmTable(_message.Message):
     def __init__(self, alarms: _Optional[_Iterable[_Union[AlarmTable.Alarm, _Mapping]]] = ...) -> None: ...
 
 class MemberChange(_message.Message):
-    __slots__ = ("add", "remove", "promote", "tie_breaker", "rebuild", "caller")
+    __slots__ = ("add", "remove", "promote", "tie_breaker", "rebuild", "branch", "caller")
     ADD_FIELD_NUMBER: _ClassVar[int]
     REMOVE_FIELD_NUMBER: _ClassVar[int]
     PROMOTE_FIELD_NUMBER: _ClassVar[int]
     TIE_BREAKER_FIELD_NUMBER: _ClassVar[int]
     REBUILD_FIELD_NUMBER: _ClassVar[int]
+    BRANCH_FIELD_NUMBER: _ClassVar[int]
     CALLER_FIELD_NUMBER: _ClassVar[int]
     add: _rpc_pb2.Member
     remove: int
     promote: int
     tie_breaker: TieBreaker
     rebuild: Rebuild
+    branch: Branch
     caller: Caller
-    def __init__(self, add: _Optional[_Union[_rpc_pb2.Member, _Mapping]] = ..., remove: _Optional[int] = ..., promote: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., rebuild: _Optional[_Union[Rebuild, _Mapping]] = ..., caller: _Optional[_Union[Caller, _Mapping]] = ...) -> None: ...
+    def __init__(self, add: _Optional[_Union[_rpc_pb2.Member, _Mapping]] = ..., remove: _Optional[int] = ..., promote: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., rebuild: _Optional[_Union[Rebuild, _Mapping]] = ..., branch: _Optional[_Union[Branch, _Mapping]] = ..., caller: _Optional[_Union[Caller, _Mapping]] = ...) -> None: ...
+
+class Branch(_message.Message):
+    __slots__ = ("parent", "revision", "timeline", "bump")
+    PARENT_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    TIMELINE_FIELD_NUMBER: _ClassVar[int]
+    BUMP_FIELD_NUMBER: _ClassVar[int]
+    parent: int
+    revision: int
+    timeline: int
+    bump: int
+    def __init__(self, parent: _Optional[int] = ..., revision: _Optional[int] = ..., timeline: _Optional[int] = ..., bump: _Optional[int] = ...) -> None: ...
+
+class Branches(_message.Message):
+    __slots__ = ("branches",)
+    BRANCHES_FIELD_NUMBER: _ClassVar[int]
+    branches: _containers.RepeatedCompositeFieldContainer[Branch]
+    def __init__(self, branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ...) -> None: ...
 
 class Rebuild(_message.Message):
     __slots__ = ("lost", "new")
@@ -416,14 +436,16 @@ class TieBreaker(_message.Message):
     def __init__(self, address: _Optional[str] = ..., id: _Optional[int] = ...) -> None: ...
 
 class MemberTable(_message.Message):
-    __slots__ = ("members", "removed", "tie_breaker")
+    __slots__ = ("members", "removed", "tie_breaker", "branches")
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     TIE_BREAKER_FIELD_NUMBER: _ClassVar[int]
+    BRANCHES_FIELD_NUMBER: _ClassVar[int]
     members: _containers.RepeatedCompositeFieldContainer[_rpc_pb2.Member]
     removed: _containers.RepeatedScalarFieldContainer[int]
     tie_breaker: TieBreaker
-    def __init__(self, members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., removed: _Optional[_Iterable[int]] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ...) -> None: ...
+    branches: _containers.RepeatedCompositeFieldContainer[Branch]
+    def __init__(self, members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., removed: _Optional[_Iterable[int]] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ...) -> None: ...
 
 class CommandBatch(_message.Message):
     __slots__ = ("origin", "incarnation", "sequence", "settled_below", "callers", "commands")
@@ -516,14 +538,16 @@ class BatchRequest(_message.Message):
     def __init__(self, commands: _Optional[_Iterable[_Union[Command, _Mapping]]] = ...) -> None: ...
 
 class BatchResponse(_message.Message):
-    __slots__ = ("header", "cluster_version", "answers")
+    __slots__ = ("header", "cluster_version", "timeline", "answers")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_VERSION_FIELD_NUMBER: _ClassVar[int]
+    TIMELINE_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_FIELD_NUMBER: _ClassVar[int]
     header: _rpc_pb2.ResponseHeader
     cluster_version: int
+    timeline: int
     answers: _containers.RepeatedCompositeFieldContainer[Answer]
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., cluster_version: _Optional[int] = ..., answers: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., cluster_version: _Optional[int] = ..., timeline: _Optional[int] = ..., answers: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ...) -> None: ...
 
 class Answer(_message.Message):
     __slots__ = ("put", "delete_range", "txn", "compaction", "range", "failure", "increment", "lock", "claim")

@@ -220,6 +220,7 @@ class Server:
             first_sequence=time.time_ns() // 1000,
             members=self._machine.members,
             removed=self._machine.records.table.removed,
+            branches=self._machine.records.table.branches,
             flight=self._open_flight_record(data_dir),
             monitor=self._open_monitor(data_dir, lambda: self._log_writer.in_flight_since()),
             tie_breaker=self._tie_breaker.port,

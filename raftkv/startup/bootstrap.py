@@ -52,6 +52,7 @@ def added_member(config: ServerConfig, roster: peer_pb2.Roster, member: rpc_pb2.
         members=list(roster.table.members),
         membership=Membership(),  # This node receives the list of voters when it receives the leader's log.
         removed=frozenset(roster.table.removed),
+        branches=tuple(roster.table.branches),
     )
     return Origin(Identity(roster.cluster_id, member.ID, config.name), bootstrap)
 
@@ -108,8 +109,9 @@ def first_member(config: ServerConfig, roster: peer_pb2.Roster | None = None) ->
         # The cluster ID that was computed from the `--initial-*` flags is wrong if the cluster was restored from a
         # snapshot.
         number = roster.cluster_id
+    branches = tuple(roster.table.branches) if roster is not None and number == roster.cluster_id else ()
     identity = Identity(number, config.member_id, config.name)
-    return Origin(identity, Bootstrap(cluster_id=number, members=members, membership=membership))
+    return Origin(identity, Bootstrap(cluster_id=number, members=members, membership=membership, branches=branches))
 
 
 def correct_first_members(config: ServerConfig, data_dir: DataDir) -> Bootstrap | None:

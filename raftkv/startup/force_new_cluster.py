@@ -8,6 +8,9 @@ If the removed members still serve as a cluster, `raftkv.server.meeting` decides
 The new term has a mark of its own (`raftkv.lineage`), and is higher than the term in the tie-breaker's record. If
 another member has continued alone, it therefore stops when it finds the new term in the record.
 
+A last entry begins a new timeline (`raftkv.net.timelines`), and can bump the revision. All entries are applied here,
+because no client may find the member on the old timeline.
+
 Source: etcd, `createConfChangeEnts` in server/etcdserver/raft.go.
 """
 
@@ -16,12 +19,17 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from contextlib import closing
+import secrets
+from collections.abc import Sequence
+from contextlib import closing, suppress
+
+from google.protobuf.message import DecodeError
 
 from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError, PeerError, Unavailable
 from raftkv.lineage import mark_data
 from raftkv.net.addresses import address_of
+from raftkv.net.timelines import WITHOUT_BUMP
 from raftkv.node import recover_raft, unapplied_entries
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RaftConfig
@@ -32,10 +40,13 @@ from raftkv.server.tie_breakers import Credentials, open_record
 from raftkv.startup.bootstrap import ask_members, dial_address_of
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.state.machine.members import after_entries
+from raftkv.state.machine.replay import replay_entries
+from raftkv.state.machine.skipping import Skips
 from raftkv.storage import DataDir, Wal
 from raftkv.storage.refusal import end_refusal
 from raftkv.system.disk import disk_errors, sync_directory
 from raftkv.transport.dialing import ClientContext
+from raftkv.version import TIMELINES
 
 DONE_FILE = "force-new-cluster.done"
 """Keeps a restart from repeating `--force-new-cluster`, which would remove new members that have not started yet.
@@ -65,7 +76,15 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
     member = data_dir.identity.member_id
     wal, found = Wal.open(data_dir.wal_path)
     with closing(wal), closing(StateMachine.open(data_dir.state_path)) as machine:
-        table = after_entries(machine.records.table, unapplied_entries(machine, found.base, found.entries) or ())
+        skips = Skips.parse(config.skip_entry).for_state(machine.applied_index, machine.records.skipped)
+        unapplied = skips.emptied(unapplied_entries(machine, found.base, found.entries) or ())
+        table = after_entries(machine.records.table, unapplied)
+        has_timelines = _cluster_version(machine, unapplied) >= TIMELINES
+        if config.bump_revision and not has_timelines:
+            raise ConfigError(
+                f"--bump-revision: this data is from a cluster version below {TIMELINES}; allowed: raftkv snapshot save "
+                "--data-dir, and then raftkv snapshot restore with this flag"
+            )
         others = [one for one in table.members if member != one.ID]
         await _check_gone(others, config, tls)
         raft = recover_raft(RaftConfig(node_id=member), wal, found, machine, random.Random())
@@ -75,13 +94,37 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
                 "--force-new-cluster: another member has led term %d; if it has accepted writes, they are missing here",
                 record_term,
             )
-        _append(wal, member, _changes(table, member), max(raft.term, record_term) + 1, data_dir.mark.run_id)
+        term = max(raft.term, record_term) + 1
+        noop = Entry(wal.last_index + 1, term, EntryKind.NOOP, mark_data(data_dir.mark.run_id))
+        entries = (noop, *_membership_entries(noop, member, _changes(table, member)))
+        _commit(wal, member, entries)
+        if has_timelines:
+            replay_entries(machine, (*unapplied, *entries))
+            _begin_timeline(wal, machine, member, entries[-1], config.bump_revision)
+        if not config.bump_revision:
+            log.warning("--force-new-cluster: if writes were lost, %s", WITHOUT_BUMP)
         if others:
             log.warning("--force-new-cluster: removed %s", ", ".join(map(_name_of, others)))
     end_refusal(data_dir.path)
     with disk_errors(f"cannot create {done}"):
         done.touch()
         sync_directory(data_dir.path)
+
+
+def _cluster_version(machine: StateMachine, unapplied: Sequence[Entry]) -> int:
+    versions = {machine.records.cluster_version}
+    for entry in unapplied:
+        if entry.kind is EntryKind.COMMANDS:
+            with suppress(DecodeError):  # Applying the entry reports this.
+                versions.update(one.raise_version for one in store_pb2.CommandBatch.FromString(entry.data).commands)
+    return max(versions)
+
+
+def _begin_timeline(wal: Wal, machine: StateMachine, member: NodeId, last: Entry, bump: int) -> None:
+    branch = machine.records.next_branch(machine.revision, timeline=secrets.randbits(64) or 1, bump=bump)
+    entries = _membership_entries(last, member, [store_pb2.MemberChange(branch=branch).SerializeToString()])
+    _commit(wal, member, entries)
+    replay_entries(machine, entries)
 
 
 def allow_next_force(data_dir: DataDir) -> None:
@@ -143,12 +186,15 @@ def _changes(table: MemberTable, member: NodeId) -> list[bytes]:
     return [change.SerializeToString() for change in changes] or [b""]
 
 
-def _append(wal: Wal, member: NodeId, changes: list[bytes], term: int, mark: int) -> None:
-    """Append a marked NOOP and the membership entries in a new term, in which this member has voted for itself."""
+def _membership_entries(after: Entry, member: NodeId, changes: list[bytes]) -> tuple[Entry, ...]:
     alone = Membership(voters=frozenset({member}))
-    first = Entry(wal.last_index + 1, term, EntryKind.NOOP, mark_data(mark))
-    changed = enumerate(changes, first.index + 1)
-    entries = (first, *(Entry(index, term, EntryKind.MEMBERSHIP, change, alone) for index, change in changed))
+    changed = enumerate(changes, after.index + 1)
+    return tuple(Entry(index, after.term, EntryKind.MEMBERSHIP, change, alone) for index, change in changed)
+
+
+def _commit(wal: Wal, member: NodeId, entries: tuple[Entry, ...]) -> None:
+    """Append and commit entries of a term in which this member has voted for itself."""
+    term = entries[-1].term
     hard_state = HardState(term, member, entries[-1].index)
     wal.append([Save(SavedMark(0, entries[-1].index, term, hard_state), entries, hard_state)])
     wal.sync()

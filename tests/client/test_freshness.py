@@ -92,8 +92,9 @@ def test_a_mirror_reads_its_keys_again_whether_a_new_store_is_behind_or_ahead(em
                 mirror.wait(revision=near.put(f"running/{key}", "w").revision, timeout=WAIT_S)
                 assert dict(mirror) == {key: "w"}
                 network.new_connections = "refused"
-
-    assert caplog.text.count("reads its keys again") == 2
+                is_told = "reads its keys again" in caplog.text or "the store has gone back" in caplog.text
+                assert is_told == (key != "old")
+                caplog.clear()
 
 
 def test_a_mirror_does_not_read_its_keys_again_after_a_restart(caplog):

@@ -274,6 +274,7 @@ def restore(
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # SIGTERM must also remove an incomplete copy.
 
     from raftkv.config import DEFAULT_PEER_URL, DEFAULT_TOKEN, ServerConfig, parse_initial_cluster, parse_urls
+    from raftkv.net.timelines import WITHOUT_BUMP
     from raftkv.offline.restoring import restore as make_data_dir
 
     peer_urls = parse_urls(initial_advertise_peer_urls or DEFAULT_PEER_URL, flag="--initial-advertise-peer-urls")
@@ -296,6 +297,8 @@ def restore(
             bump_revision=bump_revision,
             progress=progress.show,
         )
+    if not bump_revision:  # Scripts read the cluster's ID from the last line.
+        click.echo(f"warning: if the store had later writes than this snapshot, {WITHOUT_BUMP}", err=True)
     click.echo(
         f"restored {path} to {config.data_dir}: member {identity.member_id:x} ({name}) of cluster {identity.cluster_id:x}",
         err=True,

@@ -124,7 +124,7 @@ def _print_all(following: Following, show: Show, command: Sequence[str]) -> None
     """Print the responses of a watch until the server ends it."""
     for response in following.responses():
         if response.canceled:
-            reason = COMPACTED if response.compact_revision else response.cancel_reason
+            reason = response.cancel_reason or (COMPACTED if response.compact_revision else "")
             click.echo(f"watch was canceled ({reason})", err=True)
         elif not response.events:
             click.echo(f"progress notify: {response.header.revision}")

@@ -14,6 +14,7 @@ from contextlib import suppress
 from raftkv.errors import Cancelled, DeadlineExceeded, PermissionDenied, RequestError, Unavailable
 from raftkv.net.blocking_channel import Call
 from raftkv.net.caller import PAUSE_BETWEEN_ROUNDS_S, Caller, summary
+from raftkv.net.timelines import SeenHistory
 from raftkv.pb import paths, rpc_pb2
 
 _PROGRESS = rpc_pb2.WatchRequest(progress_request=rpc_pb2.WatchProgressRequest()).SerializeToString()
@@ -36,6 +37,8 @@ class Following:
         """
         self._last_revision = 0
         """The revision up to which all events were yielded, or 0 if it is unknown."""
+        self._history = SeenHistory()
+        self._timeline = 0
         self._progress_wanted, self._progress_button = socket.socketpair()
 
     def request_progress(self) -> None:
@@ -105,6 +108,8 @@ class Following:
             if response.created:
                 self._caller.checked(endpoint, response)
             if response.created and not response.canceled:
+                self._cancel_if_gone(response)
+            if response.created and not response.canceled:
                 self._created(response)
             elif response.events:
                 if self._drop_known(response):
@@ -148,6 +153,14 @@ class Following:
             return False
         self._is_known = False
         return True
+
+    def _cancel_if_gone(self, response: rpc_pb2.WatchResponse) -> None:
+        """Turn the acceptance of the watch into its end, if the store has gone back before its position."""
+        seen = self._last_revision or min(self._request.start_revision - 1, self._history.revision_in(self._timeline))
+        self._timeline, why_gone = self._history.check(response.header, self._timeline, seen)
+        if why_gone:
+            response.canceled, response.cancel_reason = True, why_gone
+            response.compact_revision = response.header.revision
 
     def _created(self, response: rpc_pb2.WatchResponse) -> None:
         if not self._is_accepted and not self._request.start_revision:

@@ -317,4 +317,5 @@ def watch_from(
 ) -> AsyncWatch:
     """Watch one key, or all keys with a prefix, from a given revision until the client is closed."""
     request = watch_request(key, None, prefix=prefix, revision=revision, previous=False, only=None)
-    return AsyncWatch(lambda: home.usable().watch_pool(), WatchCursor(request, progress=False), WATCH_START_S)
+    cursor = WatchCursor(request, progress=False, history=home.usable().history)
+    return AsyncWatch(lambda: home.usable().watch_pool(), cursor, WATCH_START_S)

@@ -51,10 +51,10 @@ def revoke(lease_id: int) -> Operation[None]:
     return Operation(REVOKE, request.SerializeToString(), lambda _: None)
 
 
-def keep_alive(lease_id: int) -> Operation[int]:
-    """Renew a lease. The result is the lease's new TTL in seconds; 0 or less if the lease does not exist."""
+def keep_alive(lease_id: int) -> Operation[rpc_pb2.LeaseKeepAliveResponse]:
+    """Renew a lease. The response has the lease's new TTL in seconds; 0 or less if the lease does not exist."""
     request = rpc_pb2.LeaseKeepAliveRequest(ID=lease_id)
-    return Operation(KEEP_ALIVE, request.SerializeToString(), lambda response: int(response.TTL))
+    return Operation(KEEP_ALIVE, request.SerializeToString(), lambda response: response)
 
 
 def granted_ttl(lease_id: int) -> Operation[int]:

@@ -116,6 +116,8 @@ class AsyncLease:
         """Whether this is a child process after a fork, and the lease belongs to the parent process."""
         self._is_to_be_revoked = False
         self._presumed_at: float | None = None
+        self._timeline = 0
+        """In which the lease was last known to be valid (`raftkv.net.timelines`); 0: the first that the client sees."""
         self._renews = renew
         self._renewals_per_ttl = renewals_per_ttl
         self._ttl = checked_ttl(ttl)
@@ -327,6 +329,7 @@ class AsyncLease:
         if self._is_to_be_revoked:
             engine.spawn(self._revoke_quietly())
         elif not self.is_presumed:  # Most locks end before their first renewal, and need no task.
+            self._timeline = self._timeline or engine.history.timeline
             engine.expect_renewals(self.validity)
             due_s = self.validity.renew_in(self._renewals_per_ttl)
             self._keeper = asyncio.get_running_loop().call_later(due_s, self._begin_keeping, engine)
@@ -384,16 +387,24 @@ class AsyncLease:
             return True
         sent_at = now()
         try:
-            ttl = await engine.perform(lease_calls.keep_alive(validity.lease_id), min(remaining_s, 2 * ATTEMPT_MAX_S))
+            renewal = await engine.perform(
+                lease_calls.keep_alive(validity.lease_id), min(remaining_s, 2 * ATTEMPT_MAX_S)
+            )
         except NotFound:
-            ttl = 0
+            return False
         except RequestError:  # The caller tries again until the lease has expired.
             await asyncio.sleep(min(PAUSE_S, validity.remaining()))
             return True
-        if ttl > 0:
-            validity.renewed(ttl, sent_at=sent_at)
+        # The lost history might have taken or released a lock with this lease, or have finished a job.
+        history = engine.history
+        timeline = self._timeline or history.first_timeline
+        self._timeline, why_gone = history.check(renewal.header, timeline, history.revision_in(timeline))
+        if why_gone:
+            validity.end(why_gone, is_lost=True)
+        elif renewal.TTL > 0:
+            validity.renewed(renewal.TTL, sent_at=sent_at)
             engine.expect_renewals(validity)  # The connection or the login might be a new one.
-        return ttl > 0
+        return renewal.TTL > 0
 
     async def _revoke(self, timeout: float) -> None:
         """Revoke the lease. If no server answers, keep trying in the background for `_revocable_s`."""

@@ -212,6 +212,8 @@ class DirectLine:
         if not isinstance(answer, store_pb2.BatchResponse) or len(answers := answer.answers) != 1:
             return None
         connection.cluster_version = answer.cluster_version
+        header = answer.header
+        self._access.cluster.history.note(answer.timeline or header.cluster_id, header.revision)
         if not (only := answers[0]).HasField(operation.kind.name):
             return None
         connection.silence.answered(self._used_at, time.monotonic())

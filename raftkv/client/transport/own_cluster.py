@@ -11,6 +11,7 @@ from raftkv.errors import ConfigError
 from raftkv.net.endpoints import parse_endpoint, target_of, without_login
 from raftkv.net.lookup import answers
 from raftkv.net.same_cluster import HIDDEN, OTHER_CLUSTER, RESTORED, SameCluster
+from raftkv.net.timelines import SeenHistory
 from raftkv.pb import paths, rpc_pb2
 
 log = logging.getLogger("raftkv.client")
@@ -31,6 +32,7 @@ class OwnCluster:
 
     Attributes:
         rule: judges the servers of other clusters.
+        history: how far the client has seen the history of this cluster, and of those before it.
         question: the call that asks a server for its cluster. Unlike `STATUS`, `IDENTIFY` waits for no login or disk.
             It is `MEMBERS` if the user may not read the status, which newer versions of etcd show only to root.
         is_hidden: whether the only servers that answer are `HIDDEN`. They are used, so that callers see their errors.
@@ -38,6 +40,7 @@ class OwnCluster:
 
     def __init__(self) -> None:
         self.rule = SameCluster()
+        self.history = SeenHistory(_warn_of_loss)
         self.question = STATUS
         self.is_hidden = False
         self._reported: dict[str, int] = {}
@@ -75,6 +78,10 @@ class OwnCluster:
         if self._reported.get(address) != cluster_id:
             self._reported[address] = cluster_id
             log.warning("%s is not used: %s", address, refusal_of(cluster_id, self.id), extra={_MARK: True})
+
+
+def _warn_of_loss(why: str) -> None:
+    log.warning("%s; watches and leases that depend on the lost part end", why, extra={_MARK: True})
 
 
 def is_about_another_cluster(record: logging.LogRecord) -> bool:

@@ -217,7 +217,7 @@ class FollowedState:
         new = [
             WatchEvent("put", item, before.get(item.key))
             for item in items
-            if item.key not in before or before[item.key].mod_revision != item.mod_revision
+            if before.get(item.key) != item  # After a restore, another change can have the same revision.
         ]
         return WatchBatch(revision, (*gone, *new), is_snapshot=True)
 

@@ -4,8 +4,8 @@
 
 This holds however slow the link is, and however far behind the watch's member is.
 
-A restored store has another history, and might already have passed the mirror's revision. So whenever its watch has
-resumed, a mirror also compares its newest keys and its number of keys with those of the store at the same revision.
+A restored store has another history, and might already have passed the mirror's revision. Its watch then ends
+(`raftkv.net.timelines`), but etcd and older members record no timelines. So whenever its watch has resumed, a mirror also compares its newest keys and its number of keys with those of the store at the same revision.
 A small mirror thus compares everything. A large one misses a history that differs only in older values.
 """
 
@@ -86,6 +86,8 @@ class Freshness:
         self._items, former_revision = items, self._revision
         if batch.is_snapshot:
             self._unverified = None
+            while self._pending and self._pending[-1][1] > batch.revision:  # It might be from a history that is gone.
+                self._pending.pop()
         if batch.is_snapshot or batch.revision > self._revision:
             self._revision, self._reached_at = batch.revision, now()
         self._note_resume(former_revision)

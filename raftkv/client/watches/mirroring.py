@@ -438,7 +438,7 @@ class _OnEngine:
     def watch(self, *, prefix: bytes, revision: int, timeout: float) -> AsyncWatch:
         # Begin one revision early, as when resuming: etcd reports no progress while a watch waits for its first revision.
         request = watch_request(None, None, prefix=prefix, revision=revision - 1, previous=False, only=None)
-        cursor = WatchCursor(request, progress=True, is_for_mirror=True)
+        cursor = WatchCursor(request, progress=True, is_for_mirror=True, history=self._engine.history)
         cursor.revision = revision - 1
         watch = AsyncWatch(self._engine.watch_pool, cursor, timeout)
         self._freshness.watches_with(watch, cursor)

@@ -28,6 +28,7 @@ from raftkv.errors import (
     ResourceExhausted,
     Unauthenticated,
 )
+from raftkv.net.timelines import SeenHistory
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.pb.key_ranges import WHOLE_END
 
@@ -154,8 +155,19 @@ class WatchCursor:
         is_for_mirror: whether the watch belongs on the stream of mirrors.
     """
 
-    def __init__(self, request: rpc_pb2.WatchCreateRequest, *, progress: bool, is_for_mirror: bool = False) -> None:
-        """`request` comes from `watch_request`. With `progress`, reports of progress become empty batches."""
+    def __init__(
+        self,
+        request: rpc_pb2.WatchCreateRequest,
+        *,
+        progress: bool,
+        is_for_mirror: bool = False,
+        history: SeenHistory | None = None,
+    ) -> None:
+        """`request` comes from `watch_request`. With `progress`, reports of progress become empty batches.
+        `history` is that of the client. A start revision is taken to be from the timeline that it has last seen.
+        """
+        self._history = history or SeenHistory()
+        self._timeline = self._history.timeline
         self._request = request
         self._first = request.start_revision
         """First revision that the caller has requested. Events of earlier revisions are dropped."""
@@ -197,6 +209,7 @@ class WatchCursor:
         """Begin the watch after `revision`, unless its beginning is already known."""
         if not self.knows_beginning:
             self.revision = revision
+            self._timeline = self._history.timeline
 
     def request(self) -> bytes:
         """Return the request that continues the watch at the next server."""
@@ -209,18 +222,29 @@ class WatchCursor:
         """Process a response, and return the completed batches.
 
         Raises:
-            Compacted: a compaction has deleted changes after this position.
+            Compacted: a compaction has deleted changes after this position, or the store has gone back before it.
             RequestError: the server rejected or ended the watch.
         """
         if response.canceled:
             raise _end_of(response)
         if response.created:
+            self._check_timeline(response.header)
             self._created(response.header.revision)
             return []
         if not response.events:
             return self._told_progress(response)
         self._arrived += [_event(event) for event in response.events if self._is_new(event.kv.mod_revision)]
         return [] if response.fragment else self._batches()
+
+    def _check_timeline(self, header: rpc_pb2.ResponseHeader) -> None:
+        history = self._history
+        position = self.revision or min(
+            self._first - 1, history.revision_in(self._timeline)
+        )  # It can be in the future.
+        self._timeline, why_gone = history.check(header, self._timeline, position)
+        if why_gone:
+            self.is_created = True  # As after a compaction, the caller gets the error when it asks for events.
+            raise Compacted(f"{COMPACTED}: {why_gone}", compact_revision=header.revision)
 
     def _created(self, revision: int) -> None:
         if self.is_created:

@@ -114,6 +114,7 @@ class AllServices:
             counts=counts,
             min_ttl_s=ttl_s,
             cluster_version=lambda: parts.versions.present,
+            revision=lambda: machine.revision,
         )
         timeout_s = TIMEOUT_BASE_S + 2 * max(config.election_timeout_ms / 1000, ELECTION_TIMEOUT_MIN_S)
         self._batches = BatchStreams(self._store.batch, self._store.begin_lone, budget)

@@ -103,9 +103,11 @@ class StoreService:
         counts: CallCounts | None = None,
         min_ttl_s: int = 1,
         cluster_version: Callable[[], int] = lambda: 0,
+        revision: Callable[[], int] = lambda: 0,
     ) -> None:
         self._min_ttl_s = min_ttl_s
         self._cluster_version = cluster_version
+        self._revision = revision
         self._node = node
         self._audit = audit
         self._counts = counts or CallCounts()
@@ -150,7 +152,7 @@ class StoreService:
             if type(answers) is list and type(answers[0]) is bytes and not self._has_room(len(answers[0])):
                 answers = [ResourceExhausted(BATCH_ANSWERS_TOO_LARGE)]
             self._counts.add_batch(request.commands, answers, time.monotonic() - began)
-            respond([*_respond(node, request, answers, limits), _version_field(self._cluster_version())])
+            respond(self._response(request, answers))
 
         caller, timeout_s = context.caller, context.timeout_s
         if (put := door.check_if_plain(request)) is not None and limits.admits(len(raw)):
@@ -192,7 +194,13 @@ class StoreService:
             self._record(request, [error if answer is None else answer for answer in known], context, began)
             raise
         self._record(request, answers, context, began)
-        return [*_respond(self._node, request, answers, self._limits), _version_field(self._cluster_version())]
+        return self._response(request, answers)
+
+    def _response(self, request: store_pb2.BatchRequest, answers: Sequence[Any]) -> list[bytes]:
+        """The header has this node's revision, so that the client finds the highest one without reading each answer."""
+        branches = self._node.branches
+        last = _last_fields(self._cluster_version(), branches[-1].timeline if branches else 0)
+        return [*_respond(self._node, request, answers, self._limits, self._revision()), last]
 
     def _check_serving(self, request: store_pb2.BatchRequest) -> None:
         if self._node.serving.is_stopping:
@@ -361,8 +369,8 @@ class StoreService:
 
 
 @cache
-def _version_field(cluster_version: int) -> bytes:
-    return store_pb2.BatchResponse(cluster_version=cluster_version).SerializeToString()
+def _last_fields(cluster_version: int, timeline: int) -> bytes:
+    return store_pb2.BatchResponse(cluster_version=cluster_version, timeline=timeline).SerializeToString()
 
 
 def _parse(raw: bytes) -> store_pb2.BatchRequest:
@@ -412,15 +420,17 @@ def _ranges(machine: StateMachine, requests: list[rpc_pb2.RangeRequest], caller:
     return results
 
 
-def _respond(node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any], limits: WriteChecks) -> list[bytes]:
+def _respond(
+    node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any], limits: WriteChecks, revision: int
+) -> list[bytes]:
     """Return the pieces of a serialized BatchResponse. Only the batch has a full header; the header of each answer has
     just the revision. Large answers become separate pieces and are not copied, which works because protobuf merges
     concatenated messages.
     """
     if type(answers) is PutResponses:
-        return [header_bytes(node, 0), put_answers(answers.revisions)]
+        return [header_bytes(node, revision), put_answers(answers.revisions)]
     pieces: list[bytes] = []
-    response = store_pb2.BatchResponse(header=header(node, 0))
+    response = store_pb2.BatchResponse(header=header(node, revision))
     for command, answer in zip(request.commands, answers, strict=True):
         if isinstance(answer, LargeResponse) or (isinstance(answer, bytes) and len(answer) >= LARGE_BYTES):
             parts = [answer] if isinstance(answer, bytes) else answer.parts

@@ -27,6 +27,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from raftkv.errors import RequestError, as_result
+from raftkv.net.timelines import add_branches
 from raftkv.node import Node
 from raftkv.node.health.waits import PATIENCE_S
 from raftkv.node.requests.write_queue import Renewal
@@ -163,6 +164,10 @@ class Renewals:
             if is_first_result:
                 is_first_result = False
                 self._end_entry(caller, began)
+            if branches := self._node.branches:
+                for answer in answers.values():
+                    if not isinstance(answer, RequestError):
+                        add_branches(answer.header, branches)
             found = dict(zip(answers, serialized(self._node, list(answers.values())), strict=True))
             taken = _respond(taken, found)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftkv.pb import rpc_pb2
+from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft.types import Membership
 from raftkv.version import MEMORY_INDEX
 
@@ -21,6 +21,7 @@ class Bootstrap:
     members: list[rpc_pb2.Member]
     membership: Membership
     removed: frozenset[int] = frozenset()
+    branches: tuple[store_pb2.Branch, ...] = ()
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

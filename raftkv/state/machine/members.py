@@ -31,6 +31,8 @@ from raftkv.raft.types import Entry, EntryKind, Membership, NodeId
 from raftkv.version import SELF_REPAIR, learners_max
 
 OLD_MEMBERS = "raftkv: a member runs a version that does not support it"
+BRANCHES_MAX = 16
+"""A client of an older timeline counts all that it has seen as gone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +43,8 @@ class MemberTable:
     removed: frozenset[NodeId] = frozenset()
     tie_breaker: store_pb2.TieBreaker | None = None
     """The cluster's tie-breaker; None if none was ever set. An empty address means that it was removed."""
+    branches: tuple[store_pb2.Branch, ...] = ()
+    """See `raftkv.net.timelines`. They are here so that a joining member has them before it has caught up."""
 
     def member(self, node: NodeId) -> rpc_pb2.Member | None:
         return next((member for member in self.members if node == member.ID), None)
@@ -54,13 +58,21 @@ class MemberTable:
         others = [other for other in self.members if member.ID != other.ID]
         return replace(self, members=tuple(sorted([*others, member], key=lambda one: one.ID)))
 
+    def with_branch(self, branch: store_pb2.Branch) -> MemberTable:
+        """A member that has joined replays branches that its table has, or has dropped."""
+        if self.branches and (branch in self.branches or branch.parent != self.branches[-1].timeline):
+            return self
+        return replace(self, branches=(*self.branches, branch)[-BRANCHES_MAX:])
+
     def without(self, node: NodeId) -> MemberTable:
         return replace(
             self, members=tuple(one for one in self.members if node != one.ID), removed=self.removed | {node}
         )
 
     def message(self) -> store_pb2.MemberTable:
-        return store_pb2.MemberTable(members=self.members, removed=sorted(self.removed), tie_breaker=self.tie_breaker)
+        return store_pb2.MemberTable(
+            members=self.members, removed=sorted(self.removed), tie_breaker=self.tie_breaker, branches=self.branches
+        )
 
     def encode(self) -> bytes:
         return self.message().SerializeToString(deterministic=True)
@@ -68,7 +80,7 @@ class MemberTable:
     @staticmethod
     def of(message: store_pb2.MemberTable) -> MemberTable:
         tie_breaker = message.tie_breaker if message.HasField("tie_breaker") else None
-        return MemberTable(tuple(message.members), frozenset(message.removed), tie_breaker)
+        return MemberTable(tuple(message.members), frozenset(message.removed), tie_breaker, tuple(message.branches))
 
     @staticmethod
     def decode(data: bytes) -> MemberTable:
@@ -144,6 +156,8 @@ def after_change(table: MemberTable, data: bytes) -> MemberTable:
             return table.without(change.rebuild.lost).with_member(change.rebuild.new)
         case "tie_breaker":
             return replace(table, tie_breaker=change.tie_breaker)
+        case "branch":
+            return table.with_branch(change.branch)
         case unknown:
             raise ValueError(f"unsupported kind of membership change: {unknown}")
 

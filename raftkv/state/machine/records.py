@@ -28,6 +28,8 @@ from pathlib import Path
 
 from raftkv.errors import CorruptionError, DataDirError
 from raftkv.lineage import Lineage
+from raftkv.net.timelines import timeline_of
+from raftkv.pb import store_pb2
 from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft.types import Membership, SnapshotMeta
 from raftkv.state.auth.tokens import Tokens
@@ -97,6 +99,11 @@ class Records:
     skipped: tuple[EntryName, ...] = ()
     """The entries that were treated as empty."""
 
+    def next_branch(self, revision: int, *, timeline: int, bump: int) -> store_pb2.Branch:
+        """Return the branch of a new timeline that continues this state, which has `revision`."""
+        parent = timeline_of(self.cluster_id, self.table.branches)
+        return store_pb2.Branch(parent=parent, revision=revision, timeline=timeline, bump=bump)
+
     def clock_view(self, leases: Leases) -> ClockView:
         """Return the replicated clock, and whether leases, sessions or tokens need it to advance."""
         is_counted = len(self.sessions) + len(self.tokens) > 0
@@ -114,7 +121,7 @@ class Records:
 
 def first(create: Bootstrap) -> Records:
     """Return the initial records of the state machine, for a node that has no state yet."""
-    table = MemberTable(tuple(create.members), create.removed)
+    table = MemberTable(tuple(create.members), create.removed, branches=create.branches)
     applied = SnapshotMeta(0, 0, create.membership)
     return Records(create.cluster_id, applied, table, Origins(), Sessions(create.cluster_id))
 

@@ -7,7 +7,7 @@ import os
 import secrets
 import tempfile
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from raftkv.errors import CorruptionError
@@ -25,7 +25,7 @@ from raftkv.state.mvcc.lmdb_file import PageFile
 from raftkv.state.mvcc.offline_summary import Summary, summarize
 from raftkv.state.mvcc.store import Store
 from raftkv.system.disk import disk_errors, sync_directory
-from raftkv.version import etcd_storage_version
+from raftkv.version import TIMELINES, etcd_storage_version
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,8 +113,12 @@ def make_new_cluster(
     # The ID of a cluster with several members depends on the keys.
     store = Store(state, map_bytes=StoreLimits().map_bytes, without_keys=is_checked and len(bootstrap.members) == 1)
     try:
-        cluster_id = _new_cluster_id(store, bootstrap, bump_revision)
+        old = records.load(store)
+        cluster_id = _new_cluster_id(store, old, bootstrap, bump_revision)
         table = MemberTable(tuple(bootstrap.members), bootstrap.removed)
+        if old is not None and old.cluster_version >= TIMELINES:
+            branch = old.next_branch(store.revision, timeline=cluster_id, bump=bump_revision)
+            table = replace(table, branches=old.table.branches).with_branch(branch)
         records.write_new_identity(store, cluster_id, table, bootstrap.membership)
         if ends_renewals:
             end_renewals(store)
@@ -128,13 +132,12 @@ def make_new_cluster(
     return cluster_id
 
 
-def _new_cluster_id(store: Store, bootstrap: Bootstrap, bump_revision: int) -> int:
+def _new_cluster_id(store: Store, old: records.Records | None, bootstrap: Bootstrap, bump_revision: int) -> int:
     """Return a cluster ID that is the same only for members with the same initial state.
 
     The members of a cluster are restored by separate commands, so the cluster ID is computed from the flags and from
     the content of the snapshot. A cluster with only one member gets a random ID.
     """
-    old = records.load(store)
     if old is None or len(bootstrap.members) == 1:
         return secrets.randbits(64) or 1
     applied, mark = old.applied, old.lineage.term_at(old.applied.index).mark

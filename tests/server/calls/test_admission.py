@@ -45,7 +45,9 @@ class Store:
         self.counts = CallCounts()
         self.serving = Serving(timeout_s=1)
         raft = SimpleNamespace(node_id=1, term=1)
-        node = self.node = SimpleNamespace(serving=self.serving, submit=self._submit, cluster_id=1, raft=raft)
+        node = self.node = SimpleNamespace(
+            serving=self.serving, submit=self._submit, cluster_id=1, raft=raft, branches=()
+        )
         space = SimpleNamespace(
             is_near=lambda: is_evicting,
             try_admit_small=lambda _: False,

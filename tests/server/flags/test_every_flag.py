@@ -98,6 +98,9 @@ TRIED: dict[str, dict[str, str]] = {
     "server/services/test_watch.py": {
         "test_too_many_watches_of_one_connection_are_refused_with_the_limit": "--max-watches-per-connection",
     },
+    "history/test_going_back.py": {
+        "test_a_bump_repeats_no_revision_and_a_member_that_joins_later_agrees": "--bump-revision --mark-compacted",
+    },
     "server/startup/test_force_new_cluster.py": {
         "test_after_force_new_cluster_returning_old_members_stop": "--force-new-cluster",
     },

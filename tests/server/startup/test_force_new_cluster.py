@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -13,10 +14,12 @@ from raftkv.errors import ConfigError
 from raftkv.node import recover_raft
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RaftConfig
-from raftkv.raft.types import Entry, EntryKind, Membership
-from raftkv.startup.force_new_cluster import DONE_FILE, force_new_cluster
+from raftkv.raft.ready import Save
+from raftkv.raft.types import Entry, EntryKind, Membership, SavedMark
+from raftkv.startup.force_new_cluster import DONE_FILE, allow_next_force, force_new_cluster
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.storage import DataDir, Identity, Wal
+from raftkv.version import TIMELINES
 from tests.server.process import Servers, Serving
 from tests.support import free_port
 
@@ -94,6 +97,37 @@ async def test_force_new_cluster_takes_effect_only_once(tmp_path: Path) -> None:
     (data_dir.path / DONE_FILE).unlink()
     await force_new_cluster(ServerConfig(), data_dir, None)
     assert restarted(data_dir)[0].voters == {1}
+
+
+def branches_of(data_dir: DataDir) -> tuple[store_pb2.Branch, ...]:
+    with closing(StateMachine.open(data_dir.state_path)) as machine:
+        return machine.records.table.branches
+
+
+async def test_a_force_records_a_branch_and_takes_a_bump_only_after_the_upgrade(tmp_path: Path) -> None:
+    """Members of 0.12 could not apply the entry."""
+    data_dir = data_of(tmp_path / "data", [member(1)], Membership(voters=frozenset({1})))
+    bumping = ServerConfig(bump_revision=1000, mark_compacted=True)
+    with pytest.raises(ConfigError, match="cluster version below 12; allowed: raftkv snapshot save"):
+        await force_new_cluster(bumping, data_dir, None)
+    await force_new_cluster(ServerConfig(), data_dir, None)
+    assert branches_of(data_dir) == ()
+
+    upgrade = store_pb2.CommandBatch(commands=[store_pb2.Command(raise_version=TIMELINES)]).SerializeToString()
+    wal, found = Wal.open(data_dir.wal_path)
+    with closing(wal):
+        entry = Entry(wal.last_index + 1, found.hard_state.term, EntryKind.COMMANDS, upgrade)
+        wal.append([Save(SavedMark(0, entry.index, entry.term, found.hard_state), (entry,), found.hard_state)])
+        wal.sync()
+    allow_next_force(data_dir)
+    await force_new_cluster(bumping, data_dir, None)
+
+    assert [(one.parent, one.revision, one.bump) for one in branches_of(data_dir)] == [(CLUSTER, 1, 1000)]
+
+
+def test_a_force_needs_both_flags_for_a_bump() -> None:
+    with pytest.raises(ConfigError, match="allowed: both, or neither"):
+        ServerConfig(force_new_cluster=True, bump_revision=5)
 
 
 def test_force_new_cluster_refuses_a_directory_without_data(tmp_path: Path) -> None:

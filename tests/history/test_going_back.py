@@ -1,0 +1,255 @@
+"""Clients keep running while the store goes back, by a snapshot restore, a backup restore, or `--force-new-cluster`."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from contextlib import ExitStack
+
+import pytest
+
+import raftkv
+from raftkv.backup.archive import Archive
+from raftkv.client.coordination.leasing_sync import Lease
+from raftkv.errors import Compacted, LeaseLost
+from raftkv.pb import paths
+from raftkv.version import TIMELINES
+from tests.backup.world import backing_up, caller_at, wait_restored
+from tests.backup.world import raftkv as command
+from tests.server.process import READY, WAIT_S, servers_in
+from tests.support import wait_for
+
+pytestmark = pytest.mark.long
+
+WAYS = ("snapshot", "backup", "force")
+BUMP = ("--bump-revision", "1000000", "--mark-compacted")
+LOST_COUNT = 30
+
+
+class Store:
+    """A cluster of one. While its second client port is closed, the clients of that port stay away."""
+
+    def __init__(self, servers, stack):
+        self.servers, self.stack, self.directory = servers, stack, servers.directory
+        self.first, self.second, self.peer = (f"http://127.0.0.1:{port}" for port in servers.ports(3))
+        self.node = None
+        self.start()
+        with caller_at([self.first]) as caller:
+            wait_for(lambda: caller.call(paths.STATUS).clusterVersion >= TIMELINES)
+
+    def start(self, *flags, has_second=True):
+        if self.node is not None:
+            self.node.kill()
+        urls = f"{self.second},{self.first}" if has_second else self.first
+        self.node = self.servers.run(
+            *("--name", "n1", "--data-dir", "n1", "--listen-peer-urls", self.peer, "--listen-client-urls", urls, *flags)
+        )
+        self.node.wait_for(READY)
+
+    def client(self, endpoint=""):
+        return self.stack.enter_context(raftkv.connect(endpoint or self.first, timeout=WAIT_S))
+
+    def write(self, count):
+        with raftkv.connect(self.first, timeout=WAIT_S) as kv:
+            return [kv.put("other", str(number)) for number in range(count)][-1].revision
+
+    def run(self, *words):
+        """Start a command. Its output goes to the returned file."""
+        path = self.directory / f"{words[0]}.out"
+        patience = (f"--dial-timeout={WAIT_S}s", f"--command-timeout={WAIT_S}s")
+        with path.open("w") as out:
+            line = [sys.executable, "-m", "raftkv", "--endpoints", self.first, *patience, *words]
+            process = self.stack.enter_context(subprocess.Popen(line, stdout=out, stderr=out))
+        self.stack.callback(process.kill)
+        return process, path
+
+    def save(self, way):
+        saved = self.directory / "saved"
+        if way == "snapshot":
+            self.client().maintenance.snapshot(saved)
+        elif way == "backup":
+            revision = self.write(1)
+            with backing_up(Archive.at(str(saved)), [self.first], self.directory / "work") as board:
+                wait_restored(board, revision)
+        else:  # A survivor that lacks the later writes.
+            self.node.process.send_signal(signal.SIGSTOP)
+            subprocess.run(["cp", "-a", self.node.data_dir, saved], check=True)
+            self.node.process.send_signal(signal.SIGCONT)
+
+    def go_back(self, way, *flags, has_second=True):
+        """Returns what the operator is told."""
+        saved, data_dir = self.directory / "saved", self.node.data_dir
+        self.node.kill()
+        shutil.rmtree(data_dir)
+        if way == "force":
+            saved.rename(data_dir)
+            self.start("--force-new-cluster", *flags, has_second=has_second)
+            return "\n".join(self.node.lines)
+        unprotected = ("--keep-revision", "--keep-leases") if way == "backup" else ()
+        member = ("--name", "n1", "--data-dir", data_dir, "--initial-advertise-peer-urls", self.peer)
+        done = command(way, "restore", saved, *member, *unprotected, *flags)
+        assert done.code == 0, done
+        self.start(has_second=has_second)
+        return done.err
+
+
+@pytest.fixture
+def store(tmp_path):
+    with servers_in(tmp_path) as servers, ExitStack() as stack:
+        yield Store(servers, stack)
+
+
+def lasting_lease(kv, ttl=300):
+    """It outlasts each outage of a test, and is renewed twice a second."""
+    return Lease(kv.sender.runner, ttl, timeout=WAIT_S, renewals_per_ttl=2 * ttl)
+
+
+class Application:
+    """Uses the client's features on the keys below `name`."""
+
+    def __init__(self, kv, name):
+        self.kv, self.name = kv, name
+        kv.put(f"{name}/key", "saved")
+        self.lease = lasting_lease(kv)
+        self.watch, self.follow = kv.watch(prefix=f"{name}/"), kv.follow(prefix=f"{name}/")
+        self.mirror = kv.mirror(f"{name}/")
+        self.lock = kv.lock(f"lock of {name}", lease=self.lease)
+        self.follow.next(timeout=WAIT_S)
+
+    def see(self, value):
+        self.kv.put(f"{self.name}/key", value)
+        self.receive(value)
+
+    def receive(self, value):
+        assert [event.text for event in self.watch.next(timeout=WAIT_S)] == [value]
+        self.catch_up(value)
+
+    def catch_up(self, value):
+        assert [event.text for event in self.follow.next(timeout=WAIT_S)] == [value]
+        wait_for(lambda: self.mirror["key"] == value)
+
+    def expect_the_loss(self):
+        with pytest.raises(Compacted, match="the store has gone back"):
+            self.watch.next(timeout=WAIT_S)
+        self.catch_up("saved")
+        assert self.lease.lost.wait(WAIT_S)
+        with pytest.raises(LeaseLost):
+            self.lock.require()
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_clients_find_out_that_the_store_has_gone_back(store, way, caplog):
+    connected, late = Application(store.client(), "connected"), Application(store.client(store.second), "late")
+    kv, runs = connected.kv, []
+    released = kv.lock("released", lease=lasting_lease(kv, 8))
+    released.acquire()
+    queue = kv.queue("jobs", ttl=8)
+    queue.put("finished")
+    job = queue.get(timeout=WAIT_S)
+    active = kv.lock("service", lease=lasting_lease(kv))
+    active.acquire()
+    standby, standby_out = store.run("lock", "--service", "--ttl", "8", "service", "--", "true")
+    watching, watched = store.run("watch", "--rev", "1", "late/key")
+    store.stack.callback(kv.every(1, runs.append, name="schedule", ttl=3).close)
+    wait_for(lambda: "standby" in standby_out.read_text())
+    store.save(way)
+
+    store.write(LOST_COUNT)
+    released.release()
+    with job:
+        pass
+    for application in (connected, late):
+        application.lock.acquire()
+        application.see("lost")
+    wait_for(lambda: "lost" in watched.read_text())
+    last_revision = store.write(1)
+    store.go_back(way, has_second=False)
+
+    connected.expect_the_loss()
+    assert (watching.wait(WAIT_S), "the store has gone back" in watched.read_text()) == (5, True)
+    assert active.lost.wait(WAIT_S)
+    run_count = len(runs)
+    assert store.write(10 * LOST_COUNT) > last_revision
+    store.start()
+    late.expect_the_loss()
+    other = store.client()
+    other.lock("released").acquire(timeout=WAIT_S)
+    assert other.queue("jobs").get(timeout=WAIT_S).text == "finished"
+    other.delete(active.key)
+    assert standby.wait(WAIT_S) == 0
+    wait_for(lambda: len(runs) > run_count)
+    assert sum("watches and leases that depend" in line for line in caplog.messages) == 2
+
+
+@pytest.mark.parametrize("way", ["restart", *WAYS])
+def test_clients_continue_if_nothing_that_they_have_seen_is_lost(store, way, caplog):
+    application = Application(store.client(), "a")
+    application.lock.acquire()
+    application.see("kept")
+    store.save(way)
+
+    store.start() if way == "restart" else store.go_back(way)
+
+    store.client().put("a/key", "new")
+    application.receive("new")
+    began = time.monotonic()
+    wait_for(
+        lambda: application.lease.remaining() > application.lease.ttl - (time.monotonic() - began) + 0.1
+    )  # Renewed.
+    application.lock.require()
+    assert "gone back" not in caplog.text
+
+
+async def test_the_asyncio_client_finds_out_as_a_leader_and_as_an_observer(store):
+    async with raftkv.aio.connect(store.first, timeout=WAIT_S) as kv:
+        await asyncio.to_thread(store.save, "force")
+        store.write(LOST_COUNT)
+        leader = kv.election("e", ttl=300)
+        await leader.campaign("old")
+        observed = leader.observe()
+        assert (await observed.next(timeout=WAIT_S)).text == "old"
+        watch = kv.watch("k")
+        await watch.start()
+
+        await asyncio.to_thread(store.go_back, "force")
+
+        with pytest.raises(Compacted, match="the store has gone back"):
+            await watch.next(timeout=WAIT_S)
+        assert await leader.lost.wait(WAIT_S)
+        await kv.election("e").campaign("new", timeout=WAIT_S)
+        assert (await observed.next(timeout=WAIT_S)).text == "new"
+
+
+@pytest.mark.parametrize("way", ["snapshot", "force"])
+def test_a_bump_repeats_no_revision_and_a_member_that_joins_later_agrees(store, way):
+    store.write(3)
+    store.save(way)
+    last_revision = store.write(LOST_COUNT)
+
+    assert "--bump-revision" not in store.go_back(way, *BUMP)
+
+    client, peer = (f"http://127.0.0.1:{port}" for port in store.servers.ports(2))
+    kv = store.client(f"{store.first},{client}")
+    with pytest.raises(Compacted):
+        kv.get("other", revision=last_revision)
+    application = Application(kv, "a")
+    urls = ("--listen-client-urls", client, "--listen-peer-urls", peer)
+    store.servers.run("--name", "n2", "--data-dir", "n2", "--join", store.first, *urls).wait_for(READY)
+    revision = store.client(client).put("a/key", "new").revision
+    assert revision > 1_000_000
+    assert store.client(client).get("a/key").mod_revision == kv.get("a/key").mod_revision == revision
+    application.receive("new")
+    store.start()  # The client moves to the other member, which has the same timeline.
+    application.see("after a failover")
+    application.lease.require()
+
+
+@pytest.mark.parametrize("way", ["snapshot", "force"])
+def test_without_a_bump_the_operator_is_told_the_risk(store, way):
+    store.save(way)
+
+    assert "fencing tokens are used a second time" in store.go_back(way)

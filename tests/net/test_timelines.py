@@ -1,0 +1,62 @@
+"""The rule by which a client finds out that history it has seen is gone."""
+
+import pytest
+
+from raftkv.net.timelines import SeenHistory, add_branches
+from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.server.gateway.messages import to_json
+from raftkv.state.machine.members import BRANCHES_MAX, MemberTable
+
+A, B, C, STRANGER = 1, 2, 3, 4
+TWICE = (store_pb2.Branch(parent=A, revision=100, timeline=B), store_pb2.Branch(parent=B, revision=200, timeline=C))
+
+
+def header(cluster_id, revision, branches=()):
+    return add_branches(rpc_pb2.ResponseHeader(cluster_id=cluster_id, revision=revision), branches)
+
+
+CASES = {
+    "a lagging member": (header(A, 5), A, 400, False),
+    "a lagging member after a force": (header(A, 5, TWICE), C, 400, False),
+    "up to the branch": (header(A, 900, TWICE), A, 100, False),
+    "beyond the branch": (header(A, 900, TWICE), A, 101, True),
+    "up to the second branch": (header(A, 900, TWICE), B, 200, False),
+    "beyond the second branch": (header(A, 900, TWICE), B, 201, True),
+    "a timeline that began after the snapshot": (header(A, 900, TWICE), STRANGER, 50, True),
+    "nothing was seen": (header(A, 900, TWICE), 0, 400, False),
+    "etcd is behind after a restore": (header(B, 399), A, 400, True),
+    "etcd is not behind": (header(B, 400), A, 400, False),
+    "a proxy names no cluster": (header(0, 5), A, 400, False),
+}
+
+
+@pytest.mark.parametrize(("answer", "timeline", "revision", "is_gone"), CASES.values(), ids=CASES)
+def test_a_position_is_gone_only_beyond_its_branch(answer, timeline, revision, is_gone):
+    assert bool(SeenHistory().check(answer, timeline, revision)[1]) is is_gone
+
+
+def test_a_loss_is_reported_once():
+    lines = []
+    history = SeenHistory(lines.append)
+    history.note(A, 400)
+
+    for revision in (150, 400):
+        history.check(header(A, 900, TWICE), A, revision)
+
+    assert lines == [
+        "the store has gone back to revision 100, as after a restore, but this client has seen revision 400"
+    ]
+
+
+def test_json_clients_see_no_branches():
+    assert to_json(header(A, 5, TWICE)) == to_json(header(A, 5))
+
+
+def test_a_joining_member_keeps_its_branches_while_it_replays_the_log():
+    branches = [store_pb2.Branch(parent=number, timeline=number + 1) for number in range(BRANCHES_MAX + 2)]
+    table = MemberTable()
+
+    for branch in branches * 2:
+        table = MemberTable.decode(table.with_branch(branch).encode())
+
+    assert list(table.branches) == branches[-BRANCHES_MAX:]
