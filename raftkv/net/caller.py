@@ -22,6 +22,7 @@ from google.protobuf.message import DecodeError, Message
 from raftkv.errors import (
     AUTH_NOT_ENABLED,
     LOGIN_IS_OVER,
+    NOT_CAUGHT_UP,
     UNHEALTHY,
     Code,
     DeadlineExceeded,
@@ -77,6 +78,7 @@ class Timeouts:
         dial_s: for connecting, to all endpoints together.
         dials: attempts to connect within `dial_s`. If there are fewer endpoints, a silent one is dialed again.
         redial_s: a shorter time than `dial_s` for trying again after all connections were refused.
+        catch_up_s: a shorter time than `call_s` for trying again while no member has caught up with its cluster.
         ping_after_s, ping_s: the silence after which a waiting call pings the server, and the limit for its response.
     """
 
@@ -84,6 +86,7 @@ class Timeouts:
     dial_s: float
     dials: int = 1
     redial_s: float = math.inf
+    catch_up_s: float = math.inf
     ping_after_s: float = 0.0
     ping_s: float = 6.0
 
@@ -185,6 +188,8 @@ class Caller:
             is_unreachable = all(isinstance(error, NoConnection) for error in refusals)
             redial_s = min(self.timeouts.dial_s, self.timeouts.redial_s)
             end = min(deadline, started + redial_s) if is_unreachable else deadline
+            if all(error.message == NOT_CAUGHT_UP for error in refusals):
+                end = min(end, started + self.timeouts.catch_up_s)
             if time.monotonic() + PAUSE_BETWEEN_ROUNDS_S >= end:
                 raise summary(endpoints, refusals)
             time.sleep(PAUSE_BETWEEN_ROUNDS_S)

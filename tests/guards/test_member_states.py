@@ -9,17 +9,20 @@ from __future__ import annotations
 import shutil
 import signal
 from base64 import b64encode
+from contextlib import closing
 from os import kill
 
 import pytest
 
-from raftkv.errors import PERMISSION_DENIED, UNKNOWN_LOGIN, USER_NAME_EMPTY
+from raftkv.errors import AUTH_NOT_ENABLED, NO_LEADER, NOT_CAUGHT_UP, PERMISSION_DENIED, UNKNOWN_LOGIN, USER_NAME_EMPTY
+from raftkv.net.grpc_messages import GO_CLIENT_HEADER
 from raftkv.pb import paths, rpc_pb2
 from raftkv.server.auth.access import ACCESS, Access
 from raftkv.server.page.application import QUESTIONS
 from tests.guards.installation import AUTH, KEY, SECRET, Login, installed
 from tests.guards.requests import harmful_fields, harmless_fields
 from tests.guards.routes import JSON_ROUTES, METHODS, as_json, by_grpc, on_page
+from tests.server.grpc_api import Api
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -182,19 +185,33 @@ def test_a_spare_that_returns_gives_former_logins_nothing_new(tmp_path, is_signe
 
 
 def test_a_member_that_has_missed_auth_enable_gives_nothing_new_without_a_login(tmp_path):
-    """Until it returns, it cannot tell its cluster from an open one that has lost its quorum, so it obeys drills."""
+    """Until it returns, it cannot tell its cluster from an open one that has lost its quorum, so it obeys Break."""
     with installed(tmp_path) as site:
         cut_off(site)
         site.enable_authentication()
         site.write_secrets()
         site.logins = {"nobody": Login(), "unknown token": Login("x" * 32)}
-        intrusion = Intrusion(site, without=(paths.BREAK, "drill"))
+        intrusion = Intrusion(site, without=(paths.BREAK,))
 
         intrusion.begin()
         site.cluster.heal()
 
         intrusion.check(may_serve=WITHOUT_QUORUM | {paths.BACKUP_REPORT, "queues", "schedules", "locks"})
         assert_root_is_served(site)
+
+
+def test_a_member_that_has_missed_auth_enable_lets_nobody_act_on_the_others(tmp_path):
+    """It reaches another follower, but not the leader. The calls give up waiting for a quorum before it returns."""
+    with installed(tmp_path) as site:
+        (other,) = set(site.cluster.names) - {site.leader, site.member}
+        site.call(paths.RANGE, rpc_pb2.RangeRequest(key=KEY), at=site.member)
+        site.cluster.cut_one_way([site.leader], [site.member])
+        site.enable_authentication()
+        endpoint = site.cluster.endpoint(site.member)
+
+        result = on_page(endpoint, "drill", {"member": other, "fault": "crash"})()
+
+        assert (result.is_served, site.cluster.pid(other) is None) == (False, False)
 
 
 @both_logins
@@ -237,6 +254,19 @@ def test_a_blank_member_refuses_all_intruders_also_after_a_restart(site):
     intrusion.check()
     site.cluster.heal()
     assert_root_is_served(site)
+
+
+@pytest.mark.parametrize("is_signed", [False])
+def test_a_blank_member_refuses_logins_except_those_that_their_client_would_not_repeat(site):
+    add_blank_member(site)
+    with closing(Api(site.cluster.endpoint(site.member))) as api:
+        login = rpc_pb2.AuthenticateRequest(name="root", password="first")
+
+        by_others = api.begin("etcdserverpb.Auth", "Authenticate", login)
+        by_go = api.begin("etcdserverpb.Auth", "Authenticate", login, metadata=((GO_CLIENT_HEADER, "3.5"),))
+
+        assert by_others().text in (NOT_CAUGHT_UP, NO_LEADER)
+        assert by_go().text == AUTH_NOT_ENABLED
 
 
 @both_logins

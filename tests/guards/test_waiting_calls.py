@@ -12,10 +12,12 @@ from raftkv.server.auth import access
 from raftkv.server.auth.access import Access
 from raftkv.server.auth.authentication import USERS_UNCONFIRMED, Gate
 from raftkv.server.auth.blank_member import BlankMember
+from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.calls.call_groups import same_answer
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Services
 from raftkv.server.services.maintenance import MaintenanceService
+from raftkv.server.tie_breakers import Credentials
 from raftkv.state.auth import THE_NODE, Caller, UserTable
 from raftkv.state.auth.caller import ALWAYS_VALID
 from tests.node.support import TIMEOUT_S, cluster, commands, settled
@@ -263,3 +265,18 @@ async def test_a_watch_that_began_at_a_blank_member_continues_only_in_a_cluster_
         await asyncio.gather(rpc.streaming(None, call), return_exceptions=True)
 
         assert call.results == ([] if has_users else [b"an old event"])
+
+
+async def test_no_tie_breaker_record_is_created_for_a_caller_who_is_refused_after_the_wait(members, tmp_path):
+    def refuse():
+        raise PermissionDenied("no")
+
+    place = tmp_path / "place"
+    place.mkdir()
+    table = members[1].machine.records.table
+    keeper = TieBreakerKeeper(cluster_id=1, table=lambda: table, is_ready=bool, wanted="", credentials=Credentials())
+
+    with pytest.raises(PermissionDenied):
+        await keeper.set(f"file://{place}", members[1].node, None, timeout_s=TIMEOUT_S, judge=refuse)
+
+    assert list(place.iterdir()) == []

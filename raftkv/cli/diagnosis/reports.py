@@ -168,7 +168,7 @@ class Reports:
                 self._patient.command_timeout if caller.login and not caller.token else self._settings.command_timeout
             )
             caller.timeouts = replace(
-                caller.timeouts, call_s=call_s, dial_s=self._settings.dial_timeout, redial_s=DIAL_WAIT_S
+                caller.timeouts, call_s=call_s, dial_s=self._settings.dial_timeout, redial_s=DIAL_WAIT_S, catch_up_s=0.0
             )
             if path == paths.FLIGHT_RECORD and address in new:
                 # Connect and log in first. A shorter round trip gives tighter bounds for the member's clock.

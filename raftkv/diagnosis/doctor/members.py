@@ -12,6 +12,7 @@ from raftkv.diagnosis.doctor.capacity import MORE_MEMORY, memory_share
 from raftkv.diagnosis.doctor.cluster import OLDER, Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
 from raftkv.diagnosis.doctor.symptoms import crash_loop, lag_with_cause, slow_link
+from raftkv.errors import NOT_CAUGHT_UP
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import NodeId
 from raftkv.wording import listed
@@ -62,6 +63,13 @@ def _out_of_reach(cluster: Cluster) -> Iterator[Finding]:
                 what=f"{member.name} is too slow to answer: {member.trouble}",
                 why="it also answers the leader late, so its network link or its host is overloaded",
                 mend=f"check the bandwidth and the processor load of the host of {member.name}",
+            )
+        elif member.is_heard and NOT_CAUGHT_UP in member.trouble:
+            yield Finding(
+                check="access",
+                what=f"{member.name} gives no report until it has caught up",
+                why="it does not know the users yet, so it sends all clients to the other members",
+                mend="wait; if it makes no progress, see its log",
             )
         elif member.is_heard and member.trouble != OLDER:
             yield Finding(

@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Final
 
 from raftkv.config import AUTH_TOKEN_TTL_S, ServerConfig
-from raftkv.errors import NO_LEADER, UNKNOWN_LOGIN, Outcome, RequestError, Unauthenticated, Unavailable
+from raftkv.errors import NO_LEADER, NOT_CAUGHT_UP, UNKNOWN_LOGIN, Outcome, RequestError, Unauthenticated, Unavailable
 from raftkv.net.grpc_messages import Metadata
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.rpc import PendingCall
@@ -23,7 +23,7 @@ from raftkv.node import Node
 from raftkv.pb import peer_pb2
 from raftkv.server.audit import AuditLog
 from raftkv.server.auth.access import PREDEFINED_ROLES, Access
-from raftkv.server.auth.blank_member import NOT_CAUGHT_UP, BlankMember
+from raftkv.server.auth.blank_member import BlankMember
 from raftkv.server.auth.logins_without_quorum import UNCONFIRMED_S_MAX, LocalTokens, UserFreshness
 from raftkv.state.auth import NOBODY, Caller, UserTable
 from raftkv.state.auth.authorization import require_root
@@ -155,28 +155,29 @@ class Gate:
             await self._blank.catch_up(timeout_s=timeout_s)
         except Unavailable as error:
             # After `no leader`, etcd's client would give up its watches instead of moving them.
-            if access is Access.BY_WATCH and error.message == NO_LEADER:
-                raise Unavailable(NOT_CAUGHT_UP, outcome=Outcome.NOT_APPLIED) from None
-            raise
+            if error.message == NO_LEADER and access is not Access.BY_WATCH:
+                raise
+            raise Unavailable(NOT_CAUGHT_UP, outcome=Outcome.NOT_APPLIED) from None
         return max(0.0, timeout_s - (time.monotonic() - began))
 
-    async def confirm_users(self, *, timeout_s: float) -> None:
+    async def confirm_users(self, *, timeout_s: float, is_required: bool = False) -> None:
         """Wait until this member has every change of users, before a change that the log does not judge.
 
         Raises:
-            Unavailable: no quorum has answered. If authentication is off, the call goes on without one.
+            Unavailable: no quorum has answered. If authentication is off, the call goes on without one, unless
+                `is_required`.
         """
-        is_confirmed = await self._freshness.confirm(timeout_s=timeout_s if self._users().is_on else timeout_s / 2)
-        if not is_confirmed and self._users().is_on:
+        is_required = is_required or self._users().is_on
+        is_confirmed = await self._freshness.confirm(timeout_s=timeout_s if is_required else timeout_s / 2)
+        if not is_confirmed and (is_required or self._users().is_on):
             raise Unavailable(USERS_UNCONFIRMED, outcome=Outcome.NOT_APPLIED)
 
     async def newest_users(self, *, timeout_s: float) -> tuple[UserTable, bool]:
         """Return the users for checking a new login, and whether a quorum has confirmed that they are current.
 
         Raises:
-            Unavailable: this member is blank, or has been without a quorum for too long.
+            Unavailable: this member has been without a quorum for too long.
         """
-        timeout_s = await self.catch_up(Access.SIGNED_IN, timeout_s)
         is_confirmed = await self._freshness.confirm(timeout_s=timeout_s / 2)
         self.check_freshness()
         return self._users(), is_confirmed

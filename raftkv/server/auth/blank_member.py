@@ -21,7 +21,7 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import Final
 
-from raftkv.errors import DeadlineExceeded, Outcome, Unavailable
+from raftkv.errors import NOT_CAUGHT_UP, DeadlineExceeded, Outcome, Unavailable
 from raftkv.node import Node
 from raftkv.node.user_changes import user_changes
 from raftkv.pb import peer_pb2
@@ -29,7 +29,6 @@ from raftkv.raft.types import NO_NODE
 from raftkv.server.auth.access import Access
 from raftkv.state.auth import UserTable
 
-NOT_CAUGHT_UP: Final = "raftkv: use another member, because this one has not caught up with its cluster yet"
 WAIT_S: Final = 3.0
 """Maximum time for which a call waits while this member has a leader. Another member would answer sooner."""
 ELECTION_WAIT_S: Final = 6.0

@@ -14,6 +14,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from raftkv.errors import InvalidArgument, Outcome, RequestError, Unauthenticated, Unavailable
+from raftkv.net.grpc_messages import GO_CLIENT_HEADER
 from raftkv.net.listeners.call import Call
 from raftkv.server.auth.access import ACCESS, Timing, timing_of
 from raftkv.state.auth import Caller
@@ -34,14 +35,18 @@ class Permit:
         self._timing = timing_of(path)
         self._caller = caller
 
+    @property
+    def is_from_go_client(self) -> bool:
+        return any(name == GO_CLIENT_HEADER for name, _ in self._call.metadata)
+
     async def begin(self, *, timeout_s: float) -> None:
         """Call this before the service."""
         if self._timing is Timing.AFTER_QUORUM:
             await self.confirm(timeout_s=timeout_s)
 
-    async def confirm(self, *, timeout_s: float) -> None:
+    async def confirm(self, *, timeout_s: float, is_required: bool = False) -> None:
         """Judge the call by users that a quorum has confirmed. See `Gate.confirm_users`."""
-        await self._gate.confirm_users(timeout_s=timeout_s)
+        await self._gate.confirm_users(timeout_s=timeout_s, is_required=is_required)
         self.judge()
 
     def judge(self) -> Caller:

@@ -155,6 +155,7 @@ class TieBreakerKeeper:
             named = store_pb2.TieBreaker(address=address, id=secrets.randbits(63) + 1)
             # A linearizable read makes sure that this node knows the current term.
             await node.read(lambda _: None, timeout_s=timeout_s)
+            judge()
             await self._create(named, node.raft.term, timeout_s)
             if check is not None and (trouble := await check(named, timeout_s / 2)):
                 raise FailedPrecondition(f"raftkv: the tie-breaker was not changed: {trouble}")

@@ -149,7 +149,9 @@ class Page:
         except InvalidArgument as error:
             await _respond(exchange, 400, {"message": str(error)})
             return
-        await permit.confirm(timeout_s=CONFIRM_S)  # The browser could have held back the body for any time.
+        # The browser could have held back the body for any time. Other members obey this one without judging the user,
+        # so it needs a quorum even if it has no users itself.
+        await permit.confirm(timeout_s=CONFIRM_S, is_required=True)
         try:
             did = await self._drills.make(body)
         except NotDone as error:

@@ -28,6 +28,7 @@ from raftkv.errors import (
 from raftkv.node import Node
 from raftkv.pb import auth_pb2, rpc_pb2, store_pb2
 from raftkv.pb.services import methods
+from raftkv.server.auth.access import Access
 from raftkv.server.auth.authentication import Gate
 from raftkv.server.auth.logins_without_quorum import new_token
 from raftkv.server.auth.password_work import PasswordWork
@@ -116,7 +117,7 @@ class AuthService:
         An unknown user name gets the same error as a wrong password, and after the same time. Without a quorum, this
         member checks the password by itself, and the token is valid at this member only.
         """
-        users, is_confirmed = await self._gate.newest_users(timeout_s=context.timeout_s)
+        users, is_confirmed = await self._newest_users(context)
         if not users.is_on:
             raise FailedPrecondition(AUTH_NOT_ENABLED)
         user = users.users.get(request.name)
@@ -146,10 +147,20 @@ class AuthService:
         return rpc_pb2.AuthenticateResponse(header=done.header, token=token)
 
     async def status(self, _request: rpc_pb2.AuthStatusRequest, context: Context) -> rpc_pb2.AuthStatusResponse:
-        users, _ = await self._gate.newest_users(timeout_s=context.timeout_s)
+        users, _ = await self._newest_users(context)
         return rpc_pb2.AuthStatusResponse(
             header=await self._header(context), enabled=users.is_on, authRevision=users.revision
         )
+
+    async def _newest_users(self, context: Context) -> tuple[UserTable, bool]:
+        """Like `Gate.newest_users`. A blank member refuses, because its answer could be wrong.
+
+        etcd's Go client would give up, but it logs in again when another member asks for that. It therefore gets the
+        answer. A token from such a login opens nothing here, and ends like any other with its password.
+        """
+        if context.permit is None or not context.permit.is_from_go_client:
+            await self._gate.catch_up(Access.SIGNED_IN, context.timeout_s)
+        return await self._gate.newest_users(timeout_s=context.timeout_s)
 
     # Reads ------------------------------------------------------------------------------------------------------------
 
