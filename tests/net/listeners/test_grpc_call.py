@@ -223,12 +223,15 @@ async def test_a_grpc_method_is_cancelled_when_its_client_disconnects() -> None:
 
 
 @pytest.mark.long
-async def test_a_client_that_reads_nothing_of_a_long_response_loses_its_call(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("is_in_parts", [True, False])
+async def test_a_client_that_reads_nothing_of_a_long_response_loses_its_call(
+    is_in_parts: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Its host acknowledges the data, so TCP does not time out, and the response would stay in memory for ever."""
     monkeypatch.setattr(grpc_call, "STALLED_S", 0.1)
 
-    async def serve(_request: bytes, _call: Call) -> list[bytes]:
-        return [bytes(1 << 20)] * 30
+    async def serve(_request: bytes, _call: Call) -> bytes | list[bytes]:
+        return [bytes(1 << 20)] * 30 if is_in_parts else bytes(30 << 20)
 
     address = f"127.0.0.1:{free_port()}"
     rpcs = {PUT.path: Rpc(method=PUT, counts=MethodCounts(), unary=serve)}
