@@ -4,23 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Final
 
 from google.protobuf.message import DecodeError
 
 from raftkv.pb import store_pb2
-from raftkv.pb.varint import varint
+from raftkv.pb.fast_parse import may_have_auth_command
 from raftkv.raft import Raft
 from raftkv.raft.types import EntryKind
-
-_AUTH_TAG: Final = varint(store_pb2.Command.AUTH_FIELD_NUMBER << 3 | 2)
-"""Members log such commands in the usual encoding, so an entry without these bytes need not be parsed."""
 
 
 def user_changes(raft: Raft, *, after: int) -> Iterator[store_pb2.AuthChange]:
     """Yield the changes of users and roles in the entries after an index, whether or not they are committed."""
     for entry in raft.entries(max(after + 1, raft.first_index)):
-        if entry.kind is EntryKind.COMMANDS and _AUTH_TAG in entry.data:
+        if entry.kind is EntryKind.COMMANDS and may_have_auth_command(entry.data):
             with suppress(DecodeError):  # Such an entry changes nothing. The state machine reports it.
                 commands = store_pb2.CommandBatch.FromString(entry.data).commands
                 yield from (command.auth for command in commands if command.HasField("auth"))

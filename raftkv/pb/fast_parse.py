@@ -48,6 +48,11 @@ def _value_heads(field_bytes: int) -> tuple[bytes, ...]:
     return tuple(heads)
 
 
+def may_have_auth_command(batch: bytes) -> bool:
+    """Return False if a CommandBatch certainly changes no users. Members log such commands in the usual encoding."""
+    return tags.COMMAND_AUTH in batch
+
+
 def begins_with_header(response: bytes) -> bool:
     return response.startswith(tags.HEADER)
 

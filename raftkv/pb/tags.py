@@ -57,6 +57,7 @@ EVENT_KV: Final = tag_of(mvcc_pb2.Event, "kv")
 EVENT_PREVIOUS: Final = tag_of(mvcc_pb2.Event, "prev_kv")
 
 BATCH_COMMANDS: Final = tag_of(store_pb2.BatchRequest, "commands")
+COMMAND_AUTH: Final = tag_of(store_pb2.Command, "auth")
 COMMAND_SEQUENCE: Final = tag_of(store_pb2.Command, "sequence")
 COMMAND_SETTLED_BELOW: Final = tag_of(store_pb2.Command, "settled_below")
 BATCH_ANSWERS: Final = tag_of(store_pb2.BatchResponse, "answers")
