@@ -283,7 +283,7 @@ class Copy:
         try:
             await self._commit(operations_of(changes))
         except (InvalidArgument, ResourceExhausted) as error:
-            if error.message in (NO_SPACE, TOO_MANY_REQUESTS):
+            if error.message.startswith((NO_SPACE, TOO_MANY_REQUESTS)):
                 raise
             if len(changes) > 1:
                 middle = len(changes) // 2
