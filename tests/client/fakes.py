@@ -15,6 +15,7 @@ from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.loop_tasks import AsyncHome
 from raftkv.client.operation import Operation
 from raftkv.errors import UNKNOWN_LOGIN, RequestError
+from raftkv.net.timelines import SeenHistory
 from raftkv.pb import mvcc_pb2, rpc_pb2, store_pb2
 from tests.support import eventually
 
@@ -346,6 +347,7 @@ class FakeQueue:
     cluster_version = 0
 
     def __init__(self) -> None:
+        self.history = SeenHistory()
         self.keys: dict[bytes, int] = {}
         self.arrived = self.answered = 0
         self.gate = asyncio.Event()
