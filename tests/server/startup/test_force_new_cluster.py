@@ -20,7 +20,7 @@ from raftkv.startup.force_new_cluster import DONE_FILE, allow_next_force, force_
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.storage import DataDir, Identity, Wal
 from raftkv.version import TIMELINES
-from tests.server.process import Servers, Serving
+from tests.server.process import READY, Servers, Serving
 from tests.support import free_port
 
 CLUSTER = 7
@@ -145,7 +145,7 @@ class Three:
         self._ports = dict(zip(("n1", "n2", "n3"), servers.ports(3), strict=True))
         self.nodes = {name: self.start(name) for name in self._ports}
         for node in self.nodes.values():
-            node.ready()
+            node.wait_for(READY)  # Otherwise, the others could commit a late announcement without the survivor.
 
     def start(self, name: str, *flags: str) -> Serving:
         url = f"http://127.0.0.1:{self._ports[name]}"
