@@ -224,6 +224,20 @@ async def test_the_asyncio_client_finds_out_as_a_leader_and_as_an_observer(store
         assert (await observed.next(timeout=WAIT_S)).text == "new"
 
 
+async def test_a_holder_finds_out_if_the_store_goes_back_before_it_watches_its_key(store, monkeypatch):
+    monkeypatch.setattr("raftkv.client.coordination.ownership.WATCH_AFTER_S", 4.0)
+    async with raftkv.aio.connect(store.first, timeout=WAIT_S) as kv:
+        await asyncio.to_thread(store.save, "force")
+        store.write(LOST_COUNT)
+        leader = kv.election("e", ttl=300)
+        await leader.campaign("old")
+
+        await asyncio.to_thread(store.go_back, "force")
+        await kv.get("k")  # From now on, the client takes revisions for those of the new timeline.
+
+        assert await leader.lost.wait(WAIT_S)
+
+
 @pytest.mark.parametrize("way", ["snapshot", "force"])
 def test_a_bump_repeats_no_revision_and_a_member_that_joins_later_agrees(store, way):
     store.write(3)
