@@ -204,6 +204,17 @@ def test_clients_continue_if_nothing_that_they_have_seen_is_lost(store, way, cap
     assert "gone back" not in caplog.text
 
 
+@pytest.mark.parametrize("way", ["snapshot", "force"])
+def test_a_lease_that_is_granted_after_the_loss_continues(store, way):
+    kv = store.client()
+    store.save(way)
+    kv.put("key", "lost")
+    store.go_back(way)
+
+    with lasting_lease(kv) as lease:  # The client's first call to the new timeline.
+        assert not lease.lost.wait(2)
+
+
 async def test_the_asyncio_client_finds_out_as_a_leader_and_as_an_observer(store):
     async with raftkv.aio.connect(store.first, timeout=WAIT_S) as kv:
         await asyncio.to_thread(store.save, "force")
