@@ -192,7 +192,8 @@ def is_relevant_call(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
     """
     if not config.asks_all_members:
         return is_own_cluster(config, roster)
-    is_listed = _own_member(config, roster) is not None or _namesake(config, roster) is not None
+    member = _own_member(config, roster) or _namesake(config, roster)
+    is_listed = member is not None and member.name in ("", config.name)  # Addresses of dead members are reused.
     return _is_used(roster) and (is_listed or is_own_cluster(config, roster))
 
 

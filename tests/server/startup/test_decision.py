@@ -9,7 +9,7 @@ import pytest
 from raftkv.config import ServerConfig, member_id
 from raftkv.errors import CorruptionError, DataDirError, DataLostError, PeerError
 from raftkv.pb import peer_pb2, rpc_pb2, store_pb2
-from raftkv.startup.decision import Add, Create, Facts, Join, Rebuild, Refuse, Resume, Wait, decide
+from raftkv.startup.decision import Add, Create, Facts, Join, Rebuild, Refuse, Resume, Wait, decide, is_relevant_call
 from raftkv.storage import Identity
 
 URLS = {f"n{number}": (f"http://10.0.0.{number}:2380",) for number in (1, 2, 3)}
@@ -136,3 +136,10 @@ def test_a_first_member_takes_the_id_of_a_restored_cluster_that_has_replaced_a_m
     restored.table.removed.extend(one.ID for one in NEW.initial_members() if one.name != "n1")
 
     assert decide(NEW, Facts(answers=[restored])).origin.identity.cluster_id == 5
+
+
+@pytest.mark.parametrize(("name", "counts"), [("n1", True), ("", True), ("dead", False)])
+def test_with_auto_a_call_of_another_cluster_for_another_name_does_not_count(name: str, counts: bool):
+    caller = roster(cluster_id=5, ID=77, name=name, clientURLs=["http://10.0.0.1:2379"])
+
+    assert is_relevant_call(replace(NEW, initial_cluster_state="auto"), caller) is counts
