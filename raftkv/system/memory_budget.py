@@ -201,7 +201,9 @@ class MemoryBudget:
     def can_keep(self, response_bytes: int) -> bool:
         """Return whether a finished response may wait for its client."""
         self._asked_bytes += response_bytes
-        return self.used_bytes + response_bytes <= (1 + OVERDRAFT_PART) * self.room.size_bytes
+        with self.share(Use.RESPONSES) as share:
+            share.add(response_bytes)  # Otherwise, a measurement would take it for the node's own memory.
+            return self.used_bytes <= (1 + OVERDRAFT_PART) * self.room.size_bytes
 
     def refusal(self, use: Use, user: str, text: str, remedy: str = "") -> ResourceExhausted:
         """Count and log a refusal, and return its error, which begins with `text`."""

@@ -163,3 +163,11 @@ async def test_a_stalled_client_ends_early_only_while_memory_is_short(monkeypatc
     with pytest.raises(TimeoutError):
         await stalled
     assert steady.cancel()
+
+
+@pytest.mark.parametrize(("response_mib", "is_kept"), [(390, True), (450, False)])
+def test_a_finished_response_does_not_count_twice(response_mib: int, is_kept: bool) -> None:
+    budget = MemoryBudget(lambda allocated_bytes: Room(0, (400 - response_mib) * MIB + allocated_bytes))
+
+    assert budget.can_keep(response_mib * MIB) == is_kept
+    assert budget.used_bytes == 0
