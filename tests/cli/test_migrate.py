@@ -23,10 +23,9 @@ from raftkv.cli.migrate.copying import Change, Copy, operations_of, together
 from raftkv.cli.migrate.run import Migration
 from raftkv.cli.options import Settings
 from raftkv.client import AsyncClient, KeyValue, WatchBatch, WatchEvent
-from raftkv.errors import Compacted, DeadlineExceeded, ResourceExhausted, Unavailable
+from raftkv.errors import TOO_MANY_REQUESTS, Compacted, DeadlineExceeded, ResourceExhausted, Unavailable
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.access import CertificateFiles
-from raftkv.system.memory_budget import MemoryBudget, Use
 from tests.cli.conftest import Command, Etcd, etcdctl, running_etcd
 from tests.needs import needs
 from tests.server.process import Serving, servers_in
@@ -377,15 +376,20 @@ def test_migrate_names_new_users_even_if_an_error_follows(monkeypatch: pytest.Mo
     assert told[0].startswith("users who have no password yet: root, zoe; ")
 
 
-async def test_a_key_is_not_left_out_because_the_destination_is_short_of_memory_for_a_moment() -> None:
+async def test_a_change_is_repeated_if_the_destination_is_short_of_memory() -> None:
+    sent: list[Any] = []
+
     async def commit() -> None:
-        raise MemoryBudget().share(Use.WRITES).refusal(1)
+        if len(sent) == 1:
+            raise ResourceExhausted(f"{TOO_MANY_REQUESTS}: this member's memory limit of 256 MiB leaves 140 MiB")
 
-    txn = SimpleNamespace(then=lambda *_: SimpleNamespace(commit=commit))
-    destination: Any = SimpleNamespace(txn=lambda: txn, op=AsyncClient.op)
-    copy = Copy(destination, destination, b"", tell=print)
+    def then(*operations: Any) -> Any:
+        sent.append(operations)
+        return SimpleNamespace(commit=commit)
 
-    with pytest.raises(ResourceExhausted, match="memory limit"):
-        await copy._write([Change(b"key", b"value")])
+    destination: Any = SimpleNamespace(txn=lambda: SimpleNamespace(then=then))
+    copy = Copy(destination, destination, b"", tell=lambda _: None)
 
-    assert copy.left_out == {}
+    await copy._write([Change(b"key", b"value")])
+
+    assert (len(sent), copy.left_out) == (2, {})
