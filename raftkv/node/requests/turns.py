@@ -341,7 +341,7 @@ def _costs(
 
     def look(store: Store) -> list[float]:
         costs = []
-        estimator.begin()
+        estimator.begin(is_short=is_short)
         for reaches in writes:
             costs.append(cost_of(store, reaches))
             if estimator.spent >= all_max:

@@ -16,6 +16,7 @@ from typing import Final
 
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.txns import VALUE, Deletion, Txn
+from raftkv.replicated_limits import LONG_KEY_COST
 from raftkv.state.mvcc.commands import reads_previous
 from raftkv.state.mvcc.index_entries import count_entries, might_have_long_keys
 from raftkv.state.mvcc.large_values import LARGE_BYTES
@@ -30,6 +31,7 @@ BYTES_PER_KEY: Final = 512
 LOOKUP: Final = 4
 """The cost of finding a key, or the start of a range."""
 SLICE_KEYS: Final = 1000
+LONG_SLICE_KEYS: Final = 32
 SIZES_MAX: Final = 1024
 VALUES_PER_CHECK: Final = 8
 """The event loop reads so many values before it checks whether it has waited for the disk."""
@@ -81,14 +83,17 @@ class Estimator:
     def __init__(self) -> None:
         self.spent = 0.0
         self._left = 0.0
+        self._is_short = True
         self._ranges: dict[tuple[bytes, bytes, bool, bool, int], tuple[float, bool]] = {}
         """The cost of each range since `begin`, and whether it was counted to its end."""
         self._large_sizes: dict[bytes, int] = {}
         """By packed version, so that a burst reads a large value once. It is cleared when it has `SIZES_MAX`."""
 
-    def begin(self) -> None:
-        """Call this before the first estimate, and whenever the store might have changed."""
-        self.spent, self._ranges = 0.0, {}
+    def begin(self, *, is_short: bool = True) -> None:
+        """Call this before the first estimate, and whenever the store might have changed. A short look, which can run
+        on the event loop, reads no long keys.
+        """
+        self.spent, self._ranges, self._is_short = 0.0, {}, is_short
 
     def cost(self, store: Store, reach: Reach, limit: int) -> float:
         """Return the cost of a write; infinite if it reaches `limit`, or cannot be found quickly."""
@@ -163,16 +168,21 @@ class Estimator:
         self, store: Store, key: bytes, range_end: bytes, with_values: bool, with_deleted: bool, revision: int
     ) -> None:
         end = _end_of(range_end)
-        if might_have_long_keys(store, key, end):
+        has_long = might_have_long_keys(store, key, end)
+        if has_long and (self._is_short or with_deleted):
             self._left = 0
-        elif with_deleted or (not with_values and store.derived.sparse_ranges.at(key, end) == (None, end)):
+        elif with_deleted or (
+            not (with_values or has_long) and store.derived.sparse_ranges.at(key, end) == (None, end)
+        ):
             self._left -= count_entries(store, key, end, math.ceil(self._left))
         else:
             start: bytes | None = key
             while start is not None and self._left > 0:
-                keys = min(SLICE_KEYS, math.ceil(self._left))
+                keys = min(LONG_SLICE_KEYS if has_long else SLICE_KEYS, math.ceil(self._left))
                 piece, start = select_slice(store, start, end, revision or store.revision, keys)
                 self._left -= piece.looked_at
+                if has_long:
+                    self._left -= LONG_KEY_COST * sum(map(len, piece.keys + piece.unseen)) / BYTES_PER_KEY
                 self._add_values(store, piece.versions if with_values else ())
 
     def _add_values(self, store: Store, versions: Iterable[bytes]) -> None:

@@ -12,6 +12,7 @@ from raftkv.pb.store_pb2 import Command
 from raftkv.pb.txns import Txn
 from raftkv.state.machine.write_cost import Estimator, reach_of
 from raftkv.state.mvcc.validate import check_command
+from raftkv.version import LONG_KEYS
 from tests.small_limits import SIZES, small_limits
 from tests.state.lease.support import grant, revoke
 from tests.state.machine.support import US, apply, batch, delete, open_machine, put
@@ -143,3 +144,15 @@ def test_estimates_between_steps_and_during_commits_change_no_result(tmp_path, s
         assert looking.hash_kv() == plain.hash_kv()
         assert len(costs) > 10
         assert commits_count > 10
+
+
+@pytest.mark.parametrize(("key_bytes", "is_cheap"), [(600, True), (100_000, False)])
+def test_a_long_look_counts_long_keys_by_their_size(machine, key_bytes, is_cheap):
+    apply(machine, Command(raise_version=LONG_KEYS))
+    apply(machine, put(b"many/001" + b"k" * key_bytes))
+    estimator, reach = Estimator(), Txn(comparing(FEW).txn)
+    assert cost(machine, comparing(FEW)) == math.inf
+
+    estimator.begin(is_short=False)
+
+    assert (machine.inspect(lambda store: estimator.cost(store, reach, LIMIT)) < LIMIT) == is_cheap
