@@ -8,6 +8,7 @@
 Once an entry is in the log, every later one waits until it is applied. So a write counts as costly until a look at the
 store has shown that it is cheap (`write_cost`). A member has only `TURN_COST` of costly writes in the log, or a single
 one. The next follows when the member has applied them. Cheap writes have their own share, and never wait for that.
+A txn that is costly only in a branch that it keeps avoiding counts as cheap (`branch_windows`).
 
 The writes of a connection stay in order. Connections take turns by cost, as they do by size in `write_queue`. Turns only
 delay proposals, so they change no result, and need nothing from other members.
@@ -26,6 +27,7 @@ from typing import Any, Final, NamedTuple
 
 from raftkv.errors import TIMED_OUT, TOO_MANY_REQUESTS, Outcome, RequestError, ResourceExhausted, Unavailable
 from raftkv.node.ports import ApplierPort
+from raftkv.node.requests.branch_windows import BranchWindows, Predictions
 from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.proposals import Proposals
 from raftkv.node.requests.write_queue import QUEUE_BYTES_MAX, Submission
@@ -34,7 +36,7 @@ from raftkv.pb.encode_requests import as_batch
 from raftkv.pb.txns import Txn
 from raftkv.raft import Raft
 from raftkv.state.machine import StateMachine
-from raftkv.state.machine.write_cost import Estimator, Reach, values_read
+from raftkv.state.machine.write_cost import Estimator, Prediction, Reach, values_read
 from raftkv.state.mvcc.store import Store
 
 TURN_COST: Final = 100_000
@@ -75,13 +77,19 @@ class _Write:
     has_left: Callable[[], bool] | None = None
     last_index: int | None = None
     """The end of the log when its caller was found to have given up."""
+    predictions: Predictions | None = None
+
+
+_Estimate = tuple[float, Predictions | None]
+"""The cost of a write with both branches of its txns, and what it would cost with only the predicted ones."""
 
 
 class _Share:
     """The writes of one class that are in flight, and the first writes of the lines that wait to follow them."""
 
-    def __init__(self, raft: Raft, cost_max: float) -> None:
+    def __init__(self, raft: Raft, cost_max: float, windows: BranchWindows) -> None:
         self._raft = raft
+        self._windows = windows
         self._cost_max = cost_max
         self._in_flight: deque[tuple[_Write, float]] = deque()
         self._cost = 0.0
@@ -100,7 +108,10 @@ class _Share:
 
     def _fits(self, cost: float) -> bool:
         while self._in_flight and self._has_ended(self._in_flight[0][0]):
-            self._cost -= self._in_flight.popleft()[1]
+            write, ended_cost = self._in_flight.popleft()
+            self._cost -= ended_cost
+            if write.predictions is not None:
+                self._windows.cancel(write.predictions)
         return not self._in_flight or self._cost + cost <= self._cost_max
 
     def _has_ended(self, write: _Write) -> bool:
@@ -135,12 +146,14 @@ class _Share:
         self.begin(write, write.cost)
         return write
 
-    def take_given_up(self) -> list[_Write]:
-        given_up = [write for _, _, write in self._waiting if write.submission.future.done()]
-        if given_up:
-            self._waiting = [one for one in self._waiting if not one[2].submission.future.done()]
+    def take(self, is_wanted: Callable[[_Write], bool]) -> list[_Write]:
+        """Remove and return some of the writes that wait."""
+        taken = [write for _, _, write in self._waiting if is_wanted(write)]
+        if taken:
+            gone = set(taken)
+            self._waiting = [one for one in self._waiting if one[2] not in gone]
             heapify(self._waiting)
-        return given_up
+        return taken
 
     def drop_ended(self) -> None:
         """Release the memory of the writes that have ended."""
@@ -160,9 +173,10 @@ class Turns:
         self.lines: dict[str, deque[_Write]] = {}
         self.bytes = self.count = 0
         self._proposals = proposals
-        self._cheap = _Share(raft, 2 * TURN_COST)
+        self._windows = BranchWindows()
+        self._cheap = _Share(raft, 2 * TURN_COST, self._windows)
         """Half of it is for the writes that had no look."""
-        self._costly = _Share(raft, TURN_COST)
+        self._costly = _Share(raft, TURN_COST, self._windows)
         self._estimator = Estimator()
         self._short_looks: deque[_Write] = deque()
         self._long_looks: deque[_Write] = deque()
@@ -212,11 +226,15 @@ class Turns:
             return True
         return False
 
-    def tick(self) -> None:
+    def tick(self, now_s: float) -> None:
+        self._windows.tick(now_s)
+        self._drop_given_up()
+
+    def _drop_given_up(self) -> None:
         """Free the turns of callers that have given up."""
         for share in () if self._is_releasing else (self._cheap, self._costly):
             share.drop_ended()
-            for write in share.take_given_up():
+            for write in share.take(lambda one: one.submission.future.done()):
                 self._move_on(write.submission.connection)
         self.release()
 
@@ -230,6 +248,10 @@ class Turns:
                 self._look(self._short_looks, is_short=True)
             if self._long_looks:
                 self._look(self._long_looks, is_short=False)
+            if self._windows.has_room_again:
+                self._windows.has_room_again = False
+                for admitted in self._costly.take(self._admits):
+                    self._wait_for_turn(admitted)
             while (write := self._cheap.next() or self._costly.next()) is not None:
                 if write.has_left is not None and write.has_left() and not write.submission.future.done():
                     write.submission.future.set_exception(Unavailable(TIMED_OUT, outcome=Outcome.NOT_APPLIED))
@@ -244,7 +266,7 @@ class Turns:
         for write in [write for line in self.lines.values() for write in line]:
             if not write.submission.future.done():
                 write.submission.future.set_exception(Unavailable(message, outcome=Outcome.NOT_APPLIED))
-        self.tick()
+        self._drop_given_up()
 
     # Lines ------------------------------------------------------------------------------------------------------------
 
@@ -254,11 +276,11 @@ class Turns:
         self.bytes += len(submission.commands)
         self.count += submission.count
 
-    def _leave(self, line: deque[_Write]) -> Submission:
-        submission = line.popleft().submission
-        self.bytes -= len(submission.commands)
-        self.count -= submission.count
-        return submission
+    def _leave(self, line: deque[_Write]) -> _Write:
+        write = line.popleft()
+        self.bytes -= len(write.submission.commands)
+        self.count -= write.submission.count
+        return write
 
     def _move_on(self, connection: str) -> None:
         """Pass on the first write of a line, and the following ones that need no turn."""
@@ -272,12 +294,30 @@ class Turns:
             self._pass_on(self._leave(line))
         if not line:
             del self.lines[connection]
-        elif (cost := line[0].cost) is not None:
-            (self._cheap if cost < CHEAP_COST else self._costly).add(line[0], cost)
+        elif line[0].cost is not None:
+            self._admits(line[0])
+            self._wait_for_turn(line[0])
 
-    def _pass_on(self, submission: Submission) -> None:
+    def _wait_for_turn(self, write: _Write) -> None:
+        assert write.cost is not None, "a write that had no look waits for its turn"
+        (self._cheap if write.cost < CHEAP_COST else self._costly).add(write, write.cost)
+
+    def _admits(self, write: _Write) -> bool:
+        """Lower the cost of a write to the predicted one, if the windows have room for it now."""
+        predictions = write.predictions
+        if predictions is None or predictions.windows or not self._windows.admit(predictions):
+            return False
+        write.cost = predictions.cost
+        return True
+
+    def _pass_on(self, write: _Write) -> None:
+        submission, predictions = write.submission, write.predictions
         if not submission.future.done():
+            if predictions is not None:
+                submission.on_answers = partial(self._windows.learn, predictions)
             self._proposals.submit(submission, has_room=True)
+        elif predictions is not None:
+            self._windows.cancel(predictions)
 
     # Looks ------------------------------------------------------------------------------------------------------------
 
@@ -286,19 +326,21 @@ class Turns:
         if self._is_looking[is_short]:
             return
         self._is_looking[is_short] = True
-        job = partial(_costs, self._estimator, [one.reaches for one in islice(writes, LOOKS_MAX)], is_short=is_short)
+        reaches = [one.reaches for one in islice(writes, LOOKS_MAX)]
+        job = partial(_estimates, self._estimator, self._windows, reaches, is_short=is_short)
         self._applier.call(job, partial(self._looked, writes, is_short), is_short=is_short, is_local=is_short)
 
-    def _looked(self, writes: deque[_Write], is_short: bool, costs: list[float]) -> None:
+    def _looked(self, writes: deque[_Write], is_short: bool, estimates: list[_Estimate]) -> None:
         self._is_looking[is_short] = False
-        for cost in costs:
+        for cost, predictions in estimates:
             write = writes.popleft()
             line = self.lines.get(write.submission.connection)
             is_first = line is not None and line[0] is write
-            if is_short and cost == math.inf and not write.submission.future.done():
+            write.cost, write.predictions = cost, predictions
+            if is_short and cost == math.inf and not (write.submission.future.done() or self._admits(write)):
+                write.cost = write.predictions = None
                 self._look_closer(write, is_first=is_first)
                 continue
-            write.cost = cost
             if is_first:
                 self._line_up(write.submission.connection)
         self.release()
@@ -325,28 +367,48 @@ class Turns:
             self._line_up(whole.connection)
 
 
-def _costs(
-    estimator: Estimator, writes: Sequence[Reaches | None], machine: StateMachine, *, is_short: bool
-) -> list[float]:
-    """Return the costs of the first writes. Infinite after a short look means only that it is not known to be cheap."""
+def _estimates(
+    estimator: Estimator,
+    windows: BranchWindows,
+    writes: Sequence[Reaches | None],
+    machine: StateMachine,
+    *,
+    is_short: bool,
+) -> list[_Estimate]:
+    """Estimate the first writes. An infinite cost after a short look means only that it is not known to be cheap."""
     each_max, all_max = (CHEAP_COST, SHORT_LOOK_COST) if is_short else (ALONE_COST, 2 * TURN_COST)
 
-    def cost_of(store: Store, reaches: Reaches | None) -> float:
-        total = 0.0
-        for reach in reaches.by_position.values() if reaches else ():
-            total += estimator.cost(store, reach, each_max)
-            if total >= all_max:
-                return math.inf
-        return total
+    def cost_of(store: Store, reach: Reach) -> tuple[float, Prediction | None]:
+        if not windows:
+            cost = estimator.cost(store, reach, each_max)
+            return cost, estimator.predict(store, reach, CHEAP_COST) if cost >= CHEAP_COST else None
+        prediction = estimator.predict(store, reach, CHEAP_COST)
+        is_known = prediction is not None and windows.is_open(prediction)
+        cost = math.inf if is_known else estimator.cost(store, reach, each_max)
+        return cost, prediction if cost >= CHEAP_COST else None
 
-    def look(store: Store) -> list[float]:
-        costs = []
+    def estimate(store: Store, reaches: Reaches | None) -> _Estimate:
+        total, predicted_total, predictions = 0.0, 0.0, {}
+        for position, reach in reaches.by_position.items() if reaches else ():
+            cost, prediction = cost_of(store, reach)
+            total += cost
+            predicted_total += cost if prediction is None else prediction.cost
+            if prediction is not None:
+                predictions[position] = prediction
+            if predicted_total >= all_max or (cost == math.inf and estimator.spent >= 2 * all_max):
+                return math.inf, None
+        return total if total < all_max else math.inf, Predictions(
+            predictions, predicted_total
+        ) if predictions else None
+
+    def look(store: Store) -> list[_Estimate]:
+        estimates = []
         estimator.begin(is_short=is_short)
         for reaches in writes:
-            costs.append(cost_of(store, reaches))
+            estimates.append(estimate(store, reaches))
             if estimator.spent >= all_max:
                 break
-        return costs
+        return estimates
 
     return machine.inspect(look)
 

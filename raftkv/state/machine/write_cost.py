@@ -2,8 +2,8 @@
 
 The size of a request says little, because 30 bytes can compare a million keys. The *reach* of a write is what it might
 read from the store, and its *cost* is the amount that the store has there now. The unit is one key of a range, which
-takes 0.5 to 3 µs. Both branches of a txn count. A write without a reach costs no more than its size, which
-`node.pacing` and `node.requests.large_batches` limit.
+takes 0.5 to 3 µs. Both branches of a txn count, except in a *prediction*. A write without a reach costs no more than its
+size, which `node.pacing` and `node.requests.large_batches` limit.
 
 An estimate reads much less than the write itself, and stops at a limit. It changes no result, so members may differ.
 """
@@ -11,16 +11,18 @@ An estimate reads much less than the write itself, and stops at a limit. It chan
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
-from typing import Final
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
 
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.pb.txns import VALUE, Deletion, Txn
+from raftkv.pb.txns import VALUE, Deletion, Step, Txn
 from raftkv.replicated_limits import LONG_KEY_COST
 from raftkv.state.mvcc.commands import reads_previous
+from raftkv.state.mvcc.comparisons import holds
 from raftkv.state.mvcc.index_entries import count_entries, might_have_long_keys
 from raftkv.state.mvcc.large_values import LARGE_BYTES
 from raftkv.state.mvcc.range_options import filter_of, is_search_by_creation, is_sorted
+from raftkv.state.mvcc.schema import KEY_BYTES_MAX
 from raftkv.state.mvcc.selection import select_slice
 from raftkv.state.mvcc.short_ranges import SHORT_BLOCKS, SHORT_KEYS
 from raftkv.state.mvcc.store import Store
@@ -38,6 +40,18 @@ VALUES_PER_CHECK: Final = 8
 
 Reach = Txn | Deletion | bytes | int
 """A txn, the deletion of a range, the key whose value a command reads, or the ID of the lease that it ends."""
+
+
+class Prediction(NamedTuple):
+    """The branch that a txn would take now, and its cost with only this branch.
+
+    Attributes:
+        avoided: a hash of the ranges in the other branch.
+    """
+
+    succeeds: bool
+    cost: float
+    avoided: int
 
 
 def reach_of(command: store_pb2.Command, kind: str | None, txn: Txn | None) -> Reach | None:
@@ -109,11 +123,39 @@ class Estimator:
         self.spent += limit - max(0, self._left)
         return limit - self._left if self._left > 0 else math.inf
 
+    def predict(self, store: Store, reach: Reach, limit: int) -> Prediction | None:
+        """Return a prediction if a txn compares single keys, would avoid a range, and then stay below `limit`."""
+        if not (isinstance(reach, Txn) and reach.compares and (reach.read_ranges or reach.deleted_ranges)):
+            return None
+        self._left, prediction = limit, None
+        if (succeeds := self._would_succeed(store, reach)) is not None:
+            taken, other = (reach.success, reach.failure) if succeeds else (reach.failure, reach.success)
+            if avoided := tuple(_ranges_of(other)):
+                self._add_steps(store, taken)
+                prediction = Prediction(succeeds, limit - self._left, hash(avoided)) if self._left > 0 else None
+        self.spent += limit - max(0, self._left)
+        return prediction
+
+    def _would_succeed(self, store: Store, txn: Txn) -> bool | None:
+        """Count and evaluate all comparisons. Returns None if that cannot be done quickly."""
+        succeeds = True
+        for compare in txn.compares:
+            if compare.range_end or len(compare.key) > KEY_BYTES_MAX:
+                return None
+            self._add(store, compare.key, b"", with_values=compare.target == VALUE)
+            if self._left <= 0:
+                return None
+            succeeds = succeeds and holds(store, compare, None, store.latest(compare.key))
+        return succeeds
+
     def _add_txn(self, store: Store, txn: Txn) -> None:
         for compare in txn.compares:
             if compare.range_end or compare.target == VALUE:
                 self._add(store, compare.key, compare.range_end, with_values=compare.target == VALUE)
-        for step in txn.success + txn.failure:
+        self._add_steps(store, txn.success + txn.failure)
+
+    def _add_steps(self, store: Store, steps: list[Step]) -> None:
+        for step in steps:
             if type(step) is Deletion:
                 self._add(store, step.key, step.range_end, with_values=step.prev_kv)
             elif type(step) is rpc_pb2.RangeRequest:
@@ -130,9 +172,13 @@ class Estimator:
         if revision > 0 and store.compact_revision <= revision < store.revision:
             self._add(store, key, range_end, with_values=False, with_deleted=True)
             self._add(store, key, range_end, with_values=with_values, revision=revision)
-        elif not (range_end and (count_only or request.limit) and _is_cached(store, request)):
-            self._add(store, key, range_end, with_values=with_values)
-        elif self._left > 0 and not count_only:
+            return
+        if not (range_end and (count_only or request.limit) and _is_cached(store, request)):
+            reads_few = bool(range_end) and with_values and _returns_few(request)
+            self._add(store, key, range_end, with_values=with_values and not reads_few)
+            if not reads_few:
+                return
+        if self._left > 0 and not count_only:
             first, _ = select_slice(store, key, _end_of(range_end), store.revision, request.limit)
             self._left -= LOOKUP + first.looked_at
             self._add_values(store, first.versions if with_values else ())
@@ -207,9 +253,22 @@ def _is_cached(store: Store, request: rpc_pb2.RangeRequest) -> bool:
         return False
     if is_search_by_creation(request):
         return store.derived.creation_orders.find((key, request.range_end)) is not None
-    if not (request.count_only or 0 < request.limit < SHORT_KEYS) or is_sorted(request) or filter_of(request):
+    if not _returns_few(request):
         return False
     return store.derived.blocks.count(key, end, store.revision, blocks_max=SHORT_BLOCKS)[1] is None
+
+
+def _returns_few(request: rpc_pb2.RangeRequest) -> bool:
+    """Whether a range returns only its first few keys, and merely counts the others."""
+    return (request.count_only or 0 < request.limit < SHORT_KEYS) and not (is_sorted(request) or filter_of(request))
+
+
+def _ranges_of(steps: list[Step]) -> Iterator[tuple[bytes, bytes]]:
+    for step in steps:
+        if isinstance(step, Txn):
+            yield from step.read_ranges + step.deleted_ranges
+        elif isinstance(step, Deletion | rpc_pb2.RangeRequest) and step.range_end:
+            yield step.key, step.range_end
 
 
 def _end_of(range_end: bytes) -> bytes | None:

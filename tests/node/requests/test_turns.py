@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from raftkv.errors import Outcome, RequestError, ResourceExhausted
-from raftkv.node.requests import turns
+from raftkv.node.requests import branch_windows, turns
 from raftkv.node.requests.turns import Reaches
 from raftkv.pb.store_pb2 import Command
 from raftkv.pb.txns import Txn
@@ -23,6 +23,17 @@ def txn(name, keys=KEYS):
     """A txn that compares so many keys, and puts its name."""
     compare = {"key": b"s/000", "range_end": b"s/%03d" % keys, "target": "MOD", "result": "GREATER"}
     return Command(txn={"compare": [compare], "success": [{"request_put": {"key": name}}]})
+
+
+def guarded(name, guard=b"guard"):
+    """A txn that puts its name if `guard` does not exist, and otherwise lists all keys."""
+    return Command(
+        txn={
+            "compare": [{"key": guard, "target": "VERSION", "version": 0}],
+            "success": [{"request_put": {"key": name}}],
+            "failure": [{"request_range": {"key": b"s/", "range_end": b"s0"}}],
+        }
+    )
 
 
 class Writer:
@@ -53,6 +64,17 @@ class Writer:
             self.only.node.inbox.wake()
             await settled()
         return [name_of(command) for batch in self.only.batches()[1:] for command in batch.commands]
+
+    async def rounds(self):
+        """Apply all writes, and return how many were in the log together in each round."""
+        counts, applied_count = [], len(self.results)
+        while count := len(await self.log()) - applied_count:
+            counts.append(count)
+            applied_count += count
+            while len(self.results) < applied_count:
+                self.only.applier.step()
+                await settled()
+        return counts
 
     async def finish(self):
         self.only.applier.release()
@@ -213,6 +235,55 @@ async def test_the_writes_that_wait_for_a_turn_are_bounded(tmp_path, monkeypatch
         assert {name: type(result) for name, result in writer.results.items()} == {b"3": ResourceExhausted}
 
 
+@pytest.mark.parametrize("connections_count", [1, 40])
+async def test_txns_that_keep_avoiding_a_long_range_soon_need_no_turns(tmp_path, connections_count):
+    async with writer_at(tmp_path) as writer:
+        for number in range(40):
+            writer.send(str(number % connections_count), guarded(b"%d" % number))
+
+        rounds = await writer.rounds()
+
+        assert (rounds[0], sum(rounds)) == (1, 40)
+        assert len(rounds) <= 8
+
+
+async def test_a_burst_that_swaps_one_key_takes_turns_although_each_txn_would_succeed_now(tmp_path):
+    async with writer_at(tmp_path) as writer:
+        writer.send("other", txn(b"running"))
+        for number in range(10):
+            swap = guarded(b"%d" % number)
+            swap.txn.success.add(request_put={"key": b"guard"})
+            writer.send(str(number), swap)
+
+        rounds = await writer.rounds()
+
+        assert (max(rounds), rounds[-5:], sum(rounds)) == (2, [1] * 5, 11)
+
+
+@pytest.mark.parametrize("change", ["none", "the guard fails", "another range", "a pause", "a failed prediction"])
+async def test_an_open_window_serves_only_the_txns_that_go_on_as_before(tmp_path, monkeypatch, change):
+    monkeypatch.setattr(branch_windows, "IDLE_S", 3600)
+    async with writer_at(tmp_path) as writer:
+        for number in range(20):
+            writer.send("a", guarded(b"early %d" % number))
+        if change == "the guard fails":
+            writer.send("a", put(b"guard"))
+        await writer.rounds()
+        if change == "a failed prediction":
+            writer.send("a", put(b"other guard"), guarded(b"late", b"other guard"), guarded(b"later"))
+            writer.results.update({b"late": None, b"later": None})
+            await writer.finish()
+            writer.only.applier.is_held = True
+        for hours in (2, 4) if change == "a pause" else ():
+            writer.only.node._requests._turns.tick(asyncio.get_running_loop().time() + 3600 * hours)
+        burst = [guarded(b"%d" % number) for number in range(6)]
+        for number, one in enumerate(burst):
+            one.txn.failure[0].request_range.range_end += b"x" * (change == "another range")
+            writer.send(str(number), one)
+
+        assert (await writer.rounds())[0] == {"none": 6, "a failed prediction": 2}.get(change, 1)
+
+
 @pytest.mark.parametrize("seed", range(8))
 async def test_drawn_writes_are_applied_once_and_in_the_order_of_their_connection(tmp_path, seed):
     rng, sent, kept = random.Random(seed), [], []
@@ -220,7 +291,10 @@ async def test_drawn_writes_are_applied_once_and_in_the_order_of_their_connectio
         for _ in range(60):
             connection = rng.choice("abc")
             names = [b"%b%03d" % (connection.encode(), len(sent) + one) for one in range(rng.choice((1, 1, 4)))]
-            several = [rng.choice((put(name), txn(name, rng.choice((1, 20, KEYS))))) for name in names]
+            several = [
+                rng.choice((put(name), txn(name, rng.choice((1, 20, KEYS))), guarded(name), guarded(name, b"a020")))
+                for name in names
+            ]
             reply = writer.send(connection, *several)
             sent += names
             if rng.random() < 0.2:
@@ -238,3 +312,4 @@ async def test_drawn_writes_are_applied_once_and_in_the_order_of_their_connectio
         assert sorted(log, key=lambda name: name[:1]) == sorted(set(log))
         assert not any(isinstance(one, RequestError) for answers in writer.results.values() for one in answers)
         assert writer.only.node.proposals_pending == 0
+        assert not any(window.used for window in writer.only.node._requests._turns._windows._windows.values())

@@ -27,7 +27,7 @@ LARGE, AROUND_LARGE = {"key": b"large"}, {"key": b"l", "range_end": b"m"}
 @pytest.fixture
 def machine(tmp_path):
     with closing(open_machine(tmp_path)) as machine:
-        apply(machine, put(b"shrunk", bytes(200_000)), put(b"shrunk"), put(b"large", bytes(200_000)))
+        apply(machine, put(b"shrunk", bytes(200_000)), put(b"shrunk"), put(b"large", bytes(200_000)), put(b"k"))
         apply(machine, grant(7), grant(8), *(put(b"many/%03d" % one, lease=7) for one in range(400)))
         yield machine
 
@@ -35,7 +35,10 @@ def machine(tmp_path):
 def cost(machine, command):
     kind = command.WhichOneof("operation")
     reach = reach_of(command, kind, Txn(command.txn) if kind == "txn" else None)
-    return 0 if reach is None else machine.inspect(lambda store: Estimator().cost(store, reach, LIMIT))
+    if reach is None:
+        return 0
+    machine.inspect(lambda store: Estimator().predict(store, reach, LIMIT))
+    return machine.inspect(lambda store: Estimator().cost(store, reach, LIMIT))
 
 
 def comparing(keys, target="MOD", times=1):
@@ -51,6 +54,7 @@ CHEAP = {
     "short comparison": comparing(FEW, "VALUE"),
     "revision of a large value": comparing(LARGE, times=128),
     "keys around a large value": reading(AROUND_LARGE, keys_only=True),
+    "a large value after the limit": reading({"key": b"k", "range_end": b"m"}, limit=1),
     "short deletion": Command(delete_range=FEW),
     "small value": reading({"key": b"shrunk"}),
     "empty lease": revoke(8),
@@ -60,6 +64,7 @@ COSTLY = {
     "many short comparisons": comparing(FEW, times=128),
     "large value": comparing(LARGE, "VALUE"),
     "range with a large value": reading(AROUND_LARGE),
+    "a large value within the limit": reading({"key": b"k", "range_end": b"m"}, limit=2),
     "sorted by value": reading(AROUND_LARGE, keys_only=True, sort_target="VALUE"),
     "old large value": reading({"key": b"shrunk"}, revision=2),
     "first count": reading(MANY, count_only=True),
@@ -95,6 +100,25 @@ def test_deleted_keys_are_costly_until_a_scan_has_found_them(machine):
     machine.range(rpc_pb2.RangeRequest(**MANY))
 
     assert cost(machine, comparing(MANY)) < 20
+
+
+@pytest.mark.parametrize(
+    ("compare", "succeeds"),
+    [
+        ({"key": b"missing", "target": "VERSION"}, True),
+        ({"key": b"shrunk", "target": "VALUE", "result": "NOT_EQUAL", "value": b"other"}, True),
+        ({"key": b"shrunk", "target": "VERSION"}, None),
+        ({**LARGE, "target": "VALUE", "result": "NOT_EQUAL"}, None),
+        ({**FEW, "target": "MOD", "result": "GREATER"}, None),
+        ({"key": b"k" * 600, "target": "VERSION"}, None),
+    ],
+)
+def test_a_branch_is_predicted_if_that_is_quick_and_avoids_the_cost(machine, compare, succeeds):
+    txn = Txn(rpc_pb2.TxnRequest(compare=[compare], failure=[{"request_delete_range": MANY}]))
+
+    prediction = machine.inspect(lambda store: Estimator().predict(store, txn, LIMIT))
+
+    assert (prediction and prediction.succeeds) == succeeds
 
 
 def draw_commands(requests, count):
