@@ -5,10 +5,11 @@ from contextlib import closing
 
 import pytest
 
+from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import paths
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.store import Store
-from tests.backup.world import EVERYTHING, at, backing_up, put, raftkv, wait_restored
+from tests.backup.world import EVERYTHING, at, backing_up, caller_at, put, raftkv, wait_restored
 from tests.support import wait_for
 
 pytestmark = pytest.mark.long
@@ -74,3 +75,25 @@ def test_the_standby_continues_from_a_new_snapshot(caller, archive, tmp_path):
         wait_restored(board, put(caller, "a"))
 
         wait_restored(board, put(caller, "bad"))
+
+
+@pytest.mark.usefixtures("bug")
+def test_lost_writes_are_listed_beyond_the_entry_only_with_the_flag(archive, tmp_path, monkeypatch):
+    with LocalCluster.temporary(nodes=1, proxy=False) as cluster, caller_at([cluster.endpoint("n1")]) as caller:
+        cluster.up()
+        with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+            wait_restored(board)
+        monkeypatch.setattr("raftkv.backup.standby.StandbyKeeper.step", lambda _: None)
+        with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+            put(caller, "bad")
+            last = put(caller, "z")
+            wait_for(lambda: board.status("").stored_revision >= last)
+        put(caller, "lost")
+        put(caller, "lost, too")
+        cluster.kill("n1")
+        restored_revision = last - 1  # The skipped put has none.
+        arguments = ("backup", "lost", archive, cluster.data_path("n1"), "--after-revision", restored_revision)
+
+        result = raftkv(*arguments, *flags_in(raftkv(*arguments)))
+
+    assert (result.code, 'put "lost, too" "v"' in result.out) == (0, True), result
