@@ -122,6 +122,23 @@ def test_a_client_with_only_a_lease_fails_over_during_a_backlog(site, login, mon
         assert not lease.lost.is_set()
 
 
+def test_the_locks_of_a_new_cluster_outlast_the_death_of_its_leader_during_a_backlog(site):
+    with ExitStack() as stack, ThreadPoolExecutor() as pool:
+        locks = []
+        for first in range(3):
+            endpoints = site.endpoints[first:] + site.endpoints[:first]
+            kv = stack.enter_context(raftkv.connect(endpoints, timeout=WAIT_S, **site.files("shop")))
+            locks.append(stack.enter_context(kv.lock(f"shop/lock/{first}", ttl=TTL_S)))
+        leader = site.cluster.wait_for_leader()
+        backlog = pool.submit(make_backlog, site, 9)
+        time.sleep(1.0)
+
+        site.cluster.kill(leader)
+        backlog.result()
+
+        assert [lock.lost.is_set() for lock in locks] == [False] * 3
+
+
 def revoke(site, lease_id):
     with site.caller() as caller, suppress(Unavailable, DeadlineExceeded):
         caller.call(paths.LEASE_REVOKE, ID=lease_id)
