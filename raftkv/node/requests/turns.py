@@ -25,12 +25,12 @@ from heapq import heapify, heappop, heappush
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from raftkv.errors import TIMED_OUT, TOO_MANY_REQUESTS, Outcome, RequestError, ResourceExhausted, Unavailable
+from raftkv.errors import TIMED_OUT, Outcome, RequestError, Unavailable
 from raftkv.node.ports import ApplierPort
 from raftkv.node.requests.branch_windows import BranchWindows, Predictions
 from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.proposals import Proposals
-from raftkv.node.requests.write_queue import QUEUE_BYTES_MAX, Submission
+from raftkv.node.requests.write_queue import Submission
 from raftkv.pb import store_pb2
 from raftkv.pb.encode_requests import as_batch
 from raftkv.pb.txns import Txn
@@ -165,7 +165,7 @@ class Turns:
 
     Attributes:
         lines: the waiting writes of each connection that has any. A further write of that connection must join them.
-        bytes: their total size. A write is refused if these and the queue of `proposals` have `QUEUE_BYTES_MAX`.
+        bytes: their total size. It counts towards the limit of the `WriteQueue`.
         count: the number of their commands.
     """
 
@@ -199,11 +199,9 @@ class Turns:
     def submit(self, submission: Submission, reaches: Reaches | None) -> None:
         """Pass a write on to `proposals`, now or in its turn. Raises ResourceExhausted if too many wait."""
         write = _Write(submission, reaches, None if reaches else 0)
-        waiting_bytes = self.bytes + self._proposals.queue.bytes
-        if waiting_bytes and waiting_bytes + len(submission.commands) > QUEUE_BYTES_MAX:
-            raise ResourceExhausted(TOO_MANY_REQUESTS)
+        self._proposals.queue.check_room(submission, coming_bytes=self.bytes)
         if reaches and submission.connection not in self.lines and self._begins_unseen(write, reaches):
-            self._proposals.submit(submission)
+            self._proposals.submit(submission, has_room=True)
             return
         self._join(write)
         if reaches:

@@ -134,9 +134,10 @@ class WriteQueue:
         """Return the number of commands of each connection that wait for their turn."""
         return Counter({name: connection.count for name, connection in self._connections.items()})
 
-    def check_room(self, submission: Submission) -> None:
-        """Raise ResourceExhausted if the queue is full."""
-        if self.bytes and self.bytes + len(submission.commands) > QUEUE_BYTES_MAX:
+    def check_room(self, submission: Submission, *, coming_bytes: int = 0) -> None:
+        """Raise ResourceExhausted if the queue is full, together with the writes that still wait for their turn."""
+        waiting_bytes = self.bytes + coming_bytes
+        if waiting_bytes and waiting_bytes + len(submission.commands) > QUEUE_BYTES_MAX:
             raise ResourceExhausted(TOO_MANY_REQUESTS)
 
     def may_go_first(self, submission: Submission) -> bool:

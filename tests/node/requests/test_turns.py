@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from raftkv.errors import Outcome, RequestError, ResourceExhausted
-from raftkv.node.requests import branch_windows, turns
+from raftkv.node.requests import branch_windows, turns, write_queue
 from raftkv.node.requests.turns import Reaches
 from raftkv.pb.store_pb2 import Command
 from raftkv.pb.txns import Txn
@@ -226,7 +226,7 @@ async def test_a_write_whose_turn_never_came_is_not_applied(tmp_path):
 
 
 async def test_the_writes_that_wait_for_a_turn_are_bounded(tmp_path, monkeypatch):
-    monkeypatch.setattr(turns, "QUEUE_BYTES_MAX", 2 * len(commands(txn(b"0"))))
+    monkeypatch.setattr(write_queue, "QUEUE_BYTES_MAX", 2 * len(commands(txn(b"0"))))
     async with writer_at(tmp_path) as writer:
         for number in range(4):
             writer.send("a", txn(b"%d" % number))
