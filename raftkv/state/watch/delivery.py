@@ -1,7 +1,7 @@
 """Collects the events of one revision for a group of watchers, then queues them on the watchers' streams.
 
 A watcher gets a revision whole, so its events must fit into the memory budget. If they find no room now, the watcher
-*starves*: it holds nothing, and reads the revision again later. If they can never fit, the watch ends.
+*starves*: it holds nothing, and reads the revision again later. If they remain too large, the hub ends the watch.
 """
 
 from __future__ import annotations
@@ -23,8 +23,6 @@ YIELD_AFTER = 20
 EVENT_BYTES = 48
 REFERENCE_BYTES = 16
 """Memory of an event besides its content, and of each watcher's references to it."""
-REVISION_PART = 0.875
-"""A watcher's events of one revision may take this part of the budget. The rest might never be free."""
 
 
 class Delivery:
@@ -37,8 +35,7 @@ class Delivery:
     Args:
         park: called with a watcher whose stream has a full outbox, and the revision at which the watcher must continue.
         read_again: called with the same arguments if a watcher needs previous values, but these were not read.
-        starve: called with the same arguments, and the bytes for which the watcher should wait.
-        refuse: called with the same arguments if the watch must end, because the revision is too large.
+        starve: called with the same arguments, and the size of the watcher's events so far, which have found no room.
     """
 
     def __init__(
@@ -49,13 +46,11 @@ class Delivery:
         park: Callable[[Watcher, int], None],
         read_again: Callable[[Watcher, int], None],
         starve: Callable[[Watcher, int, int], None],
-        refuse: Callable[[Watcher, int], None],
     ) -> None:
         self._memory = memory
         self._share = memory.share(Use.READS)
         self._offered: HeldEvents | None = None
         self._starve = starve
-        self._refuse = refuse
         self._limits = limits
         self._park = park
         self._read_again = read_again
@@ -119,7 +114,6 @@ class Delivery:
         more, self._uncounted_bytes = self._uncounted_bytes, 0
         if self._share.try_add(more, may_exceed=True):
             return
-        bytes_max = int(REVISION_PART * self._memory.room.size_bytes)
         self._share.release()
         wanted, self._wanted, self._held = self._wanted, {}, 0
         is_shared = len(wanted) > 1
@@ -127,12 +121,10 @@ class Delivery:
             size = sum(map(len, events)) + (EVENT_BYTES + REFERENCE_BYTES) * len(events)
             if watcher.group is not group:
                 continue
-            if size > bytes_max:
-                self._refuse(watcher, revision)
-            elif is_shared and not self._wanted and self._share.try_add(size, may_exceed=True):
+            if is_shared and not self._wanted and self._share.try_add(size, may_exceed=True):
                 self._wanted[watcher], self._held = events, len(events)
             else:
-                self._starve(watcher, revision, min(2 * size, bytes_max))
+                self._starve(watcher, revision, size)
             yield 1 + len(events) // 200
 
     def _park_refused(self, revision: int) -> None:

@@ -8,6 +8,8 @@ import pytest
 
 from raftkv.state.mvcc.store import Store
 from raftkv.state.watch import WatchLimits
+from raftkv.state.watch.hub import OVERSIZED_ROUNDS_MAX
+from raftkv.system import memory_budget
 from raftkv.system.memory_budget import MemoryBudget, Room, Use
 from tests.state.watch.support import Driver
 
@@ -65,6 +67,25 @@ def test_a_revision_that_can_never_fit_ends_only_the_watch_that_needs_it(store: 
     assert f"too many changes in revision {start}" in ended.cancel_reason
     assert [len(client.events(watch_id)) for watch_id in range(3)] == [0, 30, 10]
     assert driver.memory.used_bytes == 0
+
+
+def test_a_watcher_outlasts_a_moment_in_which_the_budget_is_too_small(store: Store, monkeypatch) -> None:
+    monkeypatch.setattr(memory_budget, "MEASURE_S", 0.0)
+    sizes = [len(VALUE)]
+    driver = Driver(store, WatchLimits(), MemoryBudget(lambda _: Room(0, sizes[-1])))
+    client = driver.open()
+    driver.create(client, b"k")
+    driver.put(b"k", value=VALUE)
+    for _ in range(OVERSIZED_ROUNDS_MAX):
+        driver.settle(client)
+        driver.hub.feed_starving()
+    assert driver.hub.is_starving
+
+    sizes.append(SIZE_BYTES)
+    settle(driver, client)
+
+    assert client.events(0) == [(2, b"k", True)]
+    assert not any(one.canceled for one in client.read)
 
 
 def test_a_watcher_waits_for_memory_while_small_events_pass(store: Store) -> None:
