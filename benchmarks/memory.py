@@ -29,7 +29,7 @@ from benchmarks.harness.release import release_command
 from benchmarks.harness.runner import Result, benchmark, fields, option
 from benchmarks.harness.systems import COMMANDS, QUOTA_BYTES, note
 from raftkv.cli.options import FiniteRange
-from raftkv.errors import RequestError
+from raftkv.errors import RaftkvError, RequestError
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.net.grpc_messages import framed
@@ -243,8 +243,8 @@ def limited_cluster(
         yield cluster, all(groups)
 
 
-def prepare(cluster: LocalCluster, value_count: int) -> str:
-    """Store the data, enable authentication, and return a token of root."""
+def prepare(cluster: LocalCluster, value_count: int) -> None:
+    """Store the data, and enable authentication."""
     with Caller(list(cluster.endpoints.values()), Timeouts(dial_s=WAIT_S, call_s=WAIT_S)) as caller:
         for at in range(value_count):
             caller.call(paths.PUT, key=b"big/%06d" % at, value=VALUE)
@@ -252,6 +252,11 @@ def prepare(cluster: LocalCluster, value_count: int) -> str:
         caller.call(paths.ROLE_ADD, name="root")
         caller.call(paths.USER_GRANT_ROLE, user="root", role="root")
         caller.call(paths.AUTH_ENABLE)
+
+
+def log_in(cluster: LocalCluster) -> str:
+    """Return a new token of root. Those of etcd end when a member restarts."""
+    with Caller([cluster.endpoint("n1")], Timeouts(dial_s=WAIT_S, call_s=WAIT_S)) as caller:
         return str(caller.call(paths.AUTHENTICATE, name="root", password="secret").token)
 
 
@@ -338,12 +343,17 @@ def main(
             cluster, is_enforced = stack.enter_context(limited_cluster(command, limit_bytes, may_use_cgroups=cgroups))
             lines.append(f"{system}: the limit is {'that of a cgroup' if is_enforced else 'checked by sampling'}")
             try:
-                site = Site(cluster, prepare(cluster, values or int(DATA_SHARE * limit_bytes / len(VALUE))), clients)
+                prepare(cluster, values or int(DATA_SHARE * limit_bytes / len(VALUE)))
             except RequestError as error:
                 lines.append(f"{system}: the data could not be stored under this limit: {error}")
                 continue
             for load, row in runs.items():
-                row[system] = measure(site, LOADS[load], float("inf") if is_enforced else limit_bytes)
+                try:
+                    site = Site(cluster, log_in(cluster), clients)
+                    row[system] = measure(site, LOADS[load], float("inf") if is_enforced else limit_bytes)
+                except RaftkvError as error:
+                    lines.append(f"{system}: the cluster did not recover for {load}: {error}")
+                    break
                 note(f"{load}, {system}: {fields(asdict(row[system]))}")
     lines += [f"{load}, {system}: {fields(asdict(run))}" for load, row in runs.items() for system, run in row.items()]
     ours = [row.get("raftkv") for row in runs.values() if "raftkv" in systems]
