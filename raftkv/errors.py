@@ -96,6 +96,8 @@ class RequestError(RaftkvError):
     """
 
     code: Code = Code.UNKNOWN
+    advice: str = ""
+    """The cause and the remedy, if a server must keep them out of `message`, because programs compare that."""
     default_outcome: Outcome = Outcome.NOT_APPLIED
 
     def __init__(self, message: str, *, outcome: Outcome | None = None, code: Code | None = None) -> None:

@@ -82,7 +82,8 @@ def decode_entry(data: bytes) -> Entry:
 
 def encode_error(error: RequestError) -> store_pb2.Failure:
     outcome = store_pb2.Failure.NOT_APPLIED if error.outcome is Outcome.NOT_APPLIED else store_pb2.Failure.UNKNOWN
-    return store_pb2.Failure(code=int(error.code or Code.UNKNOWN), message=error.message, outcome=outcome)
+    code = int(error.code or Code.UNKNOWN)
+    return store_pb2.Failure(code=code, message=error.message, outcome=outcome, advice=error.advice)
 
 
 def decode_error(failure: store_pb2.Failure) -> RequestError:

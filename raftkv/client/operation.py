@@ -172,6 +172,7 @@ class Operation(Generic[T]):
         request: the encoded request.
         convert: function that converts the response to the caller's result, and runs on the caller's thread.
         alone: never send the operation in a batch, because its response might be large or late.
+        lacked_room: whether a server has refused its batch as a whole, so that it now joins only small ones.
         deadline: deadline by the clock `time.monotonic()`; set when the operation is submitted.
         waiter: receives the response; set when the operation is submitted.
         session: session that allows the client to repeat the write; set when the write is first sent, if the server has
@@ -191,6 +192,7 @@ class Operation(Generic[T]):
         "deadline",
         "in_doubt",
         "kind",
+        "lacked_room",
         "left_attempts",
         "moves",
         "request",
@@ -207,6 +209,7 @@ class Operation(Generic[T]):
         self.request = request
         self.convert = convert
         self.alone = alone or not kind.is_batched
+        self.lacked_room = False
         self.deadline = 0.0
         self.waiter: Waiter
         self.trace: object

@@ -27,6 +27,8 @@ HEADERS: Final = encode([(b":status", b"200"), (b"content-type", b"application/g
 TRAILERS_OK: Final = encode([(b"grpc-status", b"0")])
 OUTCOME_KEY: Final = b"raftkv-outcome"
 """Name of the trailer with the outcome of a failed write, which is `not-applied` or `unknown`."""
+ADVICE_KEY: Final = b"raftkv-advice"
+"""Name of the trailer with `RequestError.advice`."""
 
 _GRPC_TYPE = re.compile(rb"application/grpc(?:[+;]|$)", re.IGNORECASE)
 _STATUS = re.compile(rb"[0-9]{1,9}")
@@ -85,6 +87,13 @@ class Messages:
     def incomplete_bytes(self) -> int:
         """The size that the incomplete message will have; 0 if there is none."""
         return self._needed_bytes if self.held else 0
+
+    def take_incomplete(self) -> bytes:
+        """Remove and return what has arrived of the incomplete message. The caller must skip the rest of it."""
+        begun = b"".join(self.held)
+        self.held.clear()
+        self._needed_bytes = PREFIX_BYTES
+        return begun
 
     def cut(self, piece: bytes) -> list[bytes]:
         """Add received bytes, and return all messages that are now complete.
@@ -204,7 +213,7 @@ def decompressed(message: bytes, encoding: bytes, size_max: int) -> bytes:
 
 
 @lru_cache(maxsize=256)
-def trailers(code: int, text: str, outcome: Outcome | None = None) -> bytes:
+def trailers(code: int, text: str, outcome: Outcome | None = None, advice: str = "") -> bytes:
     """Return the encoded trailers that end a gRPC call."""
     fields = [(b"grpc-status", str(int(code)).encode())]
     if text:
@@ -213,6 +222,8 @@ def trailers(code: int, text: str, outcome: Outcome | None = None) -> bytes:
         fields.append((b"grpc-accept-encoding", ENCODINGS))
     if outcome is not None:
         fields.append((OUTCOME_KEY, b"not-applied" if outcome is Outcome.NOT_APPLIED else b"unknown"))
+    if advice:
+        fields.append((ADVICE_KEY, advice.encode("ascii")))
     return encode(fields)
 
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftkv.errors import NOT_FOR_LEARNER, NOT_PRIMARY_LESSOR, TOO_MANY_REQUESTS, Code, Outcome
-from raftkv.net.grpc_messages import OUTCOME_KEY, is_grpc, status_of
+from raftkv.net.grpc_messages import ADVICE_KEY, OUTCOME_KEY, is_grpc, status_of
 from raftkv.net.http2.errors import ErrorCode
 from raftkv.net.http2.hpack import Fields, encode
 from raftkv.pb import paths
@@ -61,12 +61,14 @@ class End:
         message: text of the status, usually from the server.
         declared: outcome of a write, from the server's trailer `raftkv-outcome`; empty if there is none.
         was_refused: whether the server refused the call without processing it.
+        advice: the cause and the remedy, from the server's trailer `raftkv-advice`; empty if there is none.
     """
 
     code: Code
     message: str = ""
     declared: str = ""
     was_refused: bool = False
+    advice: str = ""
 
     def __post_init__(self) -> None:
         # etcd's server sends this refusal without a code, and its Go client restores the code from the text.
@@ -130,7 +132,8 @@ def end_in_headers(fields: Fields) -> End | None:
     status = status_of(fields)
     if status is not None:
         code = Code(status[0]) if status[0] in Code._value2member_map_ else Code.UNKNOWN
-        return End(code, status[1], found.get(OUTCOME_KEY, b"").decode("latin-1"))
+        declared, advice = found.get(OUTCOME_KEY, b""), found.get(ADVICE_KEY, b"")
+        return End(code, status[1], declared.decode("latin-1"), advice=advice.decode("latin-1"))
     http_status = found.get(b":status")
     if http_status is None:
         return None

@@ -168,12 +168,23 @@ class MemoryBudget:
 
     @property
     def room(self) -> Room:
-        now = time.monotonic()
-        if now >= self._measured_at + MEASURE_S or self._asked_bytes >= MEASURE_PART * self._room.size_bytes:
+        if self._is_stale(0):
             # Other shares are taken in advance. If they counted as allocated, they would hide the node's own memory.
             self._room = self._measure(self.used[Use.READS] + self.used[Use.RESPONSES])
-            self._measured_at, self._asked_bytes = now, 0
+            self._measured_at, self._asked_bytes = time.monotonic(), 0
         return self._room
+
+    def _is_stale(self, asked_bytes: int) -> bool:
+        """Note a request for memory, and return whether the room must be measured again."""
+        self._asked_bytes += asked_bytes
+        is_old = time.monotonic() >= self._measured_at + MEASURE_S
+        return is_old or self._asked_bytes >= MEASURE_PART * self._room.size_bytes
+
+    def _is_ample(self, use: Use, more: int) -> bool:
+        """The fast path of `admits`: all uses together would stay within the part of this one."""
+        room = self._room
+        is_low = self.used_bytes + more <= PARTS[use] * room.size_bytes
+        return is_low and not (self._waiter_count or room.is_critical or self._is_stale(more))
 
     @property
     def is_short(self) -> bool:
@@ -187,6 +198,8 @@ class MemoryBudget:
 
     def has_room(self, use: Use, size_bytes: int, *, may_exceed: bool = False) -> bool:
         """Return whether `Share.try_add` would succeed for a new share."""
+        if self._is_ample(use, size_bytes):
+            return True
         with self.share(use) as share:
             return share.try_add(size_bytes, may_exceed=may_exceed)
 
@@ -200,32 +213,42 @@ class MemoryBudget:
 
     def can_keep(self, response_bytes: int) -> bool:
         """Return whether a finished response may wait for its client."""
+        if self.used_bytes + response_bytes <= self._room.size_bytes and not self._is_stale(response_bytes):
+            return True
         self._asked_bytes += response_bytes
         with self.share(Use.RESPONSES) as share:
             share.add(response_bytes)  # Otherwise, a measurement would take it for the node's own memory.
             return self.used_bytes <= (1 + OVERDRAFT_PART) * self.room.size_bytes
 
     def refusal(self, use: Use, user: str, text: str, remedy: str = "") -> ResourceExhausted:
-        """Count and log a refusal, and return its error, which begins with `text`."""
+        """Count and log a refusal, and return its error, which begins with `text`.
+
+        `TOO_MANY_REQUESTS` gets the explanation as `advice`, because clients retry only after exactly that text.
+        """
         limit_mib, size_mib = self.room.limit_bytes >> 20, self.room.size_bytes >> 20
-        message = (
-            f"{text}: this member's memory limit of {limit_mib} MiB leaves {size_mib} MiB for all clients; "
+        advice = (
+            f"this member's memory limit of {limit_mib} MiB leaves {size_mib} MiB for all clients; "
             f"{remedy or _REMEDIES[use]}, or raise the limit"
         )
+        message = f"{text}: {advice}"
         what = f"refused a request of {f'user {user[:100]!r}' if user else 'a client without a login'}"
         self._note_shortage()
         self.refusals[use] += 1
         self._last_refusal = time.monotonic(), f"{what}: {message}"
         self._log_once(log, what, message, key=use.value)
-        return ResourceExhausted(message)
+        if text != TOO_MANY_REQUESTS:
+            return ResourceExhausted(message)
+        error = ResourceExhausted(text)
+        error.advice = advice
+        return error
 
     async def unless_stalled(
-        self, wait: Callable[[], Awaitable[object]], unsent_bytes: Callable[[], int], stalled_s: float | None
+        self, wait: Callable[[], Awaitable[object]], progress: Callable[[], object], stalled_s: float | None
     ) -> None:
         """Await `wait()`, which ends when a client has read a response. It is called again after each interruption.
 
         Raises:
-            TimeoutError: `unsent_bytes` has stayed the same for `stalled_s`, or for less while memory is short. Never
+            TimeoutError: `progress()` has stayed the same for `stalled_s`, or for less while memory is short. Never
                 if `stalled_s` is None.
         """
         if stalled_s is None:
@@ -233,13 +256,13 @@ class MemoryBudget:
             return
         silent_s, step_s = 0.0, min(stalled_s, STALLED_WHILE_SHORT_S / 5)
         while True:
-            before = unsent_bytes()
+            before = progress()
             try:
                 async with asyncio.timeout(step_s):
                     await wait()
                     return
             except TimeoutError:
-                silent_s = silent_s + step_s if unsent_bytes() == before else 0.0
+                silent_s = silent_s + step_s if progress() == before else 0.0
                 is_in_the_way = self.is_short and (
                     silent_s >= STALLED_WHILE_SHORT_S or (silent_s and self._is_critical)
                 )
@@ -257,10 +280,14 @@ class MemoryBudget:
             if self._waiter_count:
                 self._grant_soon()
 
+    def admits_small(self, use: Use, more: int) -> bool:
+        """Return whether there is room for `more` bytes of small work."""
+        return self.used[use] + more <= PARTS[use] * self.room.size_bytes + SMALL_ROOM_BYTES
+
     def admits(self, share: Share, more: int, *, may_exceed: bool) -> bool:
         """Return whether a share may grow now. It does not overtake those that wait, unless it is small or growing."""
         is_small = share.bytes + more <= SMALL_BYTES
-        if is_small and share.use is Use.READS:
+        if (is_small and share.use is Use.READS) or self._is_ample(share.use, more):
             return True
         if (is_small or may_exceed or not self._waiting[share.use]) and self._fits(share, more, may_exceed):
             return True
@@ -306,7 +333,7 @@ class MemoryBudget:
         own, of_use, total = share.bytes + more, self.used[use] + more, self.used_bytes + more
         part = PARTS[use] * size
         if own <= SMALL_BYTES:
-            return of_use <= part + SMALL_ROOM_BYTES
+            return self.admits_small(use, more)
         if self._is_critical:
             return False
         if use is not Use.READS:
@@ -374,7 +401,8 @@ class Share:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.release()
+        if self.bytes:
+            self.add(-self.bytes)
 
     def add(self, more: int) -> None:
         """Count memory that is already allocated, even beyond the budget. A negative number releases memory."""
@@ -403,6 +431,10 @@ class Share:
             return
         if not await self._budget.wait(self, more, timeout_s, may_exceed=may_exceed):
             raise self.refusal(more, text)
+
+    @property
+    def is_huge(self) -> bool:
+        return self.bytes > HUGE_PART * self._budget.room.size_bytes
 
     def refusal(self, more: int, text: str = "") -> ResourceExhausted:
         """Count and log that `more` has not fitted, and return the error. `text` replaces the start of its message."""

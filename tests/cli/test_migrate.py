@@ -381,7 +381,7 @@ async def test_a_change_is_repeated_if_the_destination_is_short_of_memory() -> N
 
     async def commit() -> None:
         if len(sent) == 1:
-            raise ResourceExhausted(f"{TOO_MANY_REQUESTS}: this member's memory limit of 256 MiB leaves 140 MiB")
+            raise ResourceExhausted(TOO_MANY_REQUESTS)
 
     def then(*operations: Any) -> Any:
         sent.append(operations)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import random
 import re
@@ -11,13 +12,15 @@ import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack
 
+import grpc
 import pytest
 
 import raftkv
-from raftkv.errors import ResourceExhausted
+import raftkv.aio
+from raftkv.errors import TOO_MANY_REQUESTS, Outcome, ResourceExhausted
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.caller import Caller, Timeouts
-from raftkv.net.grpc_messages import framed
+from raftkv.net.grpc_messages import framed, prefix
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from tests.rigs.memory_loads import WAIT_S, Target, as_json, serve_with_limit, under
 from tests.support import wait_for
@@ -137,8 +140,49 @@ def test_the_doctor_names_the_user_who_was_refused(target: Target) -> None:
     assert ["user 'root'" in one["why"] for one in findings if one["check"] == "client memory"] == [True]
 
 
-def _numbered(*commands: store_pb2.Command) -> store_pb2.NumberedRequest:
-    return store_pb2.NumberedRequest(number=1, batch=store_pb2.BatchRequest(commands=commands).SerializeToString())
+def fill_with_uploads(target: Target, stack: ExitStack) -> None:
+    """Announce large puts until a further one finds no room. Those that have found room stay for some seconds."""
+    refusals = metric(target, "refusals_total")
+    for size, calls in ((1_400_000, 10), (100_000, 20), (33_000, 5)):
+        target.call_without_reading(stack, paths.PUT, prefix.pack(0, size) + bytes(20_000), calls=calls, is_whole=False)
+    wait_for(lambda: metric(target, "refusals_total") > refusals, "a refusal")
+
+
+async def test_small_calls_of_a_client_pass_while_its_large_one_is_refused(target: Target) -> None:
+    async with raftkv.aio.connect(target.endpoint, user="root", password="secret", timeout=WAIT_S) as kv:
+        await kv.put("small", "passes")
+        large = None
+        while not isinstance(large, ResourceExhausted):  # On a slow host, the uploads can end too early.
+            with ExitStack() as stack:
+                fill_with_uploads(target, stack)
+                puts = [kv.put(f"small/{number}", bytes(100)) for number in range(400)]
+                calls = kv.get("small"), kv.put("large", VALUE), *puts
+                first, large, *others = await asyncio.gather(*calls, return_exceptions=True)
+
+            assert [one for one in (first, *others) if isinstance(one, Exception)] == []
+
+    assert (large.message, large.outcome) == (TOO_MANY_REQUESTS, Outcome.NOT_APPLIED)
+    assert f"limit of {LIMIT_MIB} MiB" in str(large)
+    wait_for(lambda: metric(target, "bytes") == 0, "the release of all shares")
+
+
+def _numbered(*commands: store_pb2.Command, number: int = 1) -> store_pb2.NumberedRequest:
+    batch = store_pb2.BatchRequest(commands=commands).SerializeToString()
+    return store_pb2.NumberedRequest(number=number, batch=batch)
+
+
+def test_a_batch_without_room_is_refused_alone_and_its_stream_goes_on(target: Target) -> None:
+    puts = {300: store_pb2.Command(put={"key": b"large", "value": VALUE}), 301: store_pb2.Command(put={"key": b"put"})}
+    requests = [_numbered(put, number=number).SerializeToString() for number, put in puts.items()]
+    failures = {}
+    while not failures.get(300):  # On a slow host, the uploads can end too early.
+        with ExitStack() as stack, grpc.insecure_channel(target.endpoint) as channel:
+            fill_with_uploads(target, stack)
+            call = channel.stream_stream(paths.BATCHES, response_deserializer=store_pb2.NumberedResponse.FromString)
+            responses = call(iter(requests), metadata=target.metadata, timeout=WAIT_S)
+            failures = {one.number: one.failure.message for one in responses if one.number}
+
+    assert failures == {300: TOO_MANY_REQUESTS, 301: ""}
 
 
 PUT = rpc_pb2.PutRequest(key=b"put", value=bytes(60_000), prev_kv=True)
@@ -157,6 +201,7 @@ CALLS = [
     (paths.PUT, rpc_pb2.PutRequest(value=PUT.value)),
     (paths.TXN, rpc_pb2.TxnRequest(success=[{"request_put": PUT}, {"request_range": RANGES[1]}])),
     (paths.BATCHES, _numbered(store_pb2.Command(put=PUT), store_pb2.Command(range=RANGES[0]))),
+    (paths.BATCHES, _numbered(*[store_pb2.Command(put=PUT)] * 15)),
     (paths.WATCH, rpc_pb2.WatchRequest(create_request=WATCH)),
 ]
 POSTS = [
@@ -172,6 +217,8 @@ def test_the_budget_returns_to_zero_after_cancelled_failed_and_abandoned_calls(t
     chance, work = random.Random(seed), (CALLS + POSTS) * 3
     chance.shuffle(work)
     with ExitStack() as stack, client_of(target) as kv:
+        if seed % 2:
+            fill_with_uploads(target, stack)
         connections = []
         for path, request in work:
             who = target if chance.random() < 0.9 else Target(target.endpoint)

@@ -130,9 +130,10 @@ async def test_a_request_that_finds_no_room_in_time_gets_too_many_requests() -> 
     budget = budget_of()
     budget.share(Use.RESPONSES).add(400 * MIB)
 
-    with pytest.raises(ResourceExhausted, match=r"^etcdserver: too many requests: .* limit of 800 MiB"):
+    with pytest.raises(ResourceExhausted, match=r"^etcdserver: too many requests$") as raised:
         await budget.share(Use.READS).wait_to_add(MIB, 0.01)
 
+    assert "limit of 800 MiB" in raised.value.advice
     assert budget.used[Use.READS] == 0
 
 

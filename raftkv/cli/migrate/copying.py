@@ -283,7 +283,7 @@ class Copy:
         try:
             await self._commit(operations_of(changes))
         except (InvalidArgument, ResourceExhausted) as error:
-            if error.message in (NO_SPACE, TOO_MANY_REQUESTS):
+            if error.message == NO_SPACE:
                 raise
             if len(changes) > 1:
                 middle = len(changes) // 2
@@ -306,7 +306,7 @@ class Copy:
             except _GONE as error:  # It is safe to write the same values twice.
                 await self._try_again(error)
             except ResourceExhausted as error:
-                if not error.message.startswith(f"{TOO_MANY_REQUESTS}:"):  # The member's memory is short for now.
+                if not error.message.startswith(TOO_MANY_REQUESTS):
                     raise
                 await self._try_again(error)
 

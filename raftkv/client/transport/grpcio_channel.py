@@ -27,7 +27,7 @@ from raftkv.client.cancelling import is_cancelled
 from raftkv.client.transport.channel import CLOSE_S
 from raftkv.client.transport.interface import HEALTH_CHECK, NO_SIGN_OF_LIFE, Metadata
 from raftkv.errors import Code, ConfigError
-from raftkv.net.grpc_messages import OUTCOME_KEY
+from raftkv.net.grpc_messages import ADVICE_KEY, OUTCOME_KEY
 from raftkv.net.grpc_status import CallEnded, End, NotConnected
 from raftkv.system.daemon_call import fill
 
@@ -357,4 +357,5 @@ def _end_of(error: Any) -> End:
     trailers = dict(iter(error.trailing_metadata() or ()))
     # An error with trailers comes from a server, so the call was sent even if the text says otherwise.
     was_refused = code is Code.UNAVAILABLE and message.startswith(_NEVER_SENT) and not trailers
-    return End(code, message, trailers.get(OUTCOME_KEY.decode(), ""), was_refused)
+    declared, advice = trailers.get(OUTCOME_KEY.decode(), ""), trailers.get(ADVICE_KEY.decode(), "")
+    return End(code, message, declared, was_refused, advice)

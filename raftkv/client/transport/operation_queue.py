@@ -17,6 +17,9 @@ from raftkv.client.operation import Operation
 from raftkv.client.transport.connection import Connection
 
 NEVER: Final = float("inf")
+SMALL_BATCH_BYTES: Final = 2 << 10
+SMALL_BATCH_OPERATIONS: Final = 40
+"""A batch within both limits has less than 4 KiB, which a server accepts even while it is short of memory."""
 
 
 class OperationQueue:
@@ -97,6 +100,11 @@ class OperationQueue:
         while operations and len(taken) < operations_max:
             operation = operations[0]
             length = len(operation.request)
+            if operation.lacked_room:
+                bytes_max = min(bytes_max, SMALL_BATCH_BYTES)
+                operations_max = min(operations_max, SMALL_BATCH_OPERATIONS)
+                if len(taken) >= operations_max:
+                    break
             if operation.alone or (taken and size + length > bytes_max):
                 break
             if repeatable_only and not operation.is_repeatable:
@@ -170,6 +178,12 @@ class InFlightCall:
             size=size,
             logs_in=self.connection.token is None,
         )
+
+    @property
+    def is_divisible(self) -> bool:
+        """Whether a server that has no memory for this batch might accept some of its operations in smaller ones."""
+        count, size = len(self.operations), sum(len(one.request) for one in self.operations)
+        return count > SMALL_BATCH_OPERATIONS or (count > 1 and size > SMALL_BATCH_BYTES)
 
     @property
     def is_overtaken(self) -> bool:

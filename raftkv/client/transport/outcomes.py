@@ -33,6 +33,7 @@ from raftkv.errors import (
     NO_SPACE,
     REQUEST_TOO_LARGE,
     TOO_MANY_OPERATIONS,
+    TOO_MANY_REQUESTS,
     UNHEALTHY,
     Code,
     DeadlineExceeded,
@@ -76,6 +77,7 @@ class Failure:
         is_by_proxy: whether a proxy has ended the call, not the server.
         lacks_password: whether the call was not sent because the password function has given no usable password.
         limit: the limit that the request exceeds; 0 unless the server has sent it.
+        advice: the cause and the remedy, if the server has sent them beside the text.
     """
 
     code: Code
@@ -84,6 +86,12 @@ class Failure:
     is_by_proxy: bool = field(default=False, compare=False)
     limit: int = 0
     lacks_password: bool = False
+    advice: str = ""
+
+    @property
+    def is_overload(self) -> bool:
+        """Whether the server has refused the call for now, and has executed nothing of it."""
+        return self.message == TOO_MANY_REQUESTS and self.outcome is Outcome.NOT_APPLIED
 
     @property
     def is_transient(self) -> bool:
@@ -123,7 +131,7 @@ class Failure:
             limit = int(found[1]) - GRPC_OVERHEAD_BYTES if found else self.limit
             size = f"{limit} bytes" if limit > 0 else "default: 1.5 MiB"
             return f"allowed: a request of up to --max-request-bytes of the servers ({size})"
-        return ""
+        return self.advice
 
     def _outcome_of(self, operation: Operation[Any]) -> Outcome:
         is_of_this_copy = self.message.startswith(_OURS) or is_about_login(self.message)
@@ -149,14 +157,14 @@ def failure_of(end: End) -> Failure:
         # When gRPC's own servers close, they return CANCELLED without a text for calls that they have not started.
         code, message = Code.UNAVAILABLE, "the server closed the call"
     is_by_proxy = code in _BY_PROXY and not end.declared and not message.startswith(_LASTING)
-    return Failure(code, message, end.outcome, is_by_proxy=is_by_proxy)
+    return Failure(code, message, end.outcome, is_by_proxy=is_by_proxy, advice=end.advice)
 
 
 def failure_in_answer(failure: store_pb2.Failure) -> Failure:
     """Interpret an error that a server has reported, with its outcome, for a batch or one of its operations."""
     not_applied = failure.outcome == store_pb2.Failure.NOT_APPLIED
     outcome = Outcome.NOT_APPLIED if not_applied else Outcome.UNKNOWN
-    return Failure(_code(failure.code), failure.message, outcome, limit=failure.limit)
+    return Failure(_code(failure.code), failure.message, outcome, limit=failure.limit, advice=failure.advice)
 
 
 def is_unserved(answer: object) -> bool:

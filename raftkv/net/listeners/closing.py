@@ -11,7 +11,7 @@ import asyncio
 import fcntl
 import struct
 import termios
-from typing import Final
+from typing import Any, Final
 
 POLL_INTERVAL_S: Final = 0.02
 
@@ -24,6 +24,18 @@ def close(transport: asyncio.Transport) -> None:
         _look_soon(transport)
 
 
+def undelivered_bytes(transport: asyncio.Transport) -> int:
+    """Return how much of the written data the client's host has not acknowledged. The kernel can hold megabytes."""
+    try:
+        return transport.get_write_buffer_size() + _unsent_in_kernel(transport.get_extra_info("socket"))
+    except (OSError, ValueError):
+        return transport.get_write_buffer_size()
+
+
+def _unsent_in_kernel(socket: Any) -> int:
+    return 0 if socket is None else int(struct.unpack("i", fcntl.ioctl(socket.fileno(), termios.TIOCOUTQ, bytes(4)))[0])
+
+
 def _look_soon(transport: asyncio.Transport) -> None:
     """Check again after a short time, because the event loop might not have written the last data yet."""
     asyncio.get_running_loop().call_later(POLL_INTERVAL_S, _abort_when_taken, transport)
@@ -34,10 +46,10 @@ def _abort_when_taken(transport: asyncio.Transport) -> None:
     if socket is None:
         return  # The connection is closed already.
     try:
-        unsent = fcntl.ioctl(socket.fileno(), termios.TIOCOUTQ, bytes(4))
+        unsent = _unsent_in_kernel(socket)
     except (OSError, ValueError):
         return
-    if transport.get_write_buffer_size() or struct.unpack("i", unsent)[0]:
+    if transport.get_write_buffer_size() or unsent:
         _look_soon(transport)
     else:
         transport.abort()

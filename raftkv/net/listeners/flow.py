@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import math
+from copy import copy
+from functools import partial
 
-from raftkv.errors import RequestError, ResourceExhausted
+from raftkv.errors import RequestError
 from raftkv.net.listeners.call import chunks
+from raftkv.net.listeners.closing import undelivered_bytes
 from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Use
 
 AHEAD_BYTES_MAX = 64 * 1024
@@ -80,7 +83,7 @@ class Flow:
         if self.refusal is None:
             await self._arrived.wait()
         if self.refusal is not None:
-            raise ResourceExhausted(self.refusal.message)
+            raise copy(self.refusal)  # The traceback of the original would form a reference cycle.
 
     def write(self, data: bytes) -> None:
         """Send data. Data for a client that has disconnected is discarded."""
@@ -109,7 +112,7 @@ class Flow:
         with self._budget.share(Use.RESPONSES) as share:
             share.add(held_bytes)
             try:
-                await self._budget.unless_stalled(self.room, self._transport.get_write_buffer_size, math.inf)
+                await self._budget.unless_stalled(self.room, partial(undelivered_bytes, self._transport), math.inf)
             except TimeoutError:
                 self._transport.abort()
                 await asyncio.get_running_loop().create_future()  # The end of the connection cancels this task.

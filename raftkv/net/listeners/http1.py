@@ -107,7 +107,8 @@ class Http1Protocol(asyncio.Protocol):
         if self._flow.refusal is not None:
             self._is_deaf = True
             if self._exchange is None:
-                self._refuse(BadRequest(self._flow.refusal.message, HTTPStatus.TOO_MANY_REQUESTS))
+                text = ": ".join(filter(None, (self._flow.refusal.message, self._flow.refusal.advice)))
+                self._refuse(BadRequest(text, HTTPStatus.TOO_MANY_REQUESTS))
             else:
                 self._exchange.is_last = True
 

@@ -13,7 +13,7 @@ from raftkv.net.http2 import ErrorCode
 from raftkv.net.http2.fields import RequestHead
 from raftkv.net.http2.hpack import Fields, encode
 from raftkv.net.listeners.exchange import NO_BODY, Answer, Headers
-from raftkv.net.listeners.served import Port, Served
+from raftkv.net.listeners.served import Port, Progress, Served
 from raftkv.system.memory_budget import SMALL_BYTES, Use
 
 log = logging.getLogger("raftkv.http")
@@ -164,7 +164,7 @@ class Http2Exchange(Served):
         with budget.share(Use.RESPONSES) as share:
             share.add(held_bytes)
             try:
-                await budget.unless_stalled(room, lambda: len(self.unsent or b""), math.inf)
+                await budget.unless_stalled(room, Progress(self, self._port), math.inf)
             except TimeoutError:
                 self.cut_off()
                 await self._port.loop.create_future()  # The cancellation ends this wait.

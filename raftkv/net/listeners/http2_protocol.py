@@ -15,7 +15,7 @@ from raftkv.net.grpc_messages import is_grpc
 from raftkv.net.http2 import Connection, Http2Error, Limits, Stream
 from raftkv.net.http2.fields import RequestHead
 from raftkv.net.listeners.call_headers import CallHeaders
-from raftkv.net.listeners.closing import close
+from raftkv.net.listeners.closing import close, undelivered_bytes
 from raftkv.net.listeners.exchange import Answer, Exchange, Identity
 from raftkv.net.listeners.grpc_call import UNREAD_BYTES_MAX, GrpcCall, RefusedCall
 from raftkv.net.listeners.http2_exchange import CONTINUE, Http2Exchange, awaits_continue
@@ -88,6 +88,7 @@ class Http2Protocol(asyncio.Protocol):
         """Size of unread responses to unary calls. Streaming methods wait for the client themselves."""
         self._outgoing: list[bytes] = []
         self._outgoing_bytes = 0
+        self._flushed_bytes = 0
         self.is_collecting = False
         """Whether something was written in this iteration of the event loop, so that a flush is scheduled."""
 
@@ -204,9 +205,18 @@ class Http2Protocol(asyncio.Protocol):
 
     def _write_to_socket(self, data: bytes) -> None:
         self._traffic.sent_bytes += len(data)
+        self._flushed_bytes += len(data)
         # If the connection is closing after an interrupted response, this side must not send more data.
         if not self._transport.is_closing():
             self._transport.write(data)
+
+    @property
+    def written_bytes(self) -> int:
+        return self._flushed_bytes + self._outgoing_bytes
+
+    @property
+    def delivered_bytes(self) -> int:
+        return 0 if self._transport.is_closing() else self._flushed_bytes - undelivered_bytes(self._transport)
 
     def write_at_once(self) -> None:
         """Write each frame immediately from now on: the connection has a single stream, whose messages are urgent."""

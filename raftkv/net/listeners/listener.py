@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 import resource
 import socket
 import ssl
@@ -25,6 +26,7 @@ from raftkv.net.listeners.exchange import Answer, Exchange, Identity
 from raftkv.net.listeners.http1 import LAST_REQUEST_S, Http1Protocol
 from raftkv.net.listeners.http2_protocol import Http2Protocol, Traffic, connection_name
 from raftkv.net.listeners.pacer import Pacer
+from raftkv.net.listeners.plain_server import PlainServer
 from raftkv.net.listeners.ports import BACKLOG, bound_sockets
 from raftkv.net.listeners.rpc import Rpc
 from raftkv.net.listeners.tls import CertificateRefused, Tls
@@ -45,6 +47,8 @@ WRITE_BUFFER_BYTES: Final = 16 << 10
 """Responses wait in their calls, where they are counted, when this much has not fitted into the kernel's buffer."""
 CUT_OFF_S: Final = 1.0
 """Time that clients get to receive the error responses after their calls were cut off, in seconds."""
+_PROBE: Final = re.compile(rb"(GET|HEAD) /(livez|readyz|health)[ /?]")
+"""The start of a request that is served even if there is no memory for further connections."""
 
 
 def elsewhere(urls: Sequence[str] = ()) -> Answer:
@@ -101,7 +105,7 @@ class Listener:
         self.traffic = traffic
         self.pacer = Pacer()
         self._sockets: list[tuple[socket.socket, ssl.SSLContext | None]] = []
-        self._servers: list[asyncio.Server | TlsServer] = []
+        self._servers: list[asyncio.Server | PlainServer | TlsServer] = []
         self._connections: dict[_UnidentifiedConnection, asyncio.Transport] = {}
         self._connections_max = 0
         self._is_accepting = False
@@ -129,7 +133,9 @@ class Listener:
         loop = asyncio.get_running_loop()
         while self._sockets:
             bound, context = self._sockets.pop()
-            if context is None:
+            if context is None and self.is_for_clients and bound.family != socket.AF_UNIX:
+                self._servers.append(PlainServer(bound, lambda: _UnidentifiedConnection(self)))
+            elif context is None:
                 create = loop.create_unix_server if bound.family == socket.AF_UNIX else loop.create_server
                 server = await create(lambda: _UnidentifiedConnection(self), sock=bound, backlog=BACKLOG)
                 self._servers.append(server)
@@ -168,6 +174,7 @@ class Listener:
         end = now() + grace_s
         handshakes_s = min(grace_s, LAST_REQUEST_S)
         await asyncio.gather(*(one.end_handshakes(handshakes_s) for one in servers if isinstance(one, TlsServer)))
+        await asyncio.gather(*(one.until_started() for one in servers if isinstance(one, PlainServer)))
         self._is_closed = True
         if await self._all_gone_within(end - now()):
             return
@@ -207,13 +214,15 @@ class Listener:
                 log, f"{self._flag}: refused a connection", f"the limit of {self._connections_max} is reached"
             )
             return False
-        if self.memory.budget.is_crowded(len(self._connections)):
-            self.memory.budget.refusal(Use.BUFFERS, "", "raftkv: too many connections", "open fewer")
-            return False
         self._connections[newcomer] = transport
         if not self._is_accepting:
             newcomer.stop()
         return True
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether there is no memory to serve the newest connection."""
+        return self.memory.budget.is_crowded(len(self._connections) - 1)
 
     def gone(self, newcomer: _UnidentifiedConnection) -> None:
         if self._connections.pop(newcomer, None) is not None and not self._connections:
@@ -251,6 +260,12 @@ class _UnidentifiedConnection(asyncio.Protocol):
             return
         self._silence.cancel()
         listener = self._listener
+        if listener.is_crowded:
+            if not _PROBE.match(self._first):
+                listener.memory.budget.refusal(Use.BUFFERS, "", "raftkv: too many connections", "open fewer")
+                self._transport.abort()
+                return
+            self._is_stopping = True  # The connection ends after this request.
         protocol: ServedConnection
         if is_http2:
             protocol = Http2Protocol(

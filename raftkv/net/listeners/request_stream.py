@@ -5,12 +5,38 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from typing import Final
 
 from raftkv.errors import RequestError, as_result
-from raftkv.net.grpc_messages import Compressed, Messages, decompressed
+from raftkv.net.grpc_messages import PREFIX_BYTES, Compressed, Messages, decompressed
 from raftkv.net.http2 import Stream
 from raftkv.net.listeners.uploads import UNCOUNTED_BYTES, ClientMemory, Sender, Upload
 from raftkv.system.memory_budget import SMALL_BYTES
+
+HEAD_BYTES: Final = 16
+"""This much is kept of a request that finds no memory, so that the method can tell which one it was."""
+
+
+class Dropped(bytes):
+    """The first `HEAD_BYTES` of a request that has found no memory."""
+
+    error: RequestError
+
+
+def _dropped(request: bytes, error: RequestError) -> Dropped:
+    dropped = Dropped(request[:HEAD_BYTES])
+    dropped.error = error
+    return dropped
+
+
+@dataclass(slots=True)
+class _Skipped:
+    """A dropped request that is still arriving. `start` includes its prefix."""
+
+    error: RequestError
+    due_bytes: int
+    start: bytes = b""
 
 
 class RequestStream:
@@ -24,9 +50,14 @@ class RequestStream:
         message_bytes_max: maximum size of a request.
         encoding: the compression that the client has announced.
         memory: counts large requests until the method has read them. Call `close` when the call ends.
+        may_drop: a large request that finds no memory is passed on as `Dropped`, instead of ending the stream.
     """
 
-    def __init__(self, *, message_bytes_max: int, encoding: bytes, memory: ClientMemory) -> None:
+    def __init__(
+        self, *, message_bytes_max: int, encoding: bytes, memory: ClientMemory, may_drop: bool = False
+    ) -> None:
+        self._may_drop = may_drop and encoding in (b"", b"identity")
+        self._skipped: _Skipped | None = None
         self._memory = memory
         self._upload: Upload | None = None
         self._waiting_bytes = 0
@@ -47,7 +78,7 @@ class RequestStream:
         """
         if piece and not self._is_closed:
             messages = self._messages
-            for request in messages.cut(piece):
+            for request in messages.cut(piece if self._skipped is None else self._skip(self._skipped, piece)):
                 self._waiting.append(request)
                 self._waiting_bytes += len(request)
             if self._waiting:
@@ -68,24 +99,54 @@ class RequestStream:
             self._upload = None
 
     def _count(self, sender: Sender, arrived_bytes: int) -> None:
-        incomplete_bytes = self._messages.incomplete_bytes
-        size = self._waiting_bytes + incomplete_bytes
+        size = self._waiting_bytes + self._messages.incomplete_bytes
         if self._upload is None:
             if size <= UNCOUNTED_BYTES:
                 return
             self._upload = Upload(self._memory, sender, self._refuse)
         try:
-            self._upload.resize(size)
+            self._hold(self._upload, size)
         except RequestError as error:
             self._refuse(as_result(error))
             return
-        if incomplete_bytes and not self._waiting:
+        if self._messages.held and not self._waiting:
             self._upload.expect_more(arrived_bytes)
         else:
             self._upload.expect_nothing()
         if not size:
             self._upload.close()
             self._upload = None
+
+    def _hold(self, upload: Upload, size_bytes: int) -> None:
+        """Take memory for all requests, or else only for the small ones. Raises ResourceExhausted."""
+        if upload.try_resize(size_bytes):
+            return
+        if max([self._messages.incomplete_bytes, *map(len, self._waiting)]) > UNCOUNTED_BYTES:
+            error = upload.refusal(size_bytes)
+            if not self._may_drop:
+                raise error
+            self._drop_large(error)
+        upload.resize_small(self._waiting_bytes + self._messages.incomplete_bytes)
+
+    def _drop_large(self, error: RequestError) -> None:
+        kept = [one if len(one) <= UNCOUNTED_BYTES else _dropped(one, error) for one in self._waiting]
+        self._waiting.clear()
+        self._waiting.extend(kept)
+        self._waiting_bytes = sum(map(len, kept))
+        if (size := self._messages.incomplete_bytes) > UNCOUNTED_BYTES:
+            self._skipped = _Skipped(error, size)
+            self._skip(self._skipped, self._messages.take_incomplete())
+
+    def _skip(self, skipped: _Skipped, piece: bytes) -> bytes:
+        """Return the bytes after the end of the request that is being skipped."""
+        skipped.start += piece[: PREFIX_BYTES + HEAD_BYTES - len(skipped.start)]
+        rest = piece[skipped.due_bytes :]
+        skipped.due_bytes -= len(piece) - len(rest)
+        if not skipped.due_bytes:
+            self._skipped = None
+            self._waiting.append(_dropped(skipped.start[PREFIX_BYTES:], skipped.error))
+            self._waiting_bytes += HEAD_BYTES
+        return rest
 
     def _refuse(self, error: RequestError) -> None:
         self._error = error

@@ -108,6 +108,7 @@ class Rpc:
             the error. gRPC then repeats it once, at its next endpoint.
         message_bytes_max: maximum size of a gRPC request; None: the maximum of the port.
         goes_first: whether `streaming` gets a request before later calls of the same connection begin.
+        takes_dropped: whether `streaming` answers a `Dropped` request itself, so that the others on its stream go on.
         is_paced: whether calls of `unary` count like new streams, of which only some begin in one turn of the event loop.
     """
 
@@ -122,4 +123,5 @@ class Rpc:
     redirects: Callable[[PendingCall], bool] | None = None
     message_bytes_max: int | None = None
     goes_first: bool = False
+    takes_dropped: bool = False
     is_paced: bool = False

@@ -22,9 +22,40 @@ class Port(Protocol):
     @property
     def socket(self) -> Any: ...
 
+    @property
+    def written_bytes(self) -> int:
+        """The size of all frames that the connection has sent."""
+
+    @property
+    def delivered_bytes(self) -> int:
+        """How much of that has reached the client's host."""
+
     def write_at_once(self) -> None: ...
 
     def abort(self) -> None: ...
+
+
+class Progress:
+    """Tells whether a client is reading a stream whose data waits. Call it for a value that changes if so.
+
+    On a slow link, a stream can wait long for its turn, or for its earlier data to arrive. The progress of the
+    connection counts then. Other traffic does not count once the client has that data, and asks for no more.
+    """
+
+    def __init__(self, stream: Stream, port: Port) -> None:
+        self._stream = stream
+        self._port = port
+        self._sent: tuple[int, int] | None = None
+        self._due_bytes = self._delivered_bytes = 0
+
+    def __call__(self) -> object:
+        stream, carrier = self._stream, self._stream.carrier
+        is_wanted = stream.window_change + carrier.peer_stream_window > 0
+        sent = (len(stream.unsent or b""), carrier.backlog_sent_bytes if is_wanted else 0)
+        if sent != self._sent:
+            self._sent, self._due_bytes = sent, self._port.written_bytes
+        self._delivered_bytes = max(self._delivered_bytes, min(self._due_bytes, self._port.delivered_bytes))
+        return sent, self._delivered_bytes
 
 
 class Served(Stream):

@@ -13,7 +13,7 @@ from typing import Final, Protocol
 from raftkv.errors import DeadlineExceeded, Outcome, RequestError
 from raftkv.net.grpc_messages import Metadata
 from raftkv.net.listeners.exchange import Identity
-from raftkv.system.memory_budget import MemoryBudget, Use
+from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Use
 
 UNCOUNTED_BYTES: Final = 4 << 10
 """A request of up to this size takes little more memory than its call, and is not counted."""
@@ -74,9 +74,23 @@ class Upload:
 
     def resize(self, size_bytes: int) -> None:
         """Hold memory for this many bytes, which have arrived or are announced. Raises ResourceExhausted."""
+        if not self.try_resize(size_bytes):
+            raise self.refusal(size_bytes)
+
+    def try_resize(self, size_bytes: int) -> bool:
         more = size_bytes - self._share.bytes
-        if more and not self._share.try_add(more):
+        return not more or self._share.try_add(more)
+
+    def refusal(self, size_bytes: int) -> RequestError:
+        """Count and log that there was no room for this size, and return the error."""
+        return self._share.refusal(size_bytes - self._share.bytes)
+
+    def resize_small(self, size_bytes: int) -> None:
+        """Like `resize`, for many small requests, which may use the room that is reserved for small work."""
+        more = size_bytes - self._share.bytes
+        if more > 0 and size_bytes > SMALL_BYTES and not self._budget.admits_small(self._share.use, more):
             raise self._share.refusal(more)
+        self._share.add(more)
 
     def expect_more(self, arrived_bytes: int) -> None:
         """Note that some bytes have arrived, and that the client must send more."""

@@ -31,6 +31,7 @@ READS_AT_ONCE: Final = 4
 SCAN_STEPS_AT_ONCE: Final = 2
 """The same for steps of first scans. The second one keeps the state machine's thread busy."""
 UNREAD_BYTES_MAX: Final = 512 << 20
+"""Without a memory limit, the budget is nearly all memory of the host, which other programs might need."""
 POLL_INTERVAL_S: Final = 0.02
 PAGE_BYTES: Final = 64 << 10
 """After a read of at least this size, the node pauses the reader if writes are waiting (`let_writes_pass`)."""

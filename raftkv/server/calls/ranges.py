@@ -3,7 +3,8 @@ the state machine does other work.
 
 The whole response belongs to one revision, which is fixed when reading starts.
 
-A read takes memory from the budget after each step, and waits for room before the next one.
+A read takes memory from the budget after each step, and waits for room before the next one. A huge range looks up the
+sizes of its values, so that it is refused before it has read a whole budget of them from the disk.
 """
 
 from __future__ import annotations
@@ -71,6 +72,7 @@ class RangeReading:
         """Number of bytes that were read so far."""
         self._sorted_bytes = 0
         self._rest: Iterator[bytes] | None = None
+        self._unweighed = None if isinstance(request, Txn) else request
         if room is not None and room.is_spent:
             raise ResourceExhausted(BATCH_ANSWERS_TOO_LARGE)
         if isinstance(request, Txn):
@@ -135,11 +137,25 @@ class RangeReading:
                     await node.read_local(self.read_on, timeout_s=slot.left_s, weight=READ_WEIGHT)
                 if share is not None:
                     await share.wait_to_add(self.held_bytes - held_bytes, slot.left_s / 2, may_exceed=True)
+                    if self._unweighed is not None and self.is_long and share.is_huge:
+                        request, self._unweighed = self._unweighed, None
+                        await self._wait_until_it_fits(request, node, slot, share)
         except BaseException:
             self._parts = []
             raise
         finally:
             self.close(node)
+
+    async def _wait_until_it_fits(self, request: rpc_pb2.RangeRequest, node: Node, slot: Slot, share: Share) -> None:
+        """Wait for room for the whole response, as far as its size is known. Raises ResourceExhausted."""
+        revision = request.revision if request.revision > 0 else self.revision
+        sizes = await node.read_local(lambda machine: machine.range_sizes(request, revision), timeout_s=slot.left_s)
+        least_bytes = 0
+        while (size := await node.read_local(lambda _: next(sizes, None), timeout_s=slot.left_s)) is not None:
+            least_bytes = size
+        if (more := least_bytes - self.held_bytes) > 0:
+            await share.wait_to_add(more, slot.left_s / 2, may_exceed=True)
+            share.add(-more)  # The budget takes the shares of reads for allocated memory.
 
     def take(self) -> bytes:
         """Return the part of the serialized response that was read since the last call of this method."""

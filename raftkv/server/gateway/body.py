@@ -131,7 +131,7 @@ class Body:
 
     async def _parse(self, parse: Parse[T]) -> T | None:
         held = self._held
-        items = item_count(held)
+        items = item_count(held) if len(held) > MANY_ITEMS else 0
         if len(held) > LONG_BYTES or items > MANY_ITEMS:
             await self._require_login()
             with self._memory.budget.share(Use.JSON, self._memory.user_of(self._sender) or "") as share:

@@ -13,7 +13,6 @@ import json
 import math
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
@@ -46,6 +45,7 @@ PIECE_BYTES = 2 << 20
 """A piece of a long response is assumed to need the memory of a message of this size, because a value is not divided."""
 CONVERSION_WAIT_S = 15.0
 """Longest wait of a unary response for that memory. Within this time, clients that do not read lose theirs."""
+ADVICE_HEADER = "Raftkv-Advice"
 _PASSED_ON = ("Grpc-Metadata-Content-Type", "application/grpc")
 _TIMEOUT = re.compile(r"0*([0-9]{1,19})([HMSmun])")
 """As in Go, the number in a `grpc-timeout` header can have up to 64 bits."""
@@ -181,12 +181,15 @@ class Rpcs:
                 )
                 answer.user = partial(self._memory.user_of, call)
                 require_login = partial(self._require_login, call)
-                with closing(Body(exchange, self._request_bytes_max, self._memory, call, require_login)) as body:
+                body = Body(exchange, self._request_bytes_max, self._memory, call, require_login)
+                try:
                     await self._call(method, body, call)
+                finally:
+                    body.close()
             await answer.end()
         except RequestError as error:
             failure = as_result(error)
-            await answer.fail(failure.code, failure.message)
+            await answer.fail(failure.code, failure.message, failure.advice)
         except TimeoutError:
             await answer.fail(Code.DEADLINE_EXCEEDED, DEADLINE_EXCEEDED)
         finally:
@@ -313,11 +316,12 @@ class _Answer:
             await self._exchange.begin(HTTPStatus.OK, (*self._headers, JSON_TYPE, _PASSED_ON))
         await self._exchange.write(text)
 
-    async def fail(self, code: Code, message: str) -> None:
+    async def fail(self, code: Code, message: str, advice: str = "") -> None:
         """Send an error to the client, possibly after some messages of a stream."""
         if not self._is_begun:
             reply = error_reply(code, message)
-            await self._exchange.respond(reply.status, (*self._headers, *reply.headers), reply.body)
+            explained = [(ADVICE_HEADER, advice)] if advice else []
+            await self._exchange.respond(reply.status, (*self._headers, *reply.headers, *explained), reply.body)
             return
         status = HTTP_STATUS[code]
         error = {

@@ -5,7 +5,7 @@
 
 A batch is in progress from its arrival until its response is sent. While a stream has the maximum number in progress,
 the server reads no more from it. A client that reads nothing of a response for STALLED_S counts as disconnected. Large
-batches wait for memory. When the client disconnects, its waiting batches are cancelled.
+batches wait for memory, or are refused alone. When the client disconnects, its waiting batches are cancelled.
 
 Before the server ends a stream, it answers every batch that it has read. If the stream ends with the status
 `not-applied`, the unanswered batches were never read. If it breaks, the client does not know whether they were applied.
@@ -14,8 +14,10 @@ Before the server ends a stream, it answers every batch that it has read. If the
 from __future__ import annotations
 
 import asyncio
+import re
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from copy import copy
 from functools import partial
 from typing import Final
 
@@ -29,6 +31,7 @@ from raftkv.errors import (
 )
 from raftkv.net.listeners.call import Call, Response
 from raftkv.net.listeners.grpc_call import RESPONSE_DROPPED
+from raftkv.net.listeners.request_stream import Dropped
 from raftkv.net.listeners.rpc import parsed
 from raftkv.net.listeners.uploads import WRITE_COPIES, WRITE_WAIT_S
 from raftkv.node.requests.deadlines import Reply
@@ -51,6 +54,8 @@ TIMEOUT_MAX_S: Final = 24 * 3600.0
 """Maximum time for a batch, even if the client sends a longer timeout."""
 
 _TAKEN: Final = store_pb2.NumberedResponse().SerializeToString()
+_NUMBER_FIELD: Final = re.compile(rb"\x08[\x80-\xff]{0,9}[\x00-\x7f]")
+"""Field 1 of a protobuf message: its tag and a varint."""
 
 CarryOut = Callable[[bytes, Context], Awaitable[list[bytes]]]
 """Takes an encoded BatchRequest. Returns the pieces of an encoded BatchResponse, or raises RequestError."""
@@ -158,20 +163,25 @@ class _Stream:
         in_flight = self._in_flight
         try:
             async for raw in requests:
-                request = parsed(store_pb2.NumberedRequest.FromString, raw)
-                context = self._context_of(request)
-                is_alone = self._lone is None and not in_flight
-                respond = partial(self._answer_lone, request.number)
-                if is_alone and (reply := self._begin_lone(request.batch, context, respond)) is not None:
-                    self._lone = None if reply.done() else reply
+                if type(raw) is Dropped:
+                    self._begin(self._send(_failure(_number_of(raw), raw.error), 0))
                 else:
-                    self._begin(self._answer(request.number, request.batch, context))
-                del raw, request  # They might be large, and the next batch far away.
+                    self._take(parsed(store_pb2.NumberedRequest.FromString, raw))
+                del raw  # It might be large, and the next batch far away.
                 while len(in_flight) + (self._lone is not None) >= IN_FLIGHT_MAX:
                     self._has_room.clear()
                     await self._has_room.wait()
         except RequestError as error:
             self._ends_with = self._ends_with or error
+
+    def _take(self, request: store_pb2.NumberedRequest) -> None:
+        context = self._context_of(request)
+        is_alone = self._lone is None and not self._in_flight
+        respond = partial(self._answer_lone, request.number)
+        if is_alone and (reply := self._begin_lone(request.batch, context, respond)) is not None:
+            self._lone = None if reply.done() else reply
+        else:
+            self._begin(self._answer(request.number, request.batch, context))
 
     def _begin(self, work: Coroutine[None, None, None]) -> None:
         task = _begun(work)
@@ -206,8 +216,7 @@ class _Stream:
                 dropped = self._memory.refusal(Use.RESPONSES, context.caller.user, RESPONSE_DROPPED)
                 raise ResourceExhausted(dropped.message, outcome=Outcome.UNKNOWN)
         except RequestError as error:
-            failure = store_pb2.NumberedResponse(number=number, failure=wire.encode_error(error))
-            encoded, size = failure.SerializeToString(), 0
+            encoded, size = _failure(number, error), 0
         del batch
         await self._send(encoded, size)
 
@@ -245,6 +254,18 @@ def _numbered(number: int, response: list[bytes]) -> tuple[Response, int]:
     size = sum(map(len, response))
     pieces = [store_pb2.NumberedResponse(number=number).SerializeToString() + batch_response_head(size), *response]
     return pieces if size >= LARGE_BYTES else b"".join(pieces), size
+
+
+def _failure(number: int, error: RequestError) -> bytes:
+    return store_pb2.NumberedResponse(number=number, failure=wire.encode_error(error)).SerializeToString()
+
+
+def _number_of(batch: Dropped) -> int:
+    """Return the number of a dropped batch. If that is not its first field, raise the error, which ends the stream."""
+    field = _NUMBER_FIELD.match(batch)
+    if field is None:
+        raise copy(batch.error)
+    return int(parsed(store_pb2.NumberedRequest.FromString, field[0]).number)
 
 
 def _begun(work: Coroutine[None, None, None]) -> asyncio.Task[None]:

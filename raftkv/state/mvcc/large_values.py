@@ -5,7 +5,7 @@ each, that is an election timeout. Advice for exactly the pages of the value avo
 
 py-lmdb touches all pages of a value before it returns its size or its address. Both are therefore taken from the memory
 of the cursor object, which has LMDB's `MDB_val` of the key and of the value. Only memory within that object is read, and
-the numbers serve only as advice, so an unknown layout costs speed and nothing else.
+the numbers serve only as advice and estimates, so an unknown layout costs speed and nothing else.
 
 Source: `CursorObject` in py-lmdb's cpython.c; `MADV_WILLNEED` in madvise(2).
 """
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import ctypes
 import mmap
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 import lmdb
@@ -57,6 +57,11 @@ class LargeValues:
             return value()
 
         return get
+
+    def total_bytes(self, cursor: lmdb.Cursor[bytes], keys: Iterable[bytes]) -> int:
+        """Return the total size of some values without reading them; 0 if the layout of a cursor is unknown."""
+        size_at, words = self._size_at, _words_of(cursor)
+        return 0 if size_at is None else sum(words[size_at] for key in keys if cursor.set_key(key))
 
 
 def _words_of(cursor: lmdb.Cursor[bytes]) -> memoryview:

@@ -33,7 +33,7 @@ from raftkv.state.mvcc.range_options import (
     summary,
     without_values,
 )
-from raftkv.state.mvcc.schema import VERSION
+from raftkv.state.mvcc.schema import REVISION_BYTES, VERSION
 from raftkv.state.mvcc.selection import (
     SLICE_KEYS,
     Found,
@@ -62,6 +62,8 @@ COUNTED_KEYS: Final = 500
 """Number of keys per slice, if the keys are only counted."""
 SORTED_KEY_BYTES: Final = 280
 """Memory of the objects with which a key is sorted, besides its bytes and those of its value."""
+WEIGHED_BYTES_MIN: Final = 2 << 10
+"""Values that are smaller on average take about as long to weigh as to read."""
 
 _rank_of = itemgetter(0)
 
@@ -151,6 +153,27 @@ def read_range_slices(
         yield from pinned(store, revision, pieces) if pin else pieces
 
     return short_or_long()
+
+
+def weigh_range(store: Store, request: RangeRequest, revision: int) -> Iterator[int]:
+    """Yield growing sizes that a range needs at least for its response or its sorting, without reading its values.
+
+    The store may change between two of them. There are none for a range that keeps only some of its values, and
+    they end early among small values.
+    """
+    has_values = not request.keys_only or (is_sorted(request) and request.sort_target == VALUE)
+    if not has_values or request.count_only or filter_of(request) or (is_sorted(request) and request.limit > 0):
+        return
+    count_max = request.limit if request.limit > 0 else sys.maxsize
+    count = size = 0
+    for piece in select_slices(store, request.key, request.range_end, revision, COUNTED_KEYS):
+        keys = [packed[:REVISION_BYTES] for packed in piece.versions[: count_max - count]]
+        store.begin()
+        size += store.environment.large_values.total_bytes(store.revisions_cursor, keys)
+        count += len(keys)
+        yield size
+        if count == count_max or size < count * WEIGHED_BYTES_MIN:
+            return
 
 
 def _short_pieces(

@@ -25,6 +25,7 @@ from raftkv.pb.services import methods
 from raftkv.server.calls import dispatch
 from raftkv.server.certificates import open_tls
 from tests.certificate_files import Authority
+from tests.server.http2_client import speaking_http2
 from tests.support import eventually, free_port
 
 PUT = methods()["etcdserverpb.KV"]["Put"]
@@ -220,6 +221,27 @@ async def test_a_grpc_method_is_cancelled_when_its_client_disconnects() -> None:
         await eventually(began.is_set)
         call.cancel()
         await eventually(ended.is_set)
+
+
+@pytest.mark.long
+async def test_a_slow_reader_of_several_long_responses_gets_them_all(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The connection's window lets one response advance at a time, so each waits for longer than `STALLED_S`."""
+    monkeypatch.setattr(grpc_call, "STALLED_S", 2.0)
+
+    async def serve(_request: bytes, _call: Call) -> bytes:
+        return bytes(100_000)
+
+    def read_slowly(address: str) -> list[str]:
+        with speaking_http2(address, window_bytes=65_535) as client:
+            client.ask_often(PUT.path, b"", 40)
+            for _ in range(40):
+                time.sleep(0.1)
+                client.read()
+            client.read_until(lambda: len(client.statuses) == 40)
+            return list(client.statuses.values())
+
+    async with served(unary=serve) as (address, _):
+        assert await asyncio.to_thread(read_slowly, address) == ["0"] * 40
 
 
 @pytest.mark.long

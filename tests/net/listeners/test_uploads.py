@@ -3,23 +3,29 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import time
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager
+from http.client import HTTPResponse
+from types import SimpleNamespace
 
 import grpc
 import pytest
 
+from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
 from raftkv.net.grpc_messages import framed
 from raftkv.net.listeners import uploads
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
+from raftkv.net.listeners.request_stream import HEAD_BYTES, Dropped, RequestStream
 from raftkv.net.listeners.rpc import MethodCounts, Rpc
 from raftkv.net.listeners.uploads import ClientMemory, Upload
 from raftkv.pb import paths
 from raftkv.pb.services import methods
 from raftkv.server.gateway.routes import api_answer
 from raftkv.server.gateway.rpc import Rpcs
+from raftkv.system import memory_budget
 from raftkv.system.memory_budget import MemoryBudget, Room, Use
 from tests.rigs.memory_loads import Target, as_json
 from tests.support import eventually, free_port
@@ -89,6 +95,76 @@ async def test_uploads_without_a_login_leave_the_memory_to_users(route: str, mon
             await channel.unary_unary(paths.PUT)(b"a login", timeout=WAIT_S)
 
         await eventually(lambda: budget.used_bytes == 0)
+
+
+async def test_a_refusal_has_the_text_of_etcd_and_names_the_limit_beside_it() -> None:
+    async with served() as (address, budget), grpc.aio.insecure_channel(address) as channel:
+        budget.share(Use.UPLOADS).add(SIZE_BYTES)
+
+        with pytest.raises(grpc.aio.AioRpcError) as raised:
+            await channel.unary_unary(paths.PUT)(REQUEST, metadata=[("token", "ann")], timeout=WAIT_S)
+        with ExitStack() as stack:
+            connection = Target(address, "ann").post_without_reading(stack, "/v3/kv/put", as_json(value=REQUEST))
+            response = HTTPResponse(stack.enter_context(connection))
+            await asyncio.to_thread(response.begin)
+            body = json.loads(await asyncio.to_thread(response.read))
+
+    assert raised.value.details() == body["message"] == TOO_MANY_REQUESTS
+    assert "memory limit of 0 MiB" in raised.value.trailing_metadata()["raftkv-advice"]
+    assert "memory limit of 0 MiB" in response.headers["Raftkv-Advice"]
+
+
+async def requests_without_room(body: bytes, piece_bytes: int, *, may_drop: bool) -> list[bytes]:
+    """Return what a method reads from a stream with this body, while other uploads have used up the budget."""
+    budget = MemoryBudget(lambda _: Room(0, SIZE_BYTES))
+    budget.share(Use.UPLOADS).add(SIZE_BYTES)
+    requests = RequestStream(message_bytes_max=1 << 20, encoding=b"", memory=ClientMemory(budget), may_drop=may_drop)
+    stream = SimpleNamespace(taken=lambda _: None, is_ended_by_peer=True)
+    for start in range(0, len(body), piece_bytes):
+        requests.add(stream, None, body[start : start + piece_bytes])
+    found = [request async for request in requests.each(stream, None)]
+    assert budget.used_bytes == SIZE_BYTES
+    return found
+
+
+@pytest.mark.parametrize("piece_bytes", [3, 11, 16_384, 1 << 20])
+async def test_only_the_large_requests_of_a_stream_are_dropped(piece_bytes: int) -> None:
+    sent = [b"a", b"1" * 40_000, b"b" * 100, b"2" * 40_000, b"3" * 40_000, b"c"]
+
+    found = await requests_without_room(b"".join(map(framed, sent)), piece_bytes, may_drop=True)
+
+    assert found == [one if len(one) <= 100 else one[:HEAD_BYTES] for one in sent]
+    assert [type(one) is Dropped for one in found] == [len(one) > 100 for one in sent]
+
+
+async def test_a_large_request_without_room_ends_a_stream_whose_method_cannot_drop_it() -> None:
+    with pytest.raises(ResourceExhausted, match=TOO_MANY_REQUESTS):
+        await requests_without_room(framed(REQUEST), 16_384, may_drop=False)
+
+
+async def test_thousands_of_renewals_on_one_stream_pass_while_uploads_find_no_room() -> None:
+    assert len(await requests_without_room(framed(bytes(10)) * 5000, 16_384, may_drop=False)) == 5000
+
+
+async def test_small_requests_on_streams_are_bounded_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(memory_budget, "SMALL_ROOM_BYTES", 0)
+
+    with pytest.raises(ResourceExhausted, match=TOO_MANY_REQUESTS):
+        await requests_without_room(framed(bytes(10)) * 5000, 16_384, may_drop=True)
+
+
+@pytest.mark.parametrize(("path", "is_served"), [("/livez", True), ("/readyz?verbose", True), ("/metrics", False)])
+async def test_a_port_without_memory_for_connections_still_answers_probes(
+    path: str, is_served: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with served() as (address, budget):
+        monkeypatch.setattr(budget, "is_crowded", lambda _: True)
+        reader, writer = await asyncio.open_connection(*address.split(":"))
+
+        writer.write(f"GET {path} HTTP/1.1\r\nHost: raftkv\r\n\r\n".encode())
+
+        assert (b"Connection: close" in await asyncio.wait_for(reader.read(), WAIT_S)) == is_served
+        writer.close()
 
 
 @pytest.mark.parametrize(("arrived_bytes", "is_ended"), [(1, True), (uploads.STEADY_BYTES, False)])

@@ -69,6 +69,30 @@ def test_a_small_value_needs_no_advice_unlike_a_large_one(machine, advised, is_i
         assert LARGE in advised
 
 
+@pytest.mark.parametrize(
+    ("options", "count"),
+    [
+        ({}, 3),
+        ({"limit": 2}, 2),
+        ({"keys_only": True, "sort_target": "VALUE"}, 3),
+        ({"sort_target": "MOD", "limit": 1}, 0),
+        ({"keys_only": True}, 0),
+        ({"count_only": True}, 0),
+        ({"min_mod_revision": 1 << 30}, 0),
+    ],
+)
+def test_a_range_is_weighed_without_reading_its_values_and_never_too_heavy(machine, advised, options, count):
+    for key in (b"w1", b"w2", b"w3"):
+        apply(machine, put(key, LARGE))
+    revision = machine.revision
+    apply(machine, put(b"w4", LARGE))
+
+    sizes = machine.range_sizes(rpc_pb2.RangeRequest(key=b"w", range_end=b"x", **options), revision)
+
+    assert count * len(LARGE) <= max(sizes, default=0) <= count * (len(LARGE) + 30)
+    assert not advised
+
+
 def test_values_are_read_without_advice_if_the_cursor_has_another_layout(tmp_path, advised, monkeypatch):
     monkeypatch.setattr(large_values, "_words_of", lambda _: memoryview(bytes(64)).cast("P"))
     with lmdb.open(str(tmp_path)) as env:
