@@ -162,6 +162,8 @@ class Rpcs:
         require_login: Callable[[Call], Awaitable[None]] = _no_login,
     ) -> None:
         self._memory = memory or ClientMemory()
+        self._converting = asyncio.Lock()
+        """Long responses are converted one at a time. Further threads would only take the GIL from the event loop."""
         self._require_login = require_login
         self._rpcs = rpcs
         self._request_bytes_max = request_bytes_max
@@ -169,7 +171,7 @@ class Rpcs:
 
     async def serve(self, exchange: Exchange, method: Method) -> None:
         """Call a gRPC method with the JSON in an HTTP request, and send the response."""
-        answer = _Answer(exchange, method, self.headers, self._memory.budget)
+        answer = _Answer(exchange, method, self.headers, self._memory.budget, self._converting)
         headers = dict(exchange.headers)
         try:
             async with asyncio.timeout(_timeout_s(headers.get("grpc-timeout"))) as limit:
@@ -233,7 +235,10 @@ class Rpcs:
 class _Answer:
     """Sends the HTTP response to a call, which is one JSON value, or one line for each message of a stream."""
 
-    def __init__(self, exchange: Exchange, method: Method, headers: Headers, memory: MemoryBudget) -> None:
+    def __init__(
+        self, exchange: Exchange, method: Method, headers: Headers, memory: MemoryBudget, converting: asyncio.Lock
+    ) -> None:
+        self._converting = converting
         self._exchange = exchange
         self._method = method
         self._headers = headers
@@ -275,9 +280,14 @@ class _Answer:
                 await self._send_pieces([response] if isinstance(response, bytes) else response, share)
                 return
             await self._wait_for_room(share, size)
-            text = await _off_loop_if(size > LONG_BYTES, partial(self._text_of, response))
+            convert = partial(self._text_of, response)
+            text = await self._off_loop(convert) if size > LONG_BYTES else convert()
             share.resize(len(text))
             await self._send_text(text)
+
+    async def _off_loop(self, convert: Callable[[], T]) -> T:
+        async with self._converting:
+            return await asyncio.to_thread(convert)
 
     def _text_of(self, response: Response) -> bytes:
         text = to_json(self._method.response_type.FromString(whole(response))).encode()
@@ -294,7 +304,7 @@ class _Answer:
         await self._wait_for_room(share, PIECE_BYTES)
         if self._method.server_streaming:
             await self._write(b'{"result":')
-        while (piece := await asyncio.to_thread(next, pieces, None)) is not None:
+        while (piece := await self._off_loop(partial(next, pieces, None))) is not None:
             share.resize(len(piece))
             await self._write(piece)
             del piece
@@ -350,10 +360,6 @@ def _parse(method: Method, text: str, start: int) -> tuple[bytes, int] | None:
     message = method.request_type()
     read_message(message, value)
     return message.SerializeToString(), end
-
-
-async def _off_loop_if(is_long: bool, work: Callable[[], T]) -> T:
-    return await asyncio.to_thread(work) if is_long else work()
 
 
 def _metadata(headers: Headers) -> Metadata:

@@ -19,10 +19,11 @@ from raftkv.net.listeners import uploads
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.request_stream import HEAD_BYTES, Dropped, RequestStream
-from raftkv.net.listeners.rpc import MethodCounts, Rpc
+from raftkv.net.listeners.rpc import MethodCounts, Rpc, Unary
 from raftkv.net.listeners.uploads import ClientMemory, Upload
-from raftkv.pb import paths
+from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.services import methods
+from raftkv.server.gateway import rpc as gateway
 from raftkv.server.gateway.routes import api_answer
 from raftkv.server.gateway.rpc import Rpcs
 from raftkv.system import memory_budget
@@ -45,12 +46,12 @@ async def read_all(requests: AsyncIterator[bytes], _call: Call) -> None:
 
 
 @asynccontextmanager
-async def served() -> AsyncIterator[tuple[str, MemoryBudget]]:
+async def served(size_bytes: int = SIZE_BYTES, unary: Unary = ignore) -> AsyncIterator[tuple[str, MemoryBudget]]:
     """A port with a small budget. Each token is the name of its user."""
-    budget = MemoryBudget(lambda _: Room(0, SIZE_BYTES))
+    budget = MemoryBudget(lambda _: Room(0, size_bytes))
     memory = ClientMemory(budget, lambda sender: next((str(value) for _, value in sender.metadata), None))
     rpcs = {
-        paths.PUT: Rpc(method=methods()["etcdserverpb.KV"]["Put"], counts=MethodCounts(), unary=ignore),
+        paths.PUT: Rpc(method=methods()["etcdserverpb.KV"]["Put"], counts=MethodCounts(), unary=unary),
         paths.WATCH: Rpc(method=methods()["etcdserverpb.Watch"]["Watch"], counts=MethodCounts(), streaming=read_all),
     }
     address, answer = f"127.0.0.1:{free_port()}", api_answer(Rpcs(rpcs, request_bytes_max=1 << 20, memory=memory), {})
@@ -112,6 +113,29 @@ async def test_a_refusal_has_the_text_of_etcd_and_names_the_limit_beside_it() ->
     assert raised.value.details() == body["message"] == TOO_MANY_REQUESTS
     assert "memory limit of 0 MiB" in raised.value.trailing_metadata()["raftkv-advice"]
     assert "memory limit of 0 MiB" in response.headers["Raftkv-Advice"]
+
+
+async def test_long_json_responses_are_converted_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    running, counts = [], []
+
+    async def answer_at_length(_request: bytes, _call: Call) -> bytes:
+        return rpc_pb2.PutResponse(prev_kv={"value": bytes(100_000)}).SerializeToString()
+
+    def to_json(_message: object) -> str:
+        running.append(None)
+        time.sleep(0.02)
+        counts.append(len(running))
+        running.pop()
+        return "{}"
+
+    monkeypatch.setattr(gateway, "to_json", to_json)
+    async with served(1 << 30, answer_at_length) as (address, _):
+        with ExitStack() as stack:
+            for _ in range(4):
+                Target(address, "ann").post_without_reading(stack, "/v3/kv/put", b"{}")
+            await eventually(lambda: len(counts) == 4)
+
+    assert counts == [1] * 4
 
 
 async def requests_without_room(body: bytes, piece_bytes: int, *, may_drop: bool) -> list[bytes]:
