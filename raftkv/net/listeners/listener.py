@@ -134,7 +134,7 @@ class Listener:
         while self._sockets:
             bound, context = self._sockets.pop()
             if context is None and self.is_for_clients and bound.family != socket.AF_UNIX:
-                self._servers.append(PlainServer(bound, lambda: _UnidentifiedConnection(self)))
+                self._servers.append(PlainServer(bound, lambda: _UnidentifiedConnection(self), self._free_count))
             elif context is None:
                 create = loop.create_unix_server if bound.family == socket.AF_UNIX else loop.create_server
                 server = await create(lambda: _UnidentifiedConnection(self), sock=bound, backlog=BACKLOG)
@@ -142,6 +142,9 @@ class Listener:
             else:
                 who = "member" if "peer" in self._flag else "client"
                 self._servers.append(TlsServer(bound, context, lambda: _UnidentifiedConnection(self), who))
+
+    def _free_count(self) -> int:
+        return self._connections_max - len(self._connections)
 
     def stop_accepting(self) -> None:
         """Refuse new connections, and continue to serve the others. `close` must follow."""

@@ -16,18 +16,24 @@ from raftkv.system.log_once import LogOnce
 
 log = logging.getLogger("raftkv.server")
 
-STARTING_MAX: Final = 64
-"""Connections that are accepted, but have no protocol yet. Others wait in the kernel's queue. These count against no
-limit of the listener, so they must fit into its reserve of open files.
-"""
+ACCEPTS_PER_TURN: Final = 128
+"""Other connections wait in the kernel's queue."""
+BEYOND_LIMIT_MAX: Final = 64
+"""So many connections at a time are accepted beyond the limit, to be refused. They use the reserve of open files."""
 NO_FILES_PAUSE_S: Final = 1.0
 """Pause after an error of `accept`, such as too many open files."""
 
 
 class PlainServer:
-    """Accepts connections on a listening socket, and gives each a protocol from `make_protocol`."""
+    """Accepts connections on a listening socket, and gives each a protocol from `make_protocol`.
 
-    def __init__(self, bound: socket.socket, make_protocol: Callable[[], asyncio.Protocol]) -> None:
+    `free_count` returns how many further connections the listener allows.
+    """
+
+    def __init__(
+        self, bound: socket.socket, make_protocol: Callable[[], asyncio.Protocol], free_count: Callable[[], int]
+    ) -> None:
+        self._free_count = free_count
         bound.setblocking(False)
         self._socket = bound
         self._make_protocol = make_protocol
@@ -53,7 +59,7 @@ class PlainServer:
         self._loop.add_reader(self._socket.fileno(), self._accept)
 
     def _accept(self) -> None:
-        for _ in range(STARTING_MAX - len(self._starting)):
+        for _ in range(min(ACCEPTS_PER_TURN, self._free_count() + BEYOND_LIMIT_MAX - len(self._starting))):
             try:
                 connection, _address = self._socket.accept()
             except (BlockingIOError, ConnectionAbortedError):

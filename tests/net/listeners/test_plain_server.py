@@ -11,7 +11,7 @@ import pytest
 import uvloop
 
 from raftkv.net.listeners import plain_server
-from raftkv.net.listeners.plain_server import STARTING_MAX, PlainServer
+from raftkv.net.listeners.plain_server import ACCEPTS_PER_TURN, PlainServer
 from tests.support import eventually
 
 
@@ -31,7 +31,7 @@ def test_a_burst_of_connections_is_accepted_in_few_turns_of_the_event_loop() -> 
             bound = socket.create_server(("127.0.0.1", 0), backlog=count)
             for _ in range(count):
                 stack.enter_context(socket.create_connection(bound.getsockname()))
-            server = PlainServer(bound, lambda: arrivals)
+            server = PlainServer(bound, lambda: arrivals, lambda: count)
             while arrivals.count < count:
                 turns += 1
                 await asyncio.sleep(0)
@@ -39,7 +39,7 @@ def test_a_burst_of_connections_is_accepted_in_few_turns_of_the_event_loop() -> 
             await server.until_started()
         return turns
 
-    assert uvloop.run(turns_for(2 * STARTING_MAX)) < 20
+    assert uvloop.run(turns_for(ACCEPTS_PER_TURN)) < 20
 
 
 async def test_accepting_continues_after_a_lack_of_files(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -53,7 +53,7 @@ async def test_accepting_continues_after_a_lack_of_files(monkeypatch: pytest.Mon
             return super().accept()
 
     bound = Failing(fileno=socket.create_server(("127.0.0.1", 0)).detach())
-    server = PlainServer(bound, lambda: arrivals)
+    server = PlainServer(bound, lambda: arrivals, lambda: 0)
 
     with socket.create_connection(bound.getsockname()):
         await eventually(lambda: arrivals.count == 1)
