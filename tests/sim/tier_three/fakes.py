@@ -29,7 +29,7 @@ from raftkv.storage import DataDir, WalOptions, WalQueue, set_aside, wal
 from raftkv.transport import dialing, failure_detection, transport
 from raftkv.transport.pace import Pace
 from tests.sim.swarm import MS
-from tests.sim.tier_three.network import Network
+from tests.sim.tier_three.network import Network, PlainServer
 from tests.sim.tier_two.loop import PROCESS
 from tests.sim.tier_two.ports import VirtualApplier, VirtualLog
 
@@ -151,7 +151,7 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
         endpoint: {"_random": random.Random(0)},
         pacer: {"time": SimpleNamespace(perf_counter=network.time)},
         secrets: {"randbits": rng.getrandbits, "randbelow": rng.randrange},
-        listener: {"bound_sockets": network.bound_sockets},
+        listener: {"bound_sockets": network.bound_sockets, "PlainServer": PlainServer},
         # The simulated network connects to a host by its name, and its round trip never changes.
         dialing: {"is_ip_address": lambda _: True},
         failure_detection: {"is_ip_address": lambda _: True},

@@ -107,9 +107,25 @@ class Port:
     family = socket.AF_INET
     accept: Callable[[], Any] | None = None
 
+    def listen(self, accept: Callable[[], Any]) -> None:
+        self.accept = accept
+        if not self.process.is_dead:
+            self.network.ports[self.address] = self
+
     def close(self) -> None:
         if self.network.ports.get(self.address) is self:
             del self.network.ports[self.address]
+
+
+class PlainServer:
+    """Stands for the class that accepts clients on a real socket."""
+
+    def __init__(self, bound: Port, accept: Callable[[], Any], _free_count: object) -> None:
+        bound.listen(accept)
+        self.close = bound.close
+
+    async def until_started(self) -> None:
+        """A simulated connection gets its protocol at once."""
 
 
 class _Task(asyncio.Task):
@@ -180,9 +196,7 @@ class Network(VirtualLoop):
         return [Port(self, process, (host, port_of(url)))]
 
     async def create_server(self, accept: Any, *, sock: Port, backlog: int) -> Port:
-        sock.accept = accept
-        if not sock.process.is_dead:
-            self.ports[sock.address] = sock
+        sock.listen(accept)
         return sock
 
     async def create_connection(self, factory: Any, host: str, port: int, **_: Any) -> tuple[Socket, Any]:
