@@ -288,6 +288,7 @@ class Server:
             self.node,
             present=lambda: self._machine.records.cluster_version,
             peers=lambda: dict.fromkeys(self.members.rebuilding, SELF_REPAIR) | self._transport.versions_known(),
+            former_peers=self._transport.versions_last_known,
             wait_s=lambda: profiles.agreed(lambda one: one.version_wait_s),
         )
         voters = VoterKeeper(

@@ -34,6 +34,8 @@ class ClusterVersion:
     Args:
         present: returns the cluster version that this node has applied.
         peers: returns the connected peers, and the highest version that each supports.
+        former_peers: the same for the last connection of each peer. It counts only for the first raise: a new cluster
+            that loses a member just after its election must not stay without users, or unable to rebuild a member.
         wait_s: returns the time for which all members must support a higher version before it is used, so that they
             can still return to an older program. A new cluster does not wait.
     """
@@ -44,11 +46,13 @@ class ClusterVersion:
         *,
         present: Callable[[], int],
         peers: Callable[[], Mapping[NodeId, int]],
+        former_peers: Callable[[], Mapping[NodeId, int]] = dict,
         wait_s: Callable[[], float] = lambda: 0.0,
     ) -> None:
         self._node = node
         self._present = present
         self._peers = peers
+        self._former_peers = former_peers
         self._wait_s = wait_s
         self._supported_since: float | None = None
 
@@ -108,6 +112,8 @@ class ClusterVersion:
 
     def _common(self) -> int:
         known = self._known()
+        if self._present() == FIRST_VERSION:
+            known = {**self._former_peers(), **known}
         return min((known.get(member.ID, 0) for member in self._node.members), default=0)
 
     async def _raise(self, version: int) -> None:

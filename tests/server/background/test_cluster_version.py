@@ -62,3 +62,22 @@ async def test_a_new_cluster_has_the_highest_version_at_once() -> None:
     await versions_of(leader).run()
 
     assert leader.version == CLUSTER_VERSION
+
+
+@pytest.mark.parametrize(
+    ("present", "absent_supports", "expected"),
+    [(1, CLUSTER_VERSION, CLUSTER_VERSION), (1, 1, 1), (ONE_HISTORY, CLUSTER_VERSION, ONE_HISTORY)],
+    ids=["new cluster", "never connected", "an upgrade might be undone"],
+)
+async def test_only_a_new_cluster_counts_the_version_of_a_member_that_has_left(present, absent_supports, expected):
+    leader = Leader(present)
+    leader.members.append(SimpleNamespace(ID=2, name="n2"))
+    versions = ClusterVersion(
+        leader, present=lambda: leader.version, peers=dict, former_peers=lambda: {2: absent_supports}
+    )
+
+    running = asyncio.create_task(versions.run())
+    await asyncio.sleep(0)
+    running.cancel()
+
+    assert leader.version == expected

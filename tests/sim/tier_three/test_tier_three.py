@@ -82,3 +82,7 @@ def test_a_leader_that_dials_its_own_copy_of_the_same_term_keeps_its_history() -
 
 def test_a_removed_member_does_not_copy_from_peers_that_were_removed_with_it():
     assert not isinstance(run_seed(3, 21762), Failure)
+
+
+def test_a_disk_is_filled_although_two_members_have_crashed_before_the_first_cluster_version():
+    assert not isinstance(run_seed(3, 2595648), Failure)
