@@ -10,7 +10,8 @@ Restarts, elections and rebuilt members begin no timeline. The ID of a timeline 
 A backup archive numbers its timelines by itself, because a gap in its log also begins one.
 
 Servers name their branches when they accept a watch or renew a lease, so that neither continues unchecked. A watch then
-ends with `Compacted`, and a lease is lost. Mirrors, locks, elections and jobs are built on these two.
+ends with `Compacted`, and a lease is lost. Mirrors, locks, elections and jobs are built on these two. Other responses
+from which the client can take a revision name their timeline, because a new watch can begin at that revision.
 
 etcd and cluster versions below 12 record no branches. There, only another cluster ID with a lower revision shows a loss.
 
@@ -23,9 +24,12 @@ from collections.abc import Callable, Sequence
 
 from raftkv.pb import rpc_pb2, store_pb2
 
+BUMP = "--bump-revision 1000000000 --mark-compacted"
+FORCE = f"--force-new-cluster {BUMP}"
+"""The flags for any advice to force a new cluster."""
 WITHOUT_BUMP = (
     "revisions and fencing tokens are used a second time, and watches of etcd's clients can miss events; "
-    "--bump-revision 1000000000 --mark-compacted prevents this"
+    f"{BUMP} prevents this"
 )
 """The warning of a restore or a force without these flags."""
 
@@ -73,6 +77,11 @@ class SeenHistory:
         if timeline and revision > self._revisions.get(timeline, -1):
             self._revisions[timeline] = revision
         self.timeline = timeline or self.timeline
+
+    def note_header(self, header: rpc_pb2.ResponseHeader) -> None:
+        """Record a response outside a batch, if it names its timeline."""
+        if branches := _branches_in(header):
+            self.note(branches[-1].timeline, header.revision)
 
     def check(self, header: rpc_pb2.ResponseHeader, timeline: int, revision: int) -> tuple[int, str]:
         """Record the header of an accepted watch or a renewal, and look for a position that was seen earlier.

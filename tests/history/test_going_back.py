@@ -15,7 +15,7 @@ import pytest
 import raftkv
 from raftkv.backup.archive import Archive
 from raftkv.client.coordination.leasing_sync import Lease
-from raftkv.errors import Compacted, LeaseLost
+from raftkv.errors import Compacted, DeadlineExceeded, LeaseLost
 from raftkv.pb import paths
 from raftkv.version import TIMELINES
 from tests.backup.world import backing_up, caller_at, wait_restored
@@ -57,12 +57,12 @@ class Store:
         with raftkv.connect(self.first, timeout=WAIT_S) as kv:
             return [kv.put("other", str(number)) for number in range(count)][-1].revision
 
-    def run(self, *words):
+    def run(self, *words, program=("-m", "raftkv")):
         """Start a command. Its output goes to the returned file."""
         path = self.directory / f"{words[0]}.out"
         patience = (f"--dial-timeout={WAIT_S}s", f"--command-timeout={WAIT_S}s")
         with path.open("w") as out:
-            line = [sys.executable, "-m", "raftkv", "--endpoints", self.first, *patience, *words]
+            line = [sys.executable, *program, "--endpoints", self.first, *patience, *words]
             process = self.stack.enter_context(subprocess.Popen(line, stdout=out, stderr=out))
         self.stack.callback(process.kill)
         return process, path
@@ -213,6 +213,98 @@ def test_a_lease_that_is_granted_after_the_loss_continues(store, way):
 
     with lasting_lease(kv) as lease:  # The client's first call to the new timeline.
         assert not lease.lost.wait(2)
+
+
+READS = {
+    "status": lambda kv: kv.status().revision,
+    "short txn": lambda kv: kv.txn().then(kv.op.get("other")).commit().revision,
+    "long txn": lambda kv: kv.txn().then(*[kv.op.get("other")] * 20).commit().revision,
+}
+
+
+@pytest.mark.parametrize("way", ["snapshot", "force"])
+def test_a_new_watch_belongs_to_the_timeline_of_the_last_read(store, way):
+    clients = {name: store.client() for name in ("no read", *READS)}
+    store.write(1)
+    store.save(way)
+    for kv in clients.values():
+        lost = kv.put("other", "lost").revision
+    store.go_back(way)
+    store.write(2)
+
+    watches = [clients[name].watch("k", revision=read(clients[name]) + 1) for name, read in READS.items()]
+    store.client().put("k", "new")
+
+    assert [event.text for watch in watches for event in watch.next(timeout=WAIT_S)] == ["new"] * len(READS)
+    with pytest.raises(Compacted, match="the store has gone back"):
+        clients["no read"].watch("k", revision=lost + 1).next(timeout=WAIT_S)
+
+
+@pytest.mark.parametrize("way", ["snapshot", "force"])
+def test_the_command_stops_renewing_a_lease_only_if_it_has_seen_a_lost_write(store, way):
+    kv = store.client()
+    lease = lasting_lease(kv).__enter__()
+    often = (
+        "import raftkv.cli.etcdctl.lease as lease; lease.RENEWALS_PER_TTL = 3000; import raftkv.cli; raftkv.cli.main()"
+    )
+    renewing, output = store.run("lease", "keep-alive", f"{lease.id:x}", program=("-c", often))
+
+    def wait_for_renewals():
+        before = output.read_text().count("keepalived")
+        wait_for(lambda: output.read_text().count("keepalived") > before + 1)  # One might have been in flight.
+
+    wait_for_renewals()
+    store.save(way)
+    store.go_back(way)
+    wait_for_renewals()
+    store.start()
+    store.save(way)
+    store.write(1)
+    wait_for_renewals()
+    store.go_back(way)
+
+    assert (renewing.wait(WAIT_S), "the store has gone back" in output.read_text()) == (1, True)
+
+
+def test_clients_of_three_members_find_out_that_the_forced_survivor_was_behind(hosts):
+    hosts.up((1, 2, 3), *hosts.three)
+    urls = [hosts.client_urls[number] for number in (1, 2, 3)]
+    with raftkv.connect(urls, timeout=WAIT_S) as kv:
+        application = Application(kv, "a")
+        assert hosts.get(3, "a/key") == "saved"
+        hosts.stop(3)
+        application.lock.acquire()
+        application.see("lost")
+        hosts.crash(1, 2)
+
+        hosts.up(3, *hosts.three, "--force-new-cluster")
+
+        application.expect_the_loss()
+        hosts.replace_disk(1)
+        hosts.up(1, "--join", urls[2])
+        with raftkv.connect(urls[0], timeout=WAIT_S) as other:
+            other.lock("lock of a").acquire(timeout=WAIT_S)
+            other.put("a/key", "new")
+        application.catch_up("new")
+
+
+def test_a_removed_member_that_starts_again_ends_no_watch_after_a_force_that_has_lost_nothing(hosts):
+    hosts.up((1, 2, 3), *hosts.three)
+    hosts.stop(1, 2, 3)
+    hosts.up(1, *hosts.three, "--force-new-cluster")
+    with raftkv.connect([hosts.client_urls[1], hosts.client_urls[2]], timeout=WAIT_S) as kv, kv.watch("k") as watch:
+        kv.put("k", "after the force")
+        watch.next(timeout=WAIT_S)
+        hosts.stop(1)
+
+        hosts.up(2, *hosts.three, probe="livez")
+
+        with pytest.raises(DeadlineExceeded):
+            watch.next(timeout=3)
+        hosts.crash(2)
+        hosts.up(1, *hosts.three)
+        kv.put("k", "new")
+        assert [event.text for event in watch.next(timeout=WAIT_S)] == ["new"]
 
 
 async def test_the_asyncio_client_finds_out_as_a_leader_and_as_an_observer(store):

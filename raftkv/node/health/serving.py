@@ -46,6 +46,7 @@ class Serving:
     """Decides what this member refuses. `timeout_s` is the configured election timeout.
 
     Attributes:
+        has_had_leader: whether this member has had one since its start.
         reason: why this member is impaired or refuses; otherwise empty.
         refusal: the error text for writes and linearizable reads; empty unless this member refuses them.
         is_leaderless: whether there has been no leader for so long that calls which require one fail.
@@ -59,7 +60,7 @@ class Serving:
     def __init__(self, *, timeout_s: float) -> None:
         self._leaderless_max_s = max(REFUSE_AFTER_S + ELECTION_S, LEADERLESS_TIMEOUTS * timeout_s)
         self._leaderless_s = self._defragmenting_s = 0.0
-        self._has_had_leader = False
+        self.has_had_leader = False
         self._listeners: list[Callable[[], None]] = []
         self.reason = self.refusal = ""
         self.is_leaderless = self.is_defragmenting = self.is_data_wrong = self.is_stopping = False
@@ -70,7 +71,7 @@ class Serving:
         """The answer for balancers. It stays True in a short stall, or they might have no member left."""
         is_withdrawn = self.is_leaderless or self.is_data_wrong or self.is_handing_over or self.is_stopping
         is_withdrawn |= self.is_defragmenting and self._defragmenting_s >= DEFRAGMENTING_S
-        return self._has_had_leader and not self.refusal and not is_withdrawn
+        return self.has_had_leader and not self.refusal and not is_withdrawn
 
     @property
     def is_cut_off(self) -> bool:
@@ -97,7 +98,7 @@ class Serving:
 
     def tick(self, passed_s: float, trouble: Trouble, *, has_leader: bool) -> None:
         before, was_refusing = (self.reason, self.refusal, self.is_leaderless), bool(self.refusal)
-        self._has_had_leader |= has_leader
+        self.has_had_leader |= has_leader
         self._leaderless_s = 0.0 if has_leader else self._leaderless_s + passed_s
         self._defragmenting_s = self._defragmenting_s + passed_s if self.is_defragmenting else 0.0
         self.reason, self.refusal = trouble.reason, ""

@@ -92,6 +92,7 @@ class GroupHandler(Generic[T]):
         request_bytes_max: maximum size of a request in a group. A larger request is processed alone.
         writes: whether the requests can be writes of clients, which wait in the node's queue.
         memory: the budget for the large responses of `read`.
+        names_timeline: whether these responses have the `timeline_header`.
     """
 
     prepare: Callable[[Any], T | None]
@@ -103,6 +104,7 @@ class GroupHandler(Generic[T]):
     request_bytes_max: int = sys.maxsize
     writes: bool = False
     memory: MemoryBudget | None = None
+    names_timeline: bool = False
 
 
 def same_answer(serve: Callable[[Any, Context], Awaitable[Message]], request: Message) -> GroupHandler[bytes]:

@@ -25,7 +25,7 @@ from raftkv.pb.fast_parse import LocalKey
 from raftkv.server.calls.call_groups import CALLS_MAX, GRAIN_S, ReadAll, ReadLong, ReadRequest, answer_all
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.ranges import SHORT_RANGE_WEIGHT
-from raftkv.server.calls.responses import header_bytes
+from raftkv.server.calls.responses import header_bytes, timeline_header_bytes
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.short_reads import LONG, RANGES_MAX
@@ -59,7 +59,9 @@ class ReadCalls:
         timeout_s: Callable[[float | None], float],
         read_long: ReadLong | None = None,
         memory: MemoryBudget | None = None,
+        names_timeline: bool = False,
     ) -> None:
+        self.header_bytes = timeline_header_bytes if names_timeline else header_bytes
         self.memory = memory or MemoryBudget()
         self.node = node
         self.read_all = read_all
@@ -201,7 +203,7 @@ class _SharedRead:
         if isinstance(found, RequestError):
             responses += [found] * len(calls)
         else:
-            end = header_bytes(method.node, found[0])
+            end = method.header_bytes(method.node, found[0])
             for one in found[1]:
                 if type(one) is bytes and not 0 < len(one) <= SMALL_BYTES:
                     responses += self._without_long(found[1], len(responses), end)

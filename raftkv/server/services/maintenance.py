@@ -27,7 +27,7 @@ from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.server.calls.call_groups import GroupHandler, same_answer
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve, ServeMany
-from raftkv.server.calls.responses import header, submit_command
+from raftkv.server.calls.responses import header, submit_command, timeline_header
 from raftkv.server.services.snapshots import SnapshotStreams, no_room
 from raftkv.server.space.plan import History
 from raftkv.state.machine import StateMachine
@@ -94,7 +94,7 @@ class MaintenanceService:
         )
         retained = self._retained_revisions()
         return rpc_pb2.StatusResponse(
-            header=header(node, revision),
+            header=timeline_header(node, revision),
             version=ETCD_API_VERSION,
             dbSize=on_disk,
             dbSizeInUse=in_use,
@@ -183,7 +183,10 @@ class MaintenanceService:
         digest, compact_revision, revision = await self._hash(request.revision, context)
         now = await self._node.read_local(lambda machine: machine.revision, timeout_s=context.timeout_s)
         return rpc_pb2.HashKVResponse(
-            header=header(self._node, now), hash=digest, compact_revision=compact_revision, hash_revision=revision
+            header=timeline_header(self._node, now),
+            hash=digest,
+            compact_revision=compact_revision,
+            hash_revision=revision,
         )
 
     async def _hash(self, revision: int, context: Context) -> tuple[int, int, int]:

@@ -31,7 +31,7 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import ServeMany
 from raftkv.server.calls.long_reads import LongReadLimit, let_writes_pass
 from raftkv.server.calls.ranges import READ_WEIGHT, RangeReading, begin_with_room
-from raftkv.server.calls.responses import header_bytes
+from raftkv.server.calls.responses import timeline_header_bytes
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc import validate
@@ -106,7 +106,7 @@ class RangeStreamService:
         finally:
             reading.close(self._node)
         share.release()
-        yield streamed_range(reading.take() + header_bytes(self._node, reading.revision))
+        yield streamed_range(reading.take() + timeline_header_bytes(self._node, reading.revision))
 
 
 class _StreamedRange(RangeReading):
