@@ -10,6 +10,7 @@ from typing import Final
 
 from raftkv.config import ServerConfig, member_id
 from raftkv.errors import ConfigError, DataDirError, DataLostError, PeerError, RaftkvError
+from raftkv.net.timelines import FORCE
 from raftkv.pb import peer_pb2, rpc_pb2
 from raftkv.server.lineage_guard import LOST_DATA
 from raftkv.startup.bootstrap import (
@@ -29,7 +30,14 @@ from raftkv.storage import Identity
 
 JOIN_WAIT_S: Final = 10.0
 """Maximum time for a joining node to find a member whose member table already contains the new node."""
-MOVED: Final = "; if a member has moved, correct its address with raftkv member update"
+MOVED: Final = (
+    "; if a member has moved, correct its address in --initial-cluster, or for --join with raftkv member update"
+)
+WAS_CALLED: Final = "it has no data, but was called by the cluster"
+"""The answer of a waiting node, which knows that its cluster has run."""
+IF_ALL_ARE_EMPTY: Final = (
+    "If no member has data any more, restore a backup, or restart all nodes to create an empty cluster"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -177,6 +185,7 @@ def _with_all_members(config: ServerConfig, facts: Facts, rosters: Sequence[peer
     if caller is not None and (_expects_this_node(config, facts, caller) or not (used or missing)):
         used.append(caller)
     ours = [one for one in used if is_own_cluster(config, one) or _expects_this_node(config, facts, one)]
+    ours = [one for one in ours if not _has_reused_address(config, one)]
     if ours:
         return _with_used_cluster(config, facts, max(ours, key=freshness))
     if used:
@@ -235,6 +244,12 @@ def _expects_this_node(config: ServerConfig, facts: Facts, roster: peer_pb2.Rost
         return False
     has_same_urls = set(member.clientURLs) == set(config.client_urls)
     return not member.name or has_same_urls or (_has_started(member) and is_own_cluster(config, roster))
+
+
+def _has_reused_address(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
+    """Whether this node only has the address of another cluster's member. With equal tokens, it also has its ID."""
+    member = _own_member(config, roster)
+    return member is not None and member.name not in ("", config.name) and roster.cluster_id != config.cluster_id
 
 
 def _missing_members(config: ServerConfig, facts: Facts) -> dict[str, str]:
@@ -301,10 +316,12 @@ def _how_to_enter(config: ServerConfig, roster: peer_pb2.Roster) -> str:
 
 
 def _waits_for_all(config: ServerConfig, missing: dict[str, str]) -> str:
+    start, reasons = f"waits for {', '.join(missing)}: {config.data_dir} has no data", "; ".join(missing.values())
+    if all(WAS_CALLED in reason for reason in missing.values()):
+        return f"{start}, and its cluster has run ({reasons}). Start the members that have data. {IF_ALL_ARE_EMPTY}"
     return (
-        f"waits for {', '.join(missing)}: {config.data_dir} has no data, and they might have the cluster's "
-        f"({'; '.join(missing.values())}). Start them. If a host will never come, and no member has data, restore a "
-        "backup, or create an empty cluster: remove that host from --initial-cluster on all others"
+        f"{start}, and they might have the cluster's ({reasons}). Start them. If a host will never come, and no member "
+        "has data, restore a backup, or create an empty cluster: remove that host from --initial-cluster on all others"
     )
 
 
@@ -312,9 +329,9 @@ def _waits_for_quorum(config: ServerConfig, roster: peer_pb2.Roster, member: rpc
     sender = next((one.name for one in roster.table.members if roster.sender == one.ID), "") or "another member"
     return (
         f"waits for a quorum: {config.data_dir} has no data, and {sender} has the cluster {roster.cluster_id:x}, but no "
-        "leader. Start the other members, and check that all volumes are mounted. If a majority has lost its data for "
-        "good, restart the member with the last write, which raftkv doctor names, with --force-new-cluster. Then add "
-        f"this node: {_add_command(config.name, member.peerURLs)}"
+        f"leader. Start the other members, and check that all volumes are mounted. {IF_ALL_ARE_EMPTY}. If only a majority "
+        f"has lost its data for good, restart the member with the last write, which raftkv doctor names, with {FORCE}. "
+        f"Then add this node: {_add_command(config.name, member.peerURLs)}"
     )
 
 
@@ -333,7 +350,7 @@ def _exists_already(config: ServerConfig, roster: peer_pb2.Roster) -> str:
         is_listed = _own_member(config, roster) is not None  # With other client URLs. It cannot be added again.
         how = "start it once with --initial-cluster-state existing" if is_listed else _how_to_enter(config, roster)
     return (
-        f"{config.data_dir} has no data, and a member in --initial-cluster serves the cluster {roster.cluster_id:x}, "
+        f"{config.data_dir} has no data, and another node serves the cluster {roster.cluster_id:x}, "
         f"which has another cluster id than these flags give ({config.cluster_id:x}). Waits instead of creating a second "
         f"cluster. To become its member, for example after a restore, {how}. "
         "Otherwise, correct --initial-cluster or --initial-cluster-token, and start it again"

@@ -17,7 +17,7 @@ from raftkv.offline.restoring import refuse_unfinished_restore
 from raftkv.pb import peer_pb2
 from raftkv.server.certificates import open_peer_tls
 from raftkv.startup.bootstrap import ask_members, peer_addresses, serves_another_cluster
-from raftkv.startup.decision import Create, Facts, Step, Wait, decide, is_relevant_call
+from raftkv.startup.decision import WAS_CALLED, Create, Facts, Step, Wait, decide, is_relevant_call
 from raftkv.startup.earlier_cluster import OTHER_HOSTS_S, reason_to_wait, set_aside_error
 from raftkv.startup.own_address import moved_urls
 from raftkv.startup.waiting import answering_probes
@@ -139,7 +139,7 @@ class _Calls:
         if roster.cluster_id or not self._config.asks_all_members:
             return
         if self._roster is not None:
-            raise FailedPrecondition(f"it has no data, but the cluster {self._roster.cluster_id:x} has called it")
+            raise FailedPrecondition(f"{WAS_CALLED} {self._roster.cluster_id:x}")
         if self.is_listening():
             raise FailedPrecondition(LISTENS)
 

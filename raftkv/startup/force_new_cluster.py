@@ -82,8 +82,8 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
         has_timelines = _cluster_version(machine, unapplied) >= TIMELINES
         if config.bump_revision and not has_timelines:
             raise ConfigError(
-                f"--bump-revision: this data is from a cluster version below {TIMELINES}; allowed: raftkv snapshot save "
-                "--data-dir, and then raftkv snapshot restore with this flag"
+                f"--bump-revision: this data is from a cluster version below {TIMELINES}; allowed: --force-new-cluster "
+                "alone, or raftkv snapshot save --data-dir, and then raftkv snapshot restore with this flag"
             )
         others = [one for one in table.members if member != one.ID]
         await _check_gone(others, config, tls)

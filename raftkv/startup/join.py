@@ -91,7 +91,7 @@ async def added(config: ServerConfig, join: str) -> ServerConfig:
                     raise
                 if error.message != told:
                     told = error.message
-                    log.warning("waits to be added to the cluster: %s%s", told, _learner_in(members))
+                    log.warning("waits to be added to the cluster: %s%s", told, _learner_in(members, told))
             except Unimplemented:
                 raise ConfigError(
                     f"--join: {join} does not serve clients; allowed are client URLs, usually with port 2379"
@@ -143,12 +143,12 @@ def _check(config: ServerConfig, members: Sequence[Member]) -> None:
                 bound.close()
 
 
-def _learner_in(members: Sequence[Member]) -> str:
-    """Return how to remove the learner that blocks this join; empty unless there is exactly one."""
+def _learner_in(members: Sequence[Member], refusal: str) -> str:
+    """Return how to remove a learner that blocks this join: the only one, or one that has never started."""
     learners = [member for member in members if member.is_learner]
-    if len(learners) != 1:
+    learner = next((one for one in learners if len(learners) == 1 or not one.name), None)
+    if learner is None or refusal != TOO_MANY_LEARNERS:
         return ""
-    (learner,) = learners
     name = f"{learner.name or 'unstarted'} at {','.join(learner.peer_urls)}"
     return f". {name} is joining; if it will never start: raftkv member remove {learner.id:x}"
 

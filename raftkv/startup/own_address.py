@@ -97,5 +97,6 @@ async def refuse_clone(
     if mark.exists() and len(elsewhere) == len(own.peerURLs) and not config.force_new_cluster:
         raise DataDirError(
             f"{config.data_dir}: this data is a copy of a member that has run at {elsewhere[0]}; {TO_TEST_A_COPY}. "
-            f"If this node replaces it, run raftkv member update, and remove {mark}"
+            f"If this node replaces it, run raftkv member update {own.ID:x} --peer-urls={','.join(config.peer_urls)}, "
+            f"and remove {mark}"
         )

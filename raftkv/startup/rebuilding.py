@@ -42,6 +42,7 @@ from raftkv.errors import (
 )
 from raftkv.lineage import Claim, conflict, contains_writes
 from raftkv.net.addresses import address_of, are_urls, dial_address
+from raftkv.net.timelines import FORCE
 from raftkv.node.health.watchdogs import free_bytes
 from raftkv.node.membership.members import STILL_RUNS
 from raftkv.offline.stored_data import StoredData, read_stored_data
@@ -51,6 +52,7 @@ from raftkv.server.membership import dial_overrides
 from raftkv.startup.bootstrap import ask_members, dial_address_of, freshness, member_at_own_address, peer_addresses
 from raftkv.startup.own_address import moved_urls, runs_at
 from raftkv.state.machine import MemberTable
+from raftkv.state.machine.members import OLD_MEMBERS
 from raftkv.state.machine.successors import current_member, rebuilding
 from raftkv.storage import DataDir
 from raftkv.storage.peer_records import PeerUrls, peer_urls_of
@@ -77,16 +79,20 @@ AUTO_REBUILD_OFF = "--auto-rebuild is off"
 OTHER_HISTORY = "they might lack writes of this member, whose data stays as it is"
 START_OTHERS = (
     "start them first, and check that all volumes are mounted. If they are lost for good or refused, too, use "
-    "--force-new-cluster on the member with the last write, which raftkv data status shows"
+    f"{FORCE} on the member with the last write, which raftkv data status shows"
 )
+JOIN_AGAIN = "raftkv data set-aside --data-dir {data_dir} if it has data, and start it with --join"
+REMOVE_AND_JOIN = "run raftkv member remove {name}, then " + JOIN_AGAIN
 ADVICE = {
     NO_ANSWER: START_OTHERS,
     NO_LEADER: START_OTHERS,
-    REMOVED: "run raftkv data set-aside --data-dir {data_dir} if it has data, and start it with --join",
+    REMOVED: f"run {JOIN_AGAIN}",
+    OLD_MEMBERS: f"start all other members, so that the cluster learns their versions. If that does not help, {REMOVE_AND_JOIN}",
     STILL_RUNS: "allowed: a --name and peer URLs that no other node uses",
     OTHER_HISTORY: (
         "if their volumes were not mounted, mount them and restart these members. To continue with their data, run "
-        "raftkv data set-aside --data-dir {data_dir}. To continue with this data, stop them and use --force-new-cluster here"
+        "raftkv data set-aside --data-dir {data_dir}. To continue with this data, stop them, and start this "
+        f"member with {FORCE}"
     ),
 }
 
@@ -116,7 +122,7 @@ async def rebuilt(config: ServerConfig, damage: RaftkvError, *, waits_for_quorum
         if not addresses or config.force_new_cluster:
             raise damage
         if not config.auto_rebuild:
-            raise _with_advice(damage, AUTO_REBUILD_OFF, config.data_dir)
+            raise _with_advice(damage, AUTO_REBUILD_OFF, config)
         log.error("%s", damage)
         member, roster = await _Replacement(config, stored, addresses, tls).find(
             damage, waits_for_quorum=waits_for_quorum
@@ -170,7 +176,7 @@ class _Replacement:
                 roster = max(heirs.values(), key=freshness)
                 member = self._member_in(roster)
                 if member is not None and await runs_at(member.peerURLs, roster.cluster_id, member.ID, self._tls):
-                    raise _with_advice(damage, STILL_RUNS, self._config.data_dir)
+                    raise _with_advice(damage, STILL_RUNS, self._config)
                 if member is not None and self._is_new(member):
                     return member, roster
                 reason = REMOVED if member is None else await self._replace(member, roster.cluster_id, heirs)
@@ -181,9 +187,9 @@ class _Replacement:
                 raise NoQuorum
             has_conflict = any(_serves(one) and conflict(self._claim, Claim.of(one.claim)) for one in ours.values())
             if reason in (REMOVED, STILL_RUNS) or (reason == OTHER_HISTORY and has_conflict) or now() > end:
-                raise _with_advice(damage, reason, self._config.data_dir)
+                raise _with_advice(damage, reason, self._config)
             if is_late and not is_told:
-                advice = _advice(reason, self._config.data_dir)
+                advice = _advice(reason, self._config)
                 log.warning("waits up to %.0f s for the other members: %s; %s", end - now(), reason, advice)
                 is_told = True
             await asyncio.sleep(ASK_AGAIN_S)
@@ -267,15 +273,15 @@ def _serves(roster: peer_pb2.Roster) -> bool:
     return roster.claim.is_serving or not roster.HasField("claim")
 
 
-def _with_advice(damage: RaftkvError, reason: str, data_dir: Path) -> RaftkvError:
+def _with_advice(damage: RaftkvError, reason: str, config: ServerConfig) -> RaftkvError:
     """Return `damage` with the reason why the data cannot be copied from the others, and what to do."""
     if isinstance(damage, MemberRemovedError) and reason in (REMOVED, AUTO_REBUILD_OFF):
         return damage  # Its own text says what to do.
-    return type(damage)(f"{damage}; it cannot be copied from the other members: {reason}; {_advice(reason, data_dir)}")
+    return type(damage)(f"{damage}; it cannot be copied from the other members: {reason}; {_advice(reason, config)}")
 
 
-def _advice(reason: str, data_dir: Path) -> str:
-    return ADVICE.get(reason, "remove the member and add it anew").format(data_dir=quote(str(data_dir)))
+def _advice(reason: str, config: ServerConfig) -> str:
+    return ADVICE.get(reason, REMOVE_AND_JOIN).format(name=quote(config.name), data_dir=quote(str(config.data_dir)))
 
 
 def _warn_of_full_disk(data_dir: Path) -> None:

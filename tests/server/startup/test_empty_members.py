@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import shlex
 import shutil
@@ -11,6 +12,9 @@ import sys
 import pytest
 
 import raftkv
+from raftkv.startup.bootstrap import ask_members
+from raftkv.startup.decision import WAS_CALLED
+from raftkv.version import CLUSTER_VERSION, learners_max
 from tests.server.process import READY, WAIT_S, servers_in
 from tests.support import wait_for
 
@@ -76,7 +80,11 @@ def hosts(tmp_path):
 
 
 def advice_in(line):
-    return re.search(r"raftkv member \w+ \w+ --peer-urls=\S+\d( --wait 10m)?", line)[0]
+    return re.search(r"raftkv member \w+ \w+( --peer-urls=\S+\d)?( --wait 10m)?", line)[0]
+
+
+def set_aside_in(line):
+    return re.search(r"raftkv data set-aside --data-dir \w+", line)[0]
 
 
 def test_a_node_with_the_final_list_of_a_move_joins_the_cluster_that_has_added_it(hosts):
@@ -138,13 +146,169 @@ def test_the_advice_for_an_empty_majority_works(hosts):
     hosts.create("n1 n2 n3")
     hosts.empty("n2", "n3")
     line = hosts.start("n2", "n1 n2 n3").wait_for("waits for a quorum")
-    assert "--force-new-cluster" in line
+    force = re.search(r"--force-new-cluster --bump-revision \d+ --mark-compacted", line)[0]
 
     hosts.nodes["n1"].stop()
-    hosts.start("n1", "n1 n2 n3", "--force-new-cluster")
+    hosts.start("n1", "n1 n2 n3", *force.split())
     hosts.run(advice_in(line))
 
     assert hosts.has_data("n2")
+
+
+def test_the_advice_works_if_all_members_are_emptied_in_turn(hosts):
+    hosts.create("n1 n2 n3")
+    hosts.empty("n1", "n2")
+    lines = [node.wait_for("waits for a quorum") for node in [hosts.start(name, "n1 n2 n3") for name in ("n1", "n2")]]
+    addresses = [hosts.url(name).removeprefix("http://") for name in ("n1", "n2")]
+    wait_for(lambda: all(WAS_CALLED in str(answer) for answer in asyncio.run(ask_members(addresses, None))))
+    hosts.empty("n3")
+    lines.append(hosts.start("n3", "n1 n2 n3").wait_for("its cluster has run"))
+    assert all("restart all nodes to create an empty cluster" in line for line in lines)
+
+    for name in ("n1", "n2", "n3"):
+        hosts.nodes[name].kill()
+        hosts.start(name, "n1 n2 n3")
+
+    assert not any(map(hosts.has_data, ("n1", "n2", "n3")))
+
+
+def test_the_advice_to_start_once_with_existing_works(hosts):
+    hosts.create("n1 n2 n3")
+    hosts.empty("n3")
+    flags = ("--initial-cluster-token", "another", "--advertise-client-urls", hosts.url("another", "client"))
+    state = re.search(
+        r"once with --initial-cluster-state (\w+)", hosts.start("n3", "n1 n2 n3", *flags).wait_for("once with")
+    )[1]
+
+    hosts.nodes["n3"].kill()
+    hosts.start("n3", "n1 n2 n3", *flags, state=state)
+
+    assert hosts.has_data("n3")
+
+
+def test_the_advice_to_add_a_node_that_was_started_with_existing_works(hosts):
+    hosts.create("n1")
+
+    hosts.run(advice_in(hosts.start("n2", "n1 n2", state="existing").refusal(2)))
+    hosts.start("n2", "n1 n2", state="existing")
+
+    assert hosts.has_data("n2")
+
+
+def test_the_advice_to_remove_a_member_that_may_not_rebuild_itself_works(hosts):
+    hosts.create("n1 n2 n3")
+    hosts.nodes["n3"].kill()
+    shutil.rmtree(hosts.nodes["n3"].data_dir / "wal")
+    line = hosts.start("n3", "n1 n2 n3", "--auto-rebuild=false").refusal()
+
+    hosts.run(advice_in(line))
+    hosts.run(set_aside_in(line))
+    assert "start it with --join" in line
+    hosts.start("n3", "", "--join", hosts.url("n1", "client"))
+
+    assert hosts.has_data("n3")
+
+
+def test_the_advice_to_set_the_data_of_a_removed_member_aside_works(hosts):
+    hosts.create("n1 n2 n3")
+    hosts.nodes["n3"].kill()
+    hosts.run("raftkv member remove n3")
+    line = hosts.start("n3", "n1 n2 n3").refusal()
+
+    assert "run raftkv data set-aside" in line
+    hosts.run("raftkv data set-aside --data-dir n3")
+    assert "start it with --join" in line
+    hosts.start("n3", "", "--join", hosts.url("n1", "client"))
+
+    assert hosts.has_data("n3")
+
+
+def test_the_advice_to_remove_a_learner_that_blocks_a_join_works(hosts):
+    hosts.create("n1")
+    with raftkv.connect(hosts.url("n1", "client"), timeout=WAIT_S) as kv:
+        for number in range(learners_max(CLUSTER_VERSION)):
+            kv.add_member(hosts.url(f"unused{number}"), learner=True)
+    joining = hosts.start("n2", "", "--join", hosts.url("n1", "client"))
+
+    hosts.run(advice_in(joining.wait_for("member remove")))
+
+    assert hosts.has_data("n2")
+
+
+def test_the_advice_to_update_the_moved_member_that_a_node_joins_works(hosts):
+    hosts.create("n1")
+    hosts.nodes["n1"].stop()
+    client_url = hosts.url("n1", "client")
+    old_urls = ("--initial-advertise-peer-urls", hosts.url("n1"), "--listen-client-urls", client_url)
+    hosts.start("n1", "", *old_urls, at="new").wait_for(READY)
+    assert "for --join with raftkv member update" in hosts.start("n2", "", "--join", client_url).refusal()
+
+    hosts.run(f"raftkv member update n1 --peer-urls={hosts.url('new')}")
+    hosts.start("n2", "", "--join", client_url)
+
+    assert hosts.has_data("n2")
+
+
+def test_the_advice_to_promote_a_learner_that_may_not_do_so_itself_works(hosts, monkeypatch):
+    hosts.create("n1")
+    hosts.run(f"raftkv member add n2 --learner --peer-urls={hosts.url('n2')}")
+    for line in ("user add root:secret", "user add guest:secret", "auth enable"):
+        hosts.run(f"raftkv {line}")
+    urls = ("--listen-peer-urls", hosts.url("n2"), "--listen-client-urls", hosts.url("n2", "client"))
+    guest = {"RAFTKV_USER": "guest", "RAFTKV_PASSWORD": "secret"}
+    joining = hosts.servers.run("--name", "n2", *urls, "--join", hosts.url("n1", "client"), environment=guest)
+
+    hosts.run(advice_in(joining.wait_for("stays a learner")) + " --user root:secret")
+
+    with raftkv.connect(hosts.url("n1", "client"), user="root", password="secret", timeout=WAIT_S) as kv:
+        assert [member.is_learner for member in kv.members()] == [False, False]
+
+
+def test_a_new_cluster_at_the_address_of_a_dead_member_does_not_take_its_place(hosts):
+    hosts.create("n1 n2 n3")
+    hosts.empty("n3")
+    assert "--initial-cluster-token" in hosts.start("m1", "m1=n3 m2", at="n3").wait_for("another cluster id")
+
+    hosts.nodes["m1"].kill()
+    hosts.start("m1", "m1=n3 m2", "--initial-cluster-token", "another", at="n3")
+    hosts.start("m2", "m1=n3 m2", "--initial-cluster-token", "another")
+
+    assert not hosts.has_data("m1")
+
+
+def test_the_advice_for_a_copy_that_replaces_its_member_works(hosts):
+    hosts.create("n1 n2 n3")
+    hosts.nodes["n3"].stop()
+    shutil.copytree(hosts.nodes["n3"].data_dir, hosts.servers.directory / "copy")
+    original = hosts.start("n3", "n1 n2 n3").ready()
+    copy = ("n3", "", "--data-dir", "copy")
+    hosts.start(*copy, at="new").refusal()
+    original.kill()
+    line = hosts.start(*copy, at="new").refusal()
+
+    assert "to test a copy, use raftkv snapshot save --data-dir and raftkv snapshot restore" in line
+    hosts.run("raftkv snapshot save --data-dir copy copy.db")
+    hosts.run("raftkv snapshot restore copy.db --data-dir tested")
+    hosts.run(advice_in(line))
+    (hosts.servers.directory / line.rpartition("and remove ")[2]).unlink()
+    hosts.start(*copy, at="new")
+
+    assert hosts.has_data("n3")
+
+
+def test_the_advice_for_a_member_that_calls_from_another_address_works(hosts):
+    hosts.create("n1 n2 n3")
+    hosts.nodes["n3"].stop()
+    hosts.start("n3", "n1 n2 n3", "--initial-advertise-peer-urls", hosts.url("n3"), at="new")
+
+    def advice():
+        lines = [line for node in hosts.nodes.values() for line in node.lines]
+        return next((line for line in lines if "member update" in line), None)
+
+    wait_for(advice)
+    hosts.run(advice_in(advice().replace("URLS", hosts.url("new"))))
+
+    assert hosts.has_data("n3")
 
 
 def test_the_advice_to_join_another_cluster_works_and_the_growing_cluster_warns_of_nothing(hosts):

@@ -108,7 +108,7 @@ async def test_a_force_records_a_branch_and_takes_a_bump_only_after_the_upgrade(
     """Members of 0.12 could not apply the entry."""
     data_dir = data_of(tmp_path / "data", [member(1)], Membership(voters=frozenset({1})))
     bumping = ServerConfig(bump_revision=1000, mark_compacted=True)
-    with pytest.raises(ConfigError, match="cluster version below 12; allowed: raftkv snapshot save"):
+    with pytest.raises(ConfigError, match=r"cluster version below 12; allowed: .* raftkv snapshot save"):
         await force_new_cluster(bumping, data_dir, None)
     await force_new_cluster(ServerConfig(), data_dir, None)
     assert branches_of(data_dir) == ()
