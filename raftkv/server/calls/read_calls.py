@@ -221,20 +221,23 @@ class _SharedRead:
         """From position `first` on, remove the requests that are long or find no memory from this read, and return the
         responses to the others.
         """
-        context = Context(self._key[0], self._began + self._timeout_s - self._method.loop.time())
+        method, caller, size = self._method, self._key[0], 0
         short: list[Response | RequestError] = []
-        with self._method.memory.share(Use.READS, context.caller.user) as share:
-            for answer in answers[first:]:
-                place = first + len(short)
-                if isinstance(answer, RequestError):
-                    short.append(answer)
-                elif answer != LONG and (len(answer) <= SMALL_BYTES or share.try_add(len(answer))):
-                    short.append(answer + end if len(answer) < LARGE_BYTES else [answer, end])
-                elif isinstance(self._calls[place], Served):
-                    request = _as_message(self._requests.pop(place))
-                    self._method.continue_alone(request, self._calls.pop(place), context, self._began)
-                else:
-                    short.append(share.refusal(len(answer)))
+        for answer in answers[first:]:
+            place = first + len(short)
+            if isinstance(answer, RequestError):
+                short.append(answer)
+            elif answer != LONG and len(answer) <= SMALL_BYTES:
+                short.append(answer + end)
+            elif answer != LONG and method.memory.has_room(Use.READS, size + len(answer)):
+                size += len(answer)
+                short.append(answer + end if len(answer) < LARGE_BYTES else [answer, end])
+            elif isinstance(self._calls[place], Served):
+                context = Context(caller, self._began + self._timeout_s - method.loop.time())
+                request = _as_message(self._requests.pop(place))
+                method.continue_alone(request, self._calls.pop(place), context, self._began)
+            else:
+                short.append(method.memory.share(Use.READS, caller.user).refusal(len(answer)))
         return short
 
 
