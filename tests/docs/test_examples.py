@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import subprocess
 import sys
 import threading
@@ -17,6 +18,7 @@ from tests.docs.ground import OURS, Ground, ground_of
 from tests.docs.page import PRODUCTION, ROOT, TUTORIAL, Block, Page, pages
 from tests.docs.program import deadline, program, surroundings
 from tests.docs.shell import examples, matches, shell
+from tests.forking.launching import launcher
 from tests.needs import require
 from tests.state.auth.signing_in import PASSWORD
 
@@ -42,6 +44,8 @@ def try_out(page: Page, prepare: Callable[[Ground], None] = lambda _: None) -> N
         stack.enter_context(deadline(DEADLINE_S))
         ground = stack.enter_context(ground_of(page))
         prepare(ground)
+        script = ground.commands / "raftkv"
+        script.write_text(script.read_text().replace("exec ", f"exec {shlex.join(stack.enter_context(launcher()))} "))
         environment = ground.environment
         stack.enter_context(surroundings(ground.directory, environment))
         python = stack.enter_context(program(page.name))

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.system.process import ProcessRef, end_all
+from tests.forking.commands import FORKED
 from tests.support import PROGRAM_S
 
 
@@ -21,7 +22,7 @@ class Application:
 
     def __init__(self, code: str, *arguments: object) -> None:
         self.process = subprocess.Popen(
-            [sys.executable, "-c", textwrap.dedent(code), *map(str, arguments)],
+            [sys.executable, "-c", FORKED + textwrap.dedent(code), *map(str, arguments)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,

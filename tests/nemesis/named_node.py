@@ -9,8 +9,10 @@ import os
 import re
 import sys
 
-if __name__ == "__main__":
-    command = sys.argv[1:]
+
+def command_for(arguments):
+    """Also create the folder of the log."""
+    command = list(arguments)
     name, data = (command[command.index(flag) + 1] for flag in ("--name", "--data-dir"))
     for position, flag in enumerate(command[:-1], start=1):
         if flag in ("--advertise-client-urls", "--initial-advertise-peer-urls"):
@@ -19,4 +21,9 @@ if __name__ == "__main__":
             command[position] = re.sub(r"(\w+)=(\w+://)?127\.0\.0\.1", r"\1=\2\1.members.test", command[position])
     logs = f"{os.path.dirname(data)}/logs/{name}"
     os.makedirs(logs, exist_ok=True)
-    os.execvp(command[0], [*command, f"--log-outputs=stderr,{logs}/member.log"])
+    return [*command, f"--log-outputs=stderr,{logs}/member.log"]
+
+
+if __name__ == "__main__":
+    words = command_for(sys.argv[1:])
+    os.execvp(words[0], words)

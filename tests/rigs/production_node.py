@@ -18,11 +18,17 @@ FILES = {
     "--peer-trusted-ca-file": "peer-ca.pem",
 }
 
-if __name__ == "__main__":
-    certificates, *command = sys.argv[1:]
+
+def command_for(arguments):
+    certificates, *command = arguments
     name = command[command.index("--name") + 1]
     for flag in ("--listen-peer-urls", "--initial-advertise-peer-urls", "--initial-cluster"):
         position = command.index(flag) + 1
         command[position] = command[position].replace("http://", "https://")
     command += [f"{flag}={certificates}/{name}/{file}" for flag, file in FILES.items()]
-    os.execvp(command[0], [*command, "--client-cert-auth"])
+    return [*command, "--client-cert-auth"]
+
+
+if __name__ == "__main__":
+    words = command_for(sys.argv[1:])
+    os.execvp(words[0], words)

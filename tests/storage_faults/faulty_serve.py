@@ -21,11 +21,15 @@ def faults_path(data_path: Path) -> Path:
     return data_path.with_name(data_path.name + ".faults")
 
 
-if __name__ == "__main__":
-    flags = sys.argv[1:]
+def command_for(flags: list[str]) -> list[str]:
     command = [sys.executable, "-m", "raftkv", "serve", *flags]
     file = faults_path(Path(flags[flags.index("--data-dir") + 1]))
     if file.exists():
         strace, *rest = under_strace(command, *file.read_text().split())
         command = [strace, "-D", *rest]
-    os.execv(command[0], command)
+    return command
+
+
+if __name__ == "__main__":
+    words = command_for(sys.argv[1:])
+    os.execv(words[0], words)
