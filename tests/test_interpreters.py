@@ -43,7 +43,8 @@ def _newest_python() -> None:
 
 @pytest.mark.usefixtures("_newest_python")
 def test_the_client_keeps_its_promises_on_the_newest_python() -> None:
-    make("test", "WORKERS=0", "ARGS=tests/client/promises")
+    """`compiled` would compile the whole tree, of which these tests import a small part."""
+    make("--assume-old=compiled", "test", "WORKERS=0", "ARGS=tests/client/promises")
 
 
 @pytest.mark.before_release
