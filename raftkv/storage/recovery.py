@@ -146,13 +146,14 @@ class _Replayer:
         self.segments: list[Segment] = []
         # The next three attributes describe the segment that was read last. `data` is its content, and `end` is the end
         # of its intact records. The segment was certainly synced up to the offset `durable`.
-        self.data = memoryview(b"")
+        self.data = b""
         self.end = 0
         self.durable = 0
 
     def read_segment(self, sequence: int) -> None:
         path = segment_path(self.directory, sequence)
-        data = self._read(path)
+        whole = self._read(path)
+        data = memoryview(whole)
         header = self._header(path, data, sequence)
         record = decode_record(data, SEGMENT_HEADER_BYTES, header.salt)
         # A segment file gets its final name only after its first record was synced. A damaged first record is therefore
@@ -161,7 +162,7 @@ class _Replayer:
             raise _corrupt(path, SEGMENT_HEADER_BYTES, "the segment's first record is damaged")
         self._enter(path, list(self._items(path, SEGMENT_HEADER_BYTES, record.payload)))
         self.segments.append(Segment(path, sequence, header.salt, header.capacity))
-        self.data, self.end, self.durable = data, record.end, record.durable
+        self.data, self.end, self.durable = whole, record.end, record.durable
         while (record := decode_record(data, self.end, header.salt)) is not None:
             for kind, value in self._items(path, self.end, record.payload):
                 self._apply(path, kind, value)
@@ -181,24 +182,24 @@ class _Replayer:
                 self.segments[0].path, 0, f"entries {state.base.index + 1} .. {state.missing_to} are missing before it"
             )
         assert not state.entries or state.entries[0].index == state.base.index + 1, "entries do not follow the base"
-        unproven = bytes(self.data[self.durable : self.end]) + bytes(stale_end - self.end)
+        unproven = self.data[self.durable : self.end] + bytes(stale_end - self.end)
         return Replay(state, self.segments, self.end, self.durable, unproven, leftovers)
 
     def _later_records(self, salt: bytes) -> list[tuple[int, int, int]]:
         """Find intact records after a damaged one. The old records of a reused file have another salt."""
         found = []
-        whole = bytes(self.data)
+        whole, view = self.data, memoryview(self.data)
         offset = whole.find(salt, self.end + 1)
         while offset >= 0:
-            record = decode_record(self.data, offset, salt)
+            record = decode_record(view, offset, salt)
             if record is not None:
                 found.append((offset, record.durable, record.end))
             offset = whole.find(salt, offset + 1 if record is None else record.end)
         return found
 
-    def _read(self, path: Path) -> memoryview:
+    def _read(self, path: Path) -> bytes:
         with disk_errors(path):
-            return memoryview(read_file(self.files, path))
+            return read_file(self.files, path)
 
     def _header(self, path: Path, data: memoryview, sequence: int) -> SegmentHeader:
         try:
