@@ -342,3 +342,33 @@ def test_an_empty_member_returns_although_a_listed_address_leads_to_another_clus
 
     hosts.nodes["n2"].wait_for("returns as the new member")
     assert hosts.has_data("n2")
+
+
+def test_the_advice_beside_a_member_that_has_never_started_works(hosts):
+    members = "n1 n2 n3 n4 n5"
+    for node in [hosts.start(name, members, state="new") for name in members.split()[:4]]:
+        node.wait_for(READY)
+    hosts.run("raftkv put k v")
+    hosts.empty("n2")
+    hosts.start("n2", members, state="new").wait_for("start all other members")
+
+    hosts.start("n5", members, state="new")
+
+    assert hosts.has_data("n2")
+
+
+def test_the_advice_for_ignored_settings_works(hosts):
+    def settings():
+        return subprocess.run(hosts.command("raftkv cluster-size"), capture_output=True, text=True).stdout
+
+    wanted = ("--voters", "3", "--replace-after", "10m")
+    hosts.start("n1", "n1", "--voters", "1", "--replace-after", "5m", state="new").wait_for(READY)
+    wait_for(lambda: "5m" in settings())
+    hosts.nodes["n1"].stop()
+    node = hosts.start("n1", "n1", *wanted)
+
+    for flag, value in zip(wanted[::2], wanted[1::2], strict=True):
+        advice = re.search(r"(raftkv cluster-size.*) changes it", node.wait_for(f"{flag} "))[1]
+        hosts.run(f"{advice} {value}")
+
+    assert re.search(r"\b3\b.*10m", settings(), re.DOTALL), settings()
