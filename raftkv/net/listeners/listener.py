@@ -47,7 +47,7 @@ WRITE_BUFFER_BYTES: Final = 16 << 10
 """Responses wait in their calls, where they are counted, when this much has not fitted into the kernel's buffer."""
 CUT_OFF_S: Final = 1.0
 """Time that clients get to receive the error responses after their calls were cut off, in seconds."""
-_PROBE: Final = re.compile(rb"(GET|HEAD) /(livez|readyz|health)[ /?]")
+_PROBE: Final = re.compile(rb"(GET|HEAD) /(livez|readyz|health|metrics)[ /?]")
 """The start of a request that is served even if there is no memory for further connections."""
 
 

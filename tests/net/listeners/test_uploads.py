@@ -177,7 +177,9 @@ async def test_small_requests_on_streams_are_bounded_too(monkeypatch: pytest.Mon
         await requests_without_room(framed(bytes(10)) * 5000, 16_384, may_drop=True)
 
 
-@pytest.mark.parametrize(("path", "is_served"), [("/livez", True), ("/readyz?verbose", True), ("/metrics", False)])
+@pytest.mark.parametrize(
+    ("path", "is_served"), [("/livez", True), ("/readyz?verbose", True), ("/metrics", True), ("/v3/watch", False)]
+)
 async def test_a_port_without_memory_for_connections_still_answers_probes(
     path: str, is_served: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
