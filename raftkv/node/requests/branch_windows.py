@@ -1,8 +1,8 @@
 """Lets txns pass without a turn while they keep avoiding a branch with a long range.
 
 A look can predict the branch of a txn, but an earlier write can still change it: of many that compare and swap one key,
-only the first succeeds. So each avoided branch has a *window*, which is the number of txns that may be in flight on the
-strength of a prediction. It opens with the first prediction that comes true, grows with each further one, and closes
+only the first succeeds. So each user has a *window* for each shape of txn, which is the number that may be in flight on
+the strength of a prediction. It opens with the first prediction that comes true, grows with each further one, and closes
 with the first that fails. A burst therefore gets about as many txns into the log as have just been cheap together.
 
 Source: slow start (RFC 5681), and the validation of an unused window (RFC 7661).
@@ -10,7 +10,7 @@ Source: slow start (RFC 5681), and the validation of an unused window (RFC 7661)
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -39,6 +39,7 @@ class Predictions:
         windows: those in which the txns have their places, if they have any.
     """
 
+    user: str
     by_position: Mapping[int, Prediction]
     cost: float
     windows: Sequence[_Window] = ()
@@ -53,20 +54,20 @@ class BranchWindows:
 
     def __init__(self) -> None:
         self.has_room_again = False
-        self._windows: dict[int, _Window] = {}
+        self._windows: dict[tuple[str, Hashable], _Window] = {}
         self._swept_at = 0.0
 
     def __bool__(self) -> bool:
         return bool(self._windows)
 
-    def is_open(self, prediction: Prediction) -> bool:
-        return prediction.avoided in self._windows
+    def is_open(self, user: str, prediction: Prediction) -> bool:
+        return (user, prediction.shape) in self._windows
 
     def admit(self, predictions: Predictions) -> bool:
         """Give each txn a place in its window, or none of them. Returns whether they have one."""
         windows: list[_Window] = []
         for prediction in predictions.by_position.values():
-            window = self._windows.get(prediction.avoided)
+            window = self._windows.get((predictions.user, prediction.shape))
             if window is None or window.used >= window.size:
                 _leave(windows)
                 return False
@@ -81,11 +82,11 @@ class BranchWindows:
         """Compare the responses to a submission with its predictions, whether or not it was admitted."""
         self.cancel(predictions)
         for position, prediction in predictions.by_position.items():
-            answer = answers[position]
+            answer, name = answers[position], (predictions.user, prediction.shape)
             if type(answer) is not rpc_pb2.TxnResponse or answer.succeeded != prediction.succeeds:
-                self._windows.pop(prediction.avoided, None)
+                self._windows.pop(name, None)
                 continue
-            window = self._windows.get(prediction.avoided) or self._windows.setdefault(prediction.avoided, _Window())
+            window = self._windows.get(name) or self._windows.setdefault(name, _Window())
             window.size = min(window.size + 1, 2 * window.peak or 1, WINDOW_MAX)
             window.is_idle, self.has_room_again = False, True
 

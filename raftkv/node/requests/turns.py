@@ -324,8 +324,8 @@ class Turns:
         if self._is_looking[is_short]:
             return
         self._is_looking[is_short] = True
-        reaches = [one.reaches for one in islice(writes, LOOKS_MAX)]
-        job = partial(_estimates, self._estimator, self._windows, reaches, is_short=is_short)
+        first = [(one.submission.caller.user, one.reaches) for one in islice(writes, LOOKS_MAX)]
+        job = partial(_estimates, self._estimator, self._windows, first, is_short=is_short)
         self._applier.call(job, partial(self._looked, writes, is_short), is_short=is_short, is_local=is_short)
 
     def _looked(self, writes: deque[_Write], is_short: bool, estimates: list[_Estimate]) -> None:
@@ -368,42 +368,41 @@ class Turns:
 def _estimates(
     estimator: Estimator,
     windows: BranchWindows,
-    writes: Sequence[Reaches | None],
+    writes: Sequence[tuple[str, Reaches | None]],
     machine: StateMachine,
     *,
     is_short: bool,
 ) -> list[_Estimate]:
-    """Estimate the first writes. An infinite cost after a short look means only that it is not known to be cheap."""
+    """Estimate the first writes, given their users. After a short look, infinite means only: not known to be cheap."""
     each_max, all_max = (CHEAP_COST, SHORT_LOOK_COST) if is_short else (ALONE_COST, 2 * TURN_COST)
 
-    def cost_of(store: Store, reach: Reach) -> tuple[float, Prediction | None]:
+    def cost_of(store: Store, user: str, reach: Reach) -> tuple[float, Prediction | None]:
         if not windows:
             cost = estimator.cost(store, reach, each_max)
             return cost, estimator.predict(store, reach, CHEAP_COST) if cost >= CHEAP_COST else None
         prediction = estimator.predict(store, reach, CHEAP_COST)
-        is_known = prediction is not None and windows.is_open(prediction)
+        is_known = prediction is not None and windows.is_open(user, prediction)
         cost = math.inf if is_known else estimator.cost(store, reach, each_max)
         return cost, prediction if cost >= CHEAP_COST else None
 
-    def estimate(store: Store, reaches: Reaches | None) -> _Estimate:
+    def estimate(store: Store, user: str, reaches: Reaches | None) -> _Estimate:
         total, predicted_total, predictions = 0.0, 0.0, {}
         for position, reach in reaches.by_position.items() if reaches else ():
-            cost, prediction = cost_of(store, reach)
+            cost, prediction = cost_of(store, user, reach)
             total += cost
             predicted_total += cost if prediction is None else prediction.cost
             if prediction is not None:
                 predictions[position] = prediction
             if predicted_total >= all_max or (cost == math.inf and estimator.spent >= 2 * all_max):
                 return math.inf, None
-        return total if total < all_max else math.inf, Predictions(
-            predictions, predicted_total
-        ) if predictions else None
+        predicted = Predictions(user, predictions, predicted_total) if predictions else None
+        return total if total < all_max else math.inf, predicted
 
     def look(store: Store) -> list[_Estimate]:
         estimates = []
         estimator.begin(is_short=is_short)
-        for reaches in writes:
-            estimates.append(estimate(store, reaches))
+        for user, reaches in writes:
+            estimates.append(estimate(store, user, reaches))
             if estimator.spent >= all_max:
                 break
         return estimates

@@ -11,7 +11,7 @@ An estimate reads much less than the write itself, and stops at a limit. It chan
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Hashable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from raftkv.pb import rpc_pb2, store_pb2
@@ -46,12 +46,12 @@ class Prediction(NamedTuple):
     """The branch that a txn would take now, and its cost with only this branch.
 
     Attributes:
-        avoided: a hash of the ranges in the other branch.
+        shape: the same for the txns from one place in a program, whatever their keys.
     """
 
     succeeds: bool
     cost: float
-    avoided: int
+    shape: Hashable
 
 
 def reach_of(command: store_pb2.Command, kind: str | None, txn: Txn | None) -> Reach | None:
@@ -124,15 +124,15 @@ class Estimator:
         return limit - self._left if self._left > 0 else math.inf
 
     def predict(self, store: Store, reach: Reach, limit: int) -> Prediction | None:
-        """Return a prediction if a txn compares single keys, would avoid a range, and then stay below `limit`."""
+        """Return a prediction if a txn would avoid a range, and then stay below `limit`."""
         if not (isinstance(reach, Txn) and reach.compares and (reach.read_ranges or reach.deleted_ranges)):
             return None
         self._left, prediction = limit, None
         if (succeeds := self._would_succeed(store, reach)) is not None:
             taken, other = (reach.success, reach.failure) if succeeds else (reach.failure, reach.success)
-            if avoided := tuple(_ranges_of(other)):
+            if any(map(_has_range, other)):
                 self._add_steps(store, taken)
-                prediction = Prediction(succeeds, limit - self._left, hash(avoided)) if self._left > 0 else None
+                prediction = Prediction(succeeds, limit - self._left, _shape_of(reach)) if self._left > 0 else None
         self.spent += limit - max(0, self._left)
         return prediction
 
@@ -140,12 +140,21 @@ class Estimator:
         """Count and evaluate all comparisons. Returns None if that cannot be done quickly."""
         succeeds = True
         for compare in txn.compares:
-            if compare.range_end or len(compare.key) > KEY_BYTES_MAX:
+            key, range_end = compare.key, compare.range_end
+            if len(key) > KEY_BYTES_MAX:
                 return None
-            self._add(store, compare.key, b"", with_values=compare.target == VALUE)
+            self._add(store, key, range_end, with_values=compare.target == VALUE)
             if self._left <= 0:
                 return None
-            succeeds = succeeds and holds(store, compare, None, store.latest(compare.key))
+            versions: Sequence[bytes | None]
+            if range_end:
+                found, rest = select_slice(store, key, _end_of(range_end), store.revision, SHORT_KEYS)
+                if rest is not None:
+                    return None
+                versions = found.versions or [None]
+            else:
+                versions = [store.latest(key)]
+            succeeds = succeeds and all(holds(store, compare, None, packed) for packed in versions)
         return succeeds
 
     def _add_txn(self, store: Store, txn: Txn) -> None:
@@ -263,12 +272,17 @@ def _returns_few(request: rpc_pb2.RangeRequest) -> bool:
     return (request.count_only or 0 < request.limit < SHORT_KEYS) and not (is_sorted(request) or filter_of(request))
 
 
-def _ranges_of(steps: list[Step]) -> Iterator[tuple[bytes, bytes]]:
-    for step in steps:
-        if isinstance(step, Txn):
-            yield from step.read_ranges + step.deleted_ranges
-        elif isinstance(step, Deletion | rpc_pb2.RangeRequest) and step.range_end:
-            yield step.key, step.range_end
+def _has_range(step: Step) -> bool:
+    if isinstance(step, Txn):
+        return bool(step.read_ranges or step.deleted_ranges)
+    return isinstance(step, Deletion | rpc_pb2.RangeRequest) and bool(step.range_end)
+
+
+def _shape_of(txn: Txn) -> Hashable:
+    """A txn that changes its compared key is told from one with a mere guard, because its twins will fail."""
+    first = txn.compares[0]
+    is_swap = first.key in txn.put_keys or first.key in txn.deleted_keys
+    return first.target, first.result, is_swap, len(txn.compares), len(txn.read_ranges), len(txn.deleted_ranges)
 
 
 def _end_of(range_end: bytes) -> bytes | None:

@@ -11,7 +11,7 @@ from raftkv.node.requests import branch_windows, turns, write_queue
 from raftkv.node.requests.turns import Reaches
 from raftkv.pb.store_pb2 import Command
 from raftkv.pb.txns import Txn
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import NOBODY, Caller
 from raftkv.state.machine.write_cost import reach_of
 from tests.node.support import STILL, TIMEOUT_S, commands, member, settled
 from tests.state.machine.support import put
@@ -41,7 +41,7 @@ class Writer:
         self.only = only
         self.results = {}
 
-    def send(self, connection, *several, timeout_s=TIMEOUT_S, **group):
+    def send(self, connection, *several, timeout_s=TIMEOUT_S, caller=NOBODY, **group):
         found = {
             position: reach_of(one, one.WhichOneof("operation"), Txn(one.txn) if one.HasField("txn") else None)
             for position, one in enumerate(several)
@@ -51,7 +51,7 @@ class Writer:
             commands(*several),
             len(several),
             lambda result: self.results.setdefault(name_of(several[0]), result),
-            caller=NOBODY,
+            caller=caller,
             timeout_s=timeout_s,
             connection=connection,
             reaches=Reaches(by_position, **group) if by_position else None,
@@ -260,7 +260,9 @@ async def test_a_burst_that_swaps_one_key_takes_turns_although_each_txn_would_su
         assert (max(rounds), rounds[-5:], sum(rounds)) == (2, [1] * 5, 11)
 
 
-@pytest.mark.parametrize("change", ["none", "the guard fails", "another range", "a pause", "a failed prediction"])
+@pytest.mark.parametrize(
+    "change", ["other keys", "the guard fails", "a swap", "a user", "a pause", "a wrong prediction"]
+)
 async def test_an_open_window_serves_only_the_txns_that_go_on_as_before(tmp_path, monkeypatch, change):
     monkeypatch.setattr(branch_windows, "IDLE_S", 3600)
     async with writer_at(tmp_path) as writer:
@@ -269,7 +271,7 @@ async def test_an_open_window_serves_only_the_txns_that_go_on_as_before(tmp_path
         if change == "the guard fails":
             writer.send("a", put(b"guard"))
         await writer.rounds()
-        if change == "a failed prediction":
+        if change == "a wrong prediction":
             writer.send("a", put(b"other guard"), guarded(b"late", b"other guard"), guarded(b"later"))
             writer.results.update({b"late": None, b"later": None})
             await writer.finish()
@@ -278,10 +280,12 @@ async def test_an_open_window_serves_only_the_txns_that_go_on_as_before(tmp_path
             writer.only.node._requests._turns.tick(asyncio.get_running_loop().time() + 3600 * hours)
         burst = [guarded(b"%d" % number) for number in range(6)]
         for number, one in enumerate(burst):
-            one.txn.failure[0].request_range.range_end += b"x" * (change == "another range")
-            writer.send(str(number), one)
+            one.txn.failure[0].request_range.key += b"%03d" % number
+            if change == "a swap":
+                one.txn.success.add(request_put={"key": b"guard"})
+            writer.send(str(number), one, caller=Caller(user="other") if change == "a user" else NOBODY)
 
-        assert (await writer.rounds())[0] == {"none": 6, "a failed prediction": 2}.get(change, 1)
+        assert (await writer.rounds())[0] == {"other keys": 6, "a wrong prediction": 2}.get(change, 1)
 
 
 @pytest.mark.parametrize("seed", range(8))

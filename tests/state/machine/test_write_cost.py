@@ -109,7 +109,10 @@ def test_deleted_keys_are_costly_until_a_scan_has_found_them(machine):
         ({"key": b"shrunk", "target": "VALUE", "result": "NOT_EQUAL", "value": b"other"}, True),
         ({"key": b"shrunk", "target": "VERSION"}, None),
         ({**LARGE, "target": "VALUE", "result": "NOT_EQUAL"}, None),
-        ({**FEW, "target": "MOD", "result": "GREATER"}, None),
+        ({**FEW, "target": "MOD", "result": "GREATER"}, True),
+        ({"key": b"none/", "range_end": b"none0", "target": "VERSION"}, True),
+        ({**FEW, "target": "VERSION"}, None),
+        ({"key": b"many/000", "range_end": b"many/200", "target": "MOD", "result": "GREATER"}, None),
         ({"key": b"k" * 600, "target": "VERSION"}, None),
     ],
 )
