@@ -383,7 +383,10 @@ def _error_of(end: End) -> RequestError:
     text = end.message or end.code.name
     if end.code is Code.DEADLINE_EXCEEDED and not text.startswith("etcdserver:"):
         text = TOO_LATE
-    return request_error(end.code, text, outcome=end.outcome)
+    error = request_error(end.code, text, outcome=end.outcome)
+    if end.advice:
+        error.add_note(end.advice)
+    return error
 
 
 def _with_hint(error: RequestError, writes: bool) -> RequestError:

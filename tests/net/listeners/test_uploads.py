@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import subprocess
+import sys
 import time
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager
@@ -113,6 +115,19 @@ async def test_a_refusal_has_the_text_of_etcd_and_names_the_limit_beside_it() ->
     assert raised.value.details() == body["message"] == TOO_MANY_REQUESTS
     assert "memory limit of 0 MiB" in raised.value.trailing_metadata()["raftkv-advice"]
     assert "memory limit of 0 MiB" in response.headers["Raftkv-Advice"]
+
+
+async def test_a_command_prints_the_limit_before_the_text_of_etcd(capfd) -> None:
+    async with served() as (address, budget):
+        budget.share(Use.STRANGERS).add(SIZE_BYTES)
+        budget.share(Use.UPLOADS).add(SIZE_BYTES)
+        command = [sys.executable, "-m", "raftkv", "--endpoints", address, "--command-timeout", f"{WAIT_S}s"]
+
+        done = await asyncio.to_thread(subprocess.run, [*command, "put", "key"], input=b"v" * len(REQUEST))
+
+    *_, advice, last = capfd.readouterr().err.splitlines()
+    assert (done.returncode, last) == (1, f"Error: {TOO_MANY_REQUESTS}")
+    assert "memory limit of 0 MiB" in advice
 
 
 async def test_long_json_responses_are_converted_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
