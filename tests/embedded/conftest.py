@@ -21,8 +21,9 @@ class Application:
     """A Python program that prints lines, and goes on when it is told to."""
 
     def __init__(self, code: str, *arguments: object) -> None:
+        first_line = "" if "sys.path" in code else FORKED  # A fork has already imported this checkout.
         self.process = subprocess.Popen(
-            [sys.executable, "-c", FORKED + textwrap.dedent(code), *map(str, arguments)],
+            [sys.executable, "-c", first_line + textwrap.dedent(code), *map(str, arguments)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
