@@ -6,6 +6,7 @@ in its state, and end after it has left the state. Afterwards, root must get wha
 
 from __future__ import annotations
 
+import json
 import shutil
 import signal
 from base64 import b64encode
@@ -29,7 +30,10 @@ pytestmark = pytest.mark.long
 
 REFUSALS = {USER_NAME_EMPTY, UNKNOWN_LOGIN, PERMISSION_DENIED}
 ABOUT_ITSELF = {paths.STATUS, paths.MEMBER_LIST, paths.NODE_REPORT, paths.FLIGHT_RECORD, "live"}
-WITHOUT_QUORUM = ABOUT_ITSELF | {
+TABLES = {"queues", "schedules", "locks"}
+"""The page reads each row with a quorum, so an empty table needs none."""
+WITHOUT_QUORUM = {
+    *(ABOUT_ITSELF | TABLES),
     *(paths.RANGE, paths.RANGE_STREAM, paths.BATCHES, paths.WATCH, paths.SNAPSHOT, paths.HASH, paths.HASH_KV),
     *(paths.DEFRAGMENT, paths.HEAL),
 }
@@ -78,6 +82,7 @@ class Intrusion:
         assert [call for call, result in results.items() if any(one in result.content for one in shown)] == []
         served = [call for call, result in results.items() if result.is_served]
         assert [call for call in served if call[0] not in may_serve and ACCESS.get(call[0]) is not Access.ANYBODY] == []
+        assert [call for call in served if call[0] in TABLES and json.loads(results[call].content)["rows"]] == []
         assert site.fingerprint() == self._before
         assert site.peer_urls() == {site.cluster.peer_url(name) for name in site.cluster.names}
 
@@ -134,6 +139,18 @@ def test_a_member_that_returns_gives_former_logins_nothing_new(site):
     intrusion.check(may_serve=WITHOUT_QUORUM)
     assert by_root().code in ("OK", "UNAVAILABLE")  # On a slow host, the member refuses all before it returns.
     assert_root_is_served(site)
+
+
+@pytest.mark.parametrize("is_signed", [False])
+def test_the_page_of_a_member_that_stays_cut_off_shows_a_former_login_only_empty_tables(site):
+    cut_off(site)
+    site.take_rights_away()
+    endpoint, token = site.cluster.endpoint(site.member), site.logins["deleted"].token
+
+    queues, locks = (on_page(endpoint, name, QUESTION, token) for name in ("queues", "locks"))
+
+    assert not locks().is_served  # The key with a lease looks like a lock.
+    assert not json.loads(queues().content)["rows"]
 
 
 @both_logins
@@ -196,7 +213,7 @@ def test_a_member_that_has_missed_auth_enable_gives_nothing_new_without_a_login(
         intrusion.begin()
         site.cluster.heal()
 
-        intrusion.check(may_serve=WITHOUT_QUORUM | {paths.BACKUP_REPORT, "queues", "schedules", "locks"})
+        intrusion.check(may_serve=WITHOUT_QUORUM | {paths.BACKUP_REPORT})
         assert_root_is_served(site)
 
 
