@@ -34,6 +34,7 @@ def make_member(parent: Path, *, seed: int = 1) -> Path:
     with cluster:
         cluster.up()
         fill(cluster, random.Random(seed))
+        elect_member(cluster)
         nodes_agree(cluster)
         cluster.stop(*cluster.names)
         member = cluster.data_path(MEMBER)
@@ -66,6 +67,14 @@ def fill(cluster: LocalCluster, rng: random.Random) -> None:
                 client.delete("large/", end="large/3")
             if round_number == ROUNDS // 2:
                 cluster.restart(MEMBER)
+
+
+def elect_member(cluster: LocalCluster) -> None:
+    """A candidate writes its vote in a record of its own. A voter can write it together with the new leader's entry."""
+    ids = {one.name: one.answer.member_id for one in cluster.status()}
+    with raftkv.connect(",".join(cluster.endpoints.values()), timeout=20.0) as client:
+        for name in ("n1", MEMBER):
+            client.move_leader(ids[name], endpoint=cluster.endpoint(cluster.wait_for_leader()))
 
 
 def add_other_files(pristine: Path) -> None:
