@@ -86,7 +86,7 @@ class BranchWindows:
             if type(answer) is not rpc_pb2.TxnResponse or answer.succeeded != prediction.succeeds:
                 self._windows.pop(name, None)
                 continue
-            window = self._windows.get(name) or self._windows.setdefault(name, _Window())
+            window = self._windows.setdefault(name, _Window())
             window.size = min(window.size + 1, 2 * window.peak or 1, WINDOW_MAX)
             window.is_idle, self.has_room_again = False, True
 

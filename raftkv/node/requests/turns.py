@@ -6,7 +6,7 @@
               connection                                         └───► costly writes, in turns ┘
 
 Once an entry is in the log, every later one waits until it is applied. So a write counts as costly until a look at the
-store has shown that it is cheap (`write_cost`). A member has only `TURN_COST` of costly writes in the log, or a single
+store has shown that it is cheap (`look`). A member has only `TURN_COST` of costly writes in the log, or a single
 one. The next follows when the member has applied them. Cheap writes have their own share, and never wait for that.
 A txn that is costly only in a branch that it keeps avoiding counts as cheap (`branch_windows`).
 
@@ -29,6 +29,7 @@ from raftkv.errors import TIMED_OUT, Outcome, RequestError, Unavailable
 from raftkv.node.ports import ApplierPort
 from raftkv.node.requests.branch_windows import BranchWindows, Predictions
 from raftkv.node.requests.deadlines import Reply
+from raftkv.node.requests.look import Estimate, Look
 from raftkv.node.requests.proposals import Proposals
 from raftkv.node.requests.write_queue import Submission
 from raftkv.pb import store_pb2
@@ -36,8 +37,7 @@ from raftkv.pb.encode_requests import as_batch
 from raftkv.pb.txns import Txn
 from raftkv.raft import Raft
 from raftkv.state.machine import StateMachine
-from raftkv.state.machine.write_cost import Estimator, Prediction, Reach, values_read
-from raftkv.state.mvcc.store import Store
+from raftkv.state.machine.write_cost import Estimator, Reach, values_read
 
 TURN_COST: Final = 100_000
 """50 to 300 ms. With less, the state machines would idle for a notable share of a burst, while the next turn commits."""
@@ -78,10 +78,6 @@ class _Write:
     last_index: int | None = None
     """The end of the log when its caller was found to have given up."""
     predictions: Predictions | None = None
-
-
-_Estimate = tuple[float, Predictions | None]
-"""The cost of a write with both branches of its txns, and what it would cost with only the predicted ones."""
 
 
 class _Share:
@@ -248,7 +244,7 @@ class Turns:
                 self._look(self._long_looks, is_short=False)
             if self._windows.has_room_again:
                 self._windows.has_room_again = False
-                for admitted in self._costly.take(self._admits):
+                for admitted in self._costly.take(self._try_prediction):
                     self._wait_for_turn(admitted)
             while (write := self._cheap.next() or self._costly.next()) is not None:
                 if write.has_left is not None and write.has_left() and not write.submission.future.done():
@@ -293,15 +289,15 @@ class Turns:
         if not line:
             del self.lines[connection]
         elif line[0].cost is not None:
-            self._admits(line[0])
+            self._try_prediction(line[0])
             self._wait_for_turn(line[0])
 
     def _wait_for_turn(self, write: _Write) -> None:
         assert write.cost is not None, "a write that had no look waits for its turn"
         (self._cheap if write.cost < CHEAP_COST else self._costly).add(write, write.cost)
 
-    def _admits(self, write: _Write) -> bool:
-        """Lower the cost of a write to the predicted one, if the windows have room for it now."""
+    def _try_prediction(self, write: _Write) -> bool:
+        """Lower the cost of a write to the predicted one, if the windows have room for it now. Returns whether it did."""
         predictions = write.predictions
         if predictions is None or predictions.windows or not self._windows.admit(predictions):
             return False
@@ -324,18 +320,23 @@ class Turns:
         if self._is_looking[is_short]:
             return
         self._is_looking[is_short] = True
-        first = [(one.submission.caller.user, one.reaches) for one in islice(writes, LOOKS_MAX)]
-        job = partial(_estimates, self._estimator, self._windows, first, is_short=is_short)
+        each_max, all_max = (CHEAP_COST, SHORT_LOOK_COST) if is_short else (ALONE_COST, 2 * TURN_COST)
+        look = Look(self._estimator, self._windows, is_short, CHEAP_COST, each_max, all_max)
+        first = [
+            (one.submission.caller.user, one.reaches.by_position if one.reaches else {})
+            for one in islice(writes, LOOKS_MAX)
+        ]
+        job = partial(StateMachine.inspect, read=partial(look.estimates, first))
         self._applier.call(job, partial(self._looked, writes, is_short), is_short=is_short, is_local=is_short)
 
-    def _looked(self, writes: deque[_Write], is_short: bool, estimates: list[_Estimate]) -> None:
+    def _looked(self, writes: deque[_Write], is_short: bool, estimates: list[Estimate]) -> None:
         self._is_looking[is_short] = False
         for cost, predictions in estimates:
             write = writes.popleft()
             line = self.lines.get(write.submission.connection)
             is_first = line is not None and line[0] is write
             write.cost, write.predictions = cost, predictions
-            if is_short and cost == math.inf and not (write.submission.future.done() or self._admits(write)):
+            if is_short and cost == math.inf and not (write.submission.future.done() or self._try_prediction(write)):
                 write.cost = write.predictions = None
                 self._look_closer(write, is_first=is_first)
                 continue
@@ -363,51 +364,6 @@ class Turns:
         line.rotate(place + own_count)
         if is_first:
             self._line_up(whole.connection)
-
-
-def _estimates(
-    estimator: Estimator,
-    windows: BranchWindows,
-    writes: Sequence[tuple[str, Reaches | None]],
-    machine: StateMachine,
-    *,
-    is_short: bool,
-) -> list[_Estimate]:
-    """Estimate the first writes, given their users. After a short look, infinite means only: not known to be cheap."""
-    each_max, all_max = (CHEAP_COST, SHORT_LOOK_COST) if is_short else (ALONE_COST, 2 * TURN_COST)
-
-    def cost_of(store: Store, user: str, reach: Reach) -> tuple[float, Prediction | None]:
-        if not windows:
-            cost = estimator.cost(store, reach, each_max)
-            return cost, estimator.predict(store, reach, CHEAP_COST) if cost >= CHEAP_COST else None
-        prediction = estimator.predict(store, reach, CHEAP_COST)
-        is_known = prediction is not None and windows.is_open(user, prediction)
-        cost = math.inf if is_known else estimator.cost(store, reach, each_max)
-        return cost, prediction if cost >= CHEAP_COST else None
-
-    def estimate(store: Store, user: str, reaches: Reaches | None) -> _Estimate:
-        total, predicted_total, predictions = 0.0, 0.0, {}
-        for position, reach in reaches.by_position.items() if reaches else ():
-            cost, prediction = cost_of(store, user, reach)
-            total += cost
-            predicted_total += cost if prediction is None else prediction.cost
-            if prediction is not None:
-                predictions[position] = prediction
-            if predicted_total >= all_max or (cost == math.inf and estimator.spent >= 2 * all_max):
-                return math.inf, None
-        predicted = Predictions(user, predictions, predicted_total) if predictions else None
-        return total if total < all_max else math.inf, predicted
-
-    def look(store: Store) -> list[_Estimate]:
-        estimates = []
-        estimator.begin(is_short=is_short)
-        for user, reaches in writes:
-            estimates.append(estimate(store, user, reaches))
-            if estimator.spent >= all_max:
-                break
-        return estimates
-
-    return machine.inspect(look)
 
 
 def _parts_of(write: _Write) -> Iterator[_Write]:
