@@ -202,7 +202,7 @@ def is_relevant_call(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
     if not config.asks_all_members:
         return is_own_cluster(config, roster)
     member = _own_member(config, roster) or _namesake(config, roster)
-    is_listed = member is not None and member.name in ("", config.name)  # Addresses of dead members are reused.
+    is_listed = member is not None and not _has_other_name(config, member)
     return _is_used(roster) and (is_listed or is_own_cluster(config, roster))
 
 
@@ -249,7 +249,12 @@ def _expects_this_node(config: ServerConfig, facts: Facts, roster: peer_pb2.Rost
 def _has_reused_address(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
     """Whether this node only has the address of another cluster's member. With equal tokens, it also has its ID."""
     member = _own_member(config, roster)
-    return member is not None and member.name not in ("", config.name) and roster.cluster_id != config.cluster_id
+    return member is not None and _has_other_name(config, member) and roster.cluster_id != config.cluster_id
+
+
+def _has_other_name(config: ServerConfig, member: rpc_pb2.Member) -> bool:
+    """Addresses of dead members are reused. A member that has never started has no name."""
+    return member.name not in ("", config.name)
 
 
 def _missing_members(config: ServerConfig, facts: Facts) -> dict[str, str]:

@@ -12,6 +12,7 @@ import socket
 from collections.abc import Callable
 from typing import Final
 
+from raftkv.net.listeners.ports import NO_FILES_PAUSE_S
 from raftkv.system.log_once import LogOnce
 
 log = logging.getLogger("raftkv.server")
@@ -20,8 +21,6 @@ ACCEPTS_PER_TURN: Final = 128
 """Other connections wait in the kernel's queue."""
 BEYOND_LIMIT_MAX: Final = 64
 """So many connections at a time are accepted beyond the limit, to be refused. They use the reserve of open files."""
-NO_FILES_PAUSE_S: Final = 1.0
-"""Pause after an error of `accept`, such as too many open files."""
 
 
 class PlainServer:

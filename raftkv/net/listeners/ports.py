@@ -14,6 +14,8 @@ from raftkv.net.addresses import address_of, has_wildcard, host_of, is_unix, por
 from raftkv.net.lookup import addresses_at_start
 
 BACKLOG: Final = 4096
+NO_FILES_PAUSE_S: Final = 1.0
+"""Pause after an error of `accept`, such as too many open files."""
 KEEPALIVE: Final = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
 """TCP keepalive: the seconds of silence before the first probe, the seconds between probes, and their number. A
 connection to a host that no longer responds is closed after a minute.

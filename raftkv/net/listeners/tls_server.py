@@ -19,7 +19,7 @@ from raftkv.net.addresses import peer_name
 from raftkv.net.listeners.handshakes import ChangingContext, failures
 from raftkv.net.listeners.paced_handshake import shake_hands
 from raftkv.net.listeners.pacer import Pacer
-from raftkv.net.listeners.ports import BACKLOG
+from raftkv.net.listeners.ports import BACKLOG, NO_FILES_PAUSE_S
 from raftkv.system.log_once import LogOnce
 
 log = logging.getLogger("raftkv.server")
@@ -30,8 +30,6 @@ ACCEPTS_PER_TURN: Final = 16
 """With fewer, a busy member would hardly accept any client. Other connections wait in the kernel's queue."""
 REFRESHING_MAX: Final = 4 * ACCEPTS_PER_TURN
 """Connections that may wait for the check of the certificate files. The pacer does not see them yet."""
-NO_FILES_PAUSE_S: Final = 1.0
-"""Pause after an error of `accept`, such as too many open files, in seconds."""
 
 
 class TlsServer:

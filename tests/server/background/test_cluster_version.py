@@ -79,5 +79,6 @@ async def test_only_a_new_cluster_counts_the_version_of_a_member_that_has_left(p
     running = asyncio.create_task(versions.run())
     await asyncio.sleep(0)
     running.cancel()
+    await asyncio.wait([running])
 
     assert leader.version == expected
