@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 
+import raftkv
 from raftkv.lab.cluster import LocalCluster
 from tests.cli.serve.test_join import start
 from tests.server.process import servers_in
@@ -25,8 +26,11 @@ def doctor(version, endpoint):
 def test_old_doctor_reads_a_plan_that_demotes_a_working_voter(released, tmp_path):
     with servers_in(tmp_path) as servers:
         first = start(servers, "a1", "--zone", "a", "--voters", "3").ready()
-        for name in ("a2", "b1", "c1"):
+        for name in ("a2", "b1"):
             start(servers, name, "--zone", name[0], "--join", first.endpoint).ready()
+        with raftkv.connect(first.endpoint) as kv:  # Otherwise, c1 could be among the first voters.
+            wait_for(lambda: not any(member.is_learner for member in kv.members()))
+        start(servers, "c1", "--zone", "c", "--join", first.endpoint).ready()
 
         wait_for(lambda: "c1 becomes a voter in" in doctor(released, first.endpoint))
 
