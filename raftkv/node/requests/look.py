@@ -1,15 +1,27 @@
-"""Estimates the cost of the writes that wait for their `turns`, in one bounded job of the state machine."""
+"""Estimates the cost of the writes that wait for their `turns`, in one bounded job of the state machine.
+
+A look reads only what the caller has a permission for, because the wait for a turn would reveal the rest. Any other
+write will be refused, so it counts as cheap, and takes no turn from others.
+"""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
+from typing import Final
 
 from raftkv.node.requests.branch_windows import BranchWindows, Predictions
-from raftkv.state.machine.write_cost import Estimator, Prediction, Reach
+from raftkv.state.auth import Caller, UserTable
+from raftkv.state.machine import StateMachine
+from raftkv.state.machine.write_cost import Estimator, Prediction, Reach, is_permitted
 from raftkv.state.mvcc.store import Store
 
+REFUSAL_COST: Final = 1
+
+Writes = Sequence[tuple[Caller, Mapping[int, Reach]]]
+"""The caller of each write, and the reaches of its commands by position."""
 Estimate = tuple[float, Predictions | None]
 """The cost of a write with both branches of its txns, and what it would cost with only the predicted ones."""
 
@@ -31,27 +43,31 @@ class Look:
     each_max: int
     all_max: int
 
-    def estimates(self, writes: Sequence[tuple[str, Mapping[int, Reach]]], store: Store) -> list[Estimate]:
-        """Estimate the first writes, given their users and the reaches of their commands by position."""
+    def estimates(self, writes: Writes, machine: StateMachine) -> list[Estimate]:
+        """Estimate the first writes."""
+        return machine.inspect(partial(self._of_writes, machine.records.users, writes))
+
+    def _of_writes(self, users: UserTable, writes: Writes, store: Store) -> list[Estimate]:
         estimates = []
         self.estimator.begin(is_short=self.is_short)
-        for user, reaches in writes:
-            estimates.append(self._of_write(store, user, reaches))
+        for caller, reaches in writes:
+            estimates.append(self._of_write(store, users, caller, reaches))
             if self.estimator.spent >= self.all_max:
                 break
         return estimates
 
-    def _of_write(self, store: Store, user: str, reaches: Mapping[int, Reach]) -> Estimate:
+    def _of_write(self, store: Store, users: UserTable, caller: Caller, reaches: Mapping[int, Reach]) -> Estimate:
         total, predicted_total, predictions = 0.0, 0.0, {}
         for position, reach in reaches.items():
-            cost, prediction = self._of_command(store, user, reach)
+            may_look = not users.is_on or is_permitted(users, caller, reach)
+            cost, prediction = self._of_command(store, caller.user, reach) if may_look else (REFUSAL_COST, None)
             total += cost
             predicted_total += cost if prediction is None else prediction.cost
             if prediction is not None:
                 predictions[position] = prediction
             if predicted_total >= self.all_max or (cost == math.inf and self.estimator.spent >= 2 * self.all_max):
                 return math.inf, None
-        predicted = Predictions(user, predictions, predicted_total) if predictions else None
+        predicted = Predictions(caller.user, predictions, predicted_total) if predictions else None
         return total if total < self.all_max else math.inf, predicted
 
     def _of_command(self, store: Store, user: str, reach: Reach) -> tuple[float, Prediction | None]:

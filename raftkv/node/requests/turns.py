@@ -36,7 +36,6 @@ from raftkv.pb import store_pb2
 from raftkv.pb.encode_requests import as_batch
 from raftkv.pb.txns import Txn
 from raftkv.raft import Raft
-from raftkv.state.machine import StateMachine
 from raftkv.state.machine.write_cost import Estimator, Reach, values_read
 
 TURN_COST: Final = 100_000
@@ -323,10 +322,9 @@ class Turns:
         each_max, all_max = (CHEAP_COST, SHORT_LOOK_COST) if is_short else (ALONE_COST, 2 * TURN_COST)
         look = Look(self._estimator, self._windows, is_short, CHEAP_COST, each_max, all_max)
         first = [
-            (one.submission.caller.user, one.reaches.by_position if one.reaches else {})
-            for one in islice(writes, LOOKS_MAX)
+            (one.submission.caller, one.reaches.by_position if one.reaches else {}) for one in islice(writes, LOOKS_MAX)
         ]
-        job = partial(StateMachine.inspect, read=partial(look.estimates, first))
+        job = partial(look.estimates, first)
         self._applier.call(job, partial(self._looked, writes, is_short), is_short=is_short, is_local=is_short)
 
     def _looked(self, writes: deque[_Write], is_short: bool, estimates: list[Estimate]) -> None:

@@ -14,9 +14,12 @@ import math
 from collections.abc import Hashable, Iterable, Sequence
 from typing import Final, NamedTuple
 
+from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.txns import VALUE, Deletion, Step, Txn
 from raftkv.replicated_limits import LONG_KEY_COST
+from raftkv.state.auth import Caller, UserTable
+from raftkv.state.auth.authorization import check_txn
 from raftkv.state.mvcc.commands import reads_previous
 from raftkv.state.mvcc.comparisons import holds
 from raftkv.state.mvcc.index_entries import count_entries, might_have_long_keys
@@ -78,6 +81,20 @@ def reach_of(command: store_pb2.Command, kind: str | None, txn: Txn | None) -> R
 
 def reach_of_txn(txn: Txn) -> Reach | None:
     return txn if txn.value_reads or txn.read_ranges or txn.deleted_ranges else None
+
+
+def is_permitted(users: UserTable, caller: Caller, reach: Reach) -> bool:
+    """Return False if a write will be refused for the keys that it names. This reads nothing, so it ignores leases."""
+    try:
+        rights = users.rights_of(caller)
+        if isinstance(reach, Txn):
+            check_txn(rights, reach, lambda _lease, _keys: True)
+    except RequestError:
+        return False
+    if isinstance(reach, Deletion):
+        may_read = not reach.prev_kv or rights.reads.covers(reach.key, reach.range_end)
+        return may_read and rights.writes.covers(reach.key, reach.range_end)
+    return not isinstance(reach, bytes) or rights.writes.holds(reach)
 
 
 def values_read(reach: Reach) -> float:

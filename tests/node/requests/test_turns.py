@@ -11,9 +11,11 @@ from raftkv.node.requests import branch_windows, turns, write_queue
 from raftkv.node.requests.turns import Reaches
 from raftkv.pb.store_pb2 import Command
 from raftkv.pb.txns import Txn
-from raftkv.state.auth import NOBODY, Caller
+from raftkv.state.auth import NOBODY, THE_NODE, Caller
+from raftkv.state.auth.caller import ALWAYS_VALID
 from raftkv.state.machine.write_cost import reach_of
 from tests.node.support import STILL, TIMEOUT_S, commands, member, settled
+from tests.state.auth.support import BOTH, switching_on, user_with
 from tests.state.machine.support import put
 
 KEYS = 100
@@ -94,11 +96,11 @@ def small_costs(monkeypatch):
 
 
 @asynccontextmanager
-async def writer_at(tmp_path, *, looks_at_once=True):
+async def writer_at(tmp_path, *, looks_at_once=True, user_changes=()):
     async with member(tmp_path, config=STILL) as only:
         await only.leads()
-        filling = commands(*(put(b"s/%03d" % one) for one in range(KEYS)))
-        await only.node.submit(filling, KEYS, caller=NOBODY, timeout_s=TIMEOUT_S)
+        filling = [*(put(b"s/%03d" % one) for one in range(KEYS)), *(Command(auth=one) for one in user_changes)]
+        await only.node.submit(commands(*filling), len(filling), caller=THE_NODE, timeout_s=TIMEOUT_S)
         only.applier.is_held = True
         if looks_at_once:
             only.applier.call = lambda job, done, **_: done(job(only.machine))
@@ -116,6 +118,20 @@ async def test_the_writes_of_others_wait_for_one_costly_write_of_a_burst(tmp_pat
         writer.only.applier.step()
         assert (await writer.log())[3:] == [b"1"]
         assert (await writer.finish())[4:] == [b"2", b"3"]
+
+
+@pytest.mark.parametrize(("user", "has_look"), [("ann", True), ("bob", False), ("deleted", False)])
+async def test_only_a_permitted_write_gets_a_look_and_needs_a_turn(tmp_path, user, has_look):
+    """The wait for a turn would tell bob how many keys there are, and whether a comparison holds."""
+    changes = [*user_with("ann", (b"a", b"z", BOTH)), *user_with("bob", (b"a", b"c", BOTH)), *switching_on()]
+    async with writer_at(tmp_path, user_changes=changes) as writer:
+        writer.send("root", txn(b"running"), caller=Caller("root", ALWAYS_VALID))
+
+        writer.send("other", txn(b"asked"), caller=Caller(user, ALWAYS_VALID))
+
+        assert (b"asked" not in await writer.log()) == has_look
+        await writer.finish()
+        assert isinstance(writer.results[b"asked"][0], RequestError) != has_look
 
 
 async def test_a_write_counts_as_costly_until_it_had_its_look(tmp_path):

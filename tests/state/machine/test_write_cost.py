@@ -9,11 +9,13 @@ import pytest
 from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2
 from raftkv.pb.store_pb2 import Command
-from raftkv.pb.txns import Txn
-from raftkv.state.machine.write_cost import Estimator, reach_of
+from raftkv.pb.txns import Deletion, Txn
+from raftkv.state.auth.caller import ALWAYS_VALID, Caller
+from raftkv.state.machine.write_cost import Estimator, is_permitted, reach_of
 from raftkv.state.mvcc.validate import check_command
 from raftkv.version import LONG_KEYS
 from tests.small_limits import SIZES, small_limits
+from tests.state.auth.support import BOTH, READ, WRITE, switching_on, table_of, user_with
 from tests.state.lease.support import grant, revoke
 from tests.state.machine.support import US, apply, batch, delete, open_machine, put
 from tests.state.machine.test_small_work import move_index
@@ -183,3 +185,28 @@ def test_a_long_look_counts_long_keys_by_their_size(machine, key_bytes, is_cheap
     estimator.begin(is_short=False)
 
     assert (machine.inspect(lambda store: estimator.cost(store, reach, LIMIT)) < LIMIT) == is_cheap
+
+
+def txn_of(**fields):
+    return Txn(rpc_pb2.TxnRequest(**fields))
+
+
+@pytest.mark.parametrize(
+    ("reach", "expected"),
+    [
+        (b"write/1", True),
+        (b"read/1", False),
+        (Deletion(b"write/", b"write0", False), True),
+        (Deletion(b"write/", b"write0", True), False),
+        (Deletion(b"both/", b"both0", True), True),
+        (Deletion(b"read/", b"read0", False), False),
+        (txn_of(compare=[{"key": b"read/1"}], success=[{"request_put": {"key": b"write/1", "lease": 7}}]), True),
+        (txn_of(compare=[{"key": b"write/1"}]), False),
+        (txn_of(failure=[{"request_txn": {"success": [{"request_range": {"key": b"secret"}}]}}]), False),
+    ],
+)
+def test_a_look_needs_the_permissions_for_the_keys_of_its_write(reach, expected):
+    grants = [(b"read/", b"read0", READ), (b"write/", b"write0", WRITE), (b"both/", b"both0", BOTH)]
+    users = table_of([*user_with("bob", *grants), *switching_on()])
+
+    assert is_permitted(users, Caller("bob", ALWAYS_VALID), reach) == expected
