@@ -71,7 +71,7 @@ class Use(Enum):
 
     UPLOADS = "uploads"
     STRANGERS = "strangers"
-    """Uploads of callers without a login, while authentication is on."""
+    """Uploads and buffers of callers without a login, while authentication is on."""
     BUFFERS = "buffers"
     """What has arrived of plain HTTP requests ahead of their handlers."""
     WRITES = "writes"
@@ -94,7 +94,7 @@ PARTS: Final = {
 }
 _REMEDIES: Final = {
     Use.UPLOADS: "send fewer large requests at once",
-    Use.STRANGERS: "log in",
+    Use.STRANGERS: "log in, send fewer requests at once",
     Use.BUFFERS: "send fewer large requests at once",
     Use.WRITES: "send fewer large requests at once",
     Use.JSON: "use gRPC, or send smaller requests",
@@ -205,11 +205,18 @@ class MemoryBudget:
 
     def is_crowded(self, open_count: int) -> bool:
         """Return whether further connections or streams must be refused. Each takes too little for a share."""
-        self._asked_bytes += SMALL_BYTES
-        if open_count < FEW_OPEN or not (self.room.is_critical or self.room.size_bytes < open_count * OPEN_BYTES):
+        if self.can_keep_open(open_count):
             return False
         self._note_shortage()
         return True
+
+    def can_keep_open(self, open_count: int, part: float = 1.0) -> bool:
+        """Return whether this part of the budget suffices for so many connections or streams."""
+        self._asked_bytes += SMALL_BYTES
+        scaled_count = open_count / part
+        return scaled_count < FEW_OPEN or not (
+            self.room.is_critical or self.room.size_bytes < scaled_count * OPEN_BYTES
+        )
 
     def can_keep(self, response_bytes: int) -> bool:
         """Return whether a finished response may wait for its client."""
@@ -232,7 +239,7 @@ class MemoryBudget:
         )
         message = f"{text}: {advice}"
         what = f"refused a request of {f'user {user[:100]!r}' if user else 'a client without a login'}"
-        self._note_shortage()
+        self._note_shortage(use)
         self.refusals[use] += 1
         self._last_refusal = time.monotonic(), f"{what}: {message}"
         self._log_once(log, what, message, key=use.value)
@@ -291,7 +298,7 @@ class MemoryBudget:
             return True
         if (is_small or may_exceed or not self._waiting[share.use]) and self._fits(share, more, may_exceed):
             return True
-        self._note_shortage()
+        self._note_shortage(share.use)
         return False
 
     async def wait(self, share: Share, more: int, timeout_s: float, *, may_exceed: bool) -> bool:
@@ -350,9 +357,11 @@ class MemoryBudget:
             return True
         return False
 
-    def _note_shortage(self) -> None:
-        self._short_at = time.monotonic()
-        self._on_short()
+    def _note_shortage(self, use: Use | None = None) -> None:
+        """A shortage ends the streams of slow clients, so callers without a login cannot declare one."""
+        if use is not Use.STRANGERS:
+            self._short_at = time.monotonic()
+            self._on_short()
 
     def _grant_soon(self) -> None:
         """Grant in the next iteration of the event loop, so that a read can first become a response."""
@@ -389,11 +398,11 @@ class MemoryBudget:
 class Share:
     """The memory of one piece of work. The end of a `with` block releases it."""
 
-    __slots__ = ("_budget", "_user", "bytes", "use")
+    __slots__ = ("_budget", "bytes", "use", "user")
 
     def __init__(self, budget: MemoryBudget, use: Use, user: str) -> None:
         self._budget = budget
-        self._user = user
+        self.user = user
         self.use = use
         self.bytes = 0
 
@@ -441,4 +450,4 @@ class Share:
         if not text and self.bytes + more > self._budget.room.size_bytes:
             what = "response" if self.use in (Use.READS, Use.RESPONSES) else "request"
             text = f"raftkv: the {what} is too large"
-        return self._budget.refusal(self.use, self._user, text or TOO_MANY_REQUESTS)
+        return self._budget.refusal(self.use, self.user, text or TOO_MANY_REQUESTS)

@@ -11,6 +11,7 @@ import sys
 import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack
+from pathlib import Path
 
 import grpc
 import pytest
@@ -21,7 +22,7 @@ from raftkv.errors import TOO_MANY_REQUESTS, Outcome, ResourceExhausted
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.net.grpc_messages import framed, prefix
-from raftkv.pb import paths, rpc_pb2, store_pb2
+from raftkv.pb import lock_pb2, paths, rpc_pb2, store_pb2
 from tests.rigs.memory_loads import WAIT_S, Target, as_json, serve_with_limit, under
 from tests.support import wait_for
 
@@ -35,11 +36,21 @@ SOME = {"key": b"big/", "range_end": b"big/040"}
 
 @pytest.fixture(scope="module")
 def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
-    command, parent = serve_with_limit(LIMIT_MIB << 20), tmp_path_factory.mktemp("limited")
+    yield from limited_member(tmp_path_factory.mktemp("limited"), COUNT)
+
+
+@pytest.fixture(scope="module")
+def empty(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
+    """A member that no large read has brought close to its limit."""
+    yield from limited_member(tmp_path_factory.mktemp("empty"), 0)
+
+
+def limited_member(parent: Path, values_count: int) -> Iterator[Target]:
+    command = serve_with_limit(LIMIT_MIB << 20)
     with LocalCluster.temporary(nodes=1, proxy=False, command=command, parent=parent) as cluster:
         cluster.up()
         with caller_of(Target(cluster.endpoint("n1"))) as caller:
-            for number in range(COUNT):
+            for number in range(values_count):
                 caller.call(paths.PUT, key=b"big/%03d" % number, value=VALUE)
             caller.call(paths.USER_ADD, name="root", password="secret")
             caller.call(paths.ROLE_ADD, name="root")
@@ -243,3 +254,21 @@ def test_the_budget_returns_to_zero_after_cancelled_failed_and_abandoned_calls(t
             assert kv.get("small").text == "passes"
 
     wait_for(lambda: metric(target, "bytes") == 0, "the release of all shares")
+
+
+@pytest.mark.parametrize(
+    ("path", "is_signed_in"),
+    [(paths.WATCH, False), ("/grpc.health.v1.Health/Watch", False), (paths.WATCH, True), (paths.LOCK, True)],
+)
+def test_the_open_calls_of_one_caller_leave_room_for_a_watch(empty: Target, path: str, is_signed_in: bool) -> None:
+    refused = metric(empty, "refusals_total")
+    with client_of(empty) as kv, kv.lock("taken"), kv.lease(60) as lease, ExitStack() as stack:
+        request = lock_pb2.LockRequest(name=b"taken", lease=lease.id) if path == paths.LOCK else None
+        body = framed(request.SerializeToString() if request else b"")
+        greedy = empty if is_signed_in else Target(empty.endpoint)
+
+        greedy.call_without_reading(stack, path, body, calls=1200)
+
+        wait_for(lambda: metric(empty, "refusals_total") >= refused + 600, "refusals")
+        with kv.watch("lasting", revision=kv.put("lasting", path).revision) as watch:
+            assert [event.value for event in next(iter(watch)).events] == [path.encode()]

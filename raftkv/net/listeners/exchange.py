@@ -7,6 +7,9 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Final, Protocol
 
+from raftkv.net.grpc_messages import Metadata
+
+_METADATA_PREFIX = "grpc-metadata-"
 Headers = Sequence[tuple[str, str]]
 
 NO_BODY = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
@@ -83,3 +86,14 @@ Answer = Callable[[Exchange], Awaitable[None]]
 
 class MalformedBody(Exception):
     """The body of a request is invalid. The exception's text gives the reason."""
+
+
+def metadata_in(headers: Headers) -> Metadata:
+    """Return the gRPC metadata in the HTTP headers. As in grpc-gateway, the header `Authorization` is passed on, and a
+    header such as `Grpc-Metadata-Token` becomes `token`.
+    """
+    return tuple(
+        (name.removeprefix(_METADATA_PREFIX), value)
+        for name, value in headers
+        if name == "authorization" or name.startswith(_METADATA_PREFIX)
+    )

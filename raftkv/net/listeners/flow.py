@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections.abc import Callable
 from copy import copy
 from functools import partial
 
 from raftkv.errors import RequestError
 from raftkv.net.listeners.call import chunks
 from raftkv.net.listeners.closing import undelivered_bytes
-from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Use
+from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Share, Use
 
 AHEAD_BYTES_MAX = 64 * 1024
 """The server stops reading from the socket while more bytes than this wait for the handler. One read can exceed the
@@ -44,10 +45,14 @@ class Flow:
         if len(self.received) > AHEAD_BYTES_MAX:
             self._transport.pause_reading()
 
-    def count(self) -> None:
+    def count(self, new_share: Callable[[], Share]) -> None:
         """Take memory for the received data, or drop it. All connections can receive before any handler runs."""
+        if len(self.received) <= SMALL_BYTES:
+            return
+        if not self._share.bytes:
+            self._share = new_share()
         more = len(self.received) - self._share.bytes
-        if len(self.received) > SMALL_BYTES and not self._share.try_add(more):
+        if not self._share.try_add(more):
             self.refusal = self._share.refusal(more)
             self.take()
             self._arrived.set()

@@ -18,15 +18,17 @@ import logging
 from collections.abc import Callable
 from contextlib import suppress
 from http import HTTPStatus
-from typing import cast
+from typing import NamedTuple, cast
 
 from raftkv.net.addresses import peer_name
+from raftkv.net.grpc_messages import Metadata
 from raftkv.net.listeners.closing import close
-from raftkv.net.listeners.exchange import Answer, Identity
+from raftkv.net.listeners.exchange import Answer, Identity, metadata_in
 from raftkv.net.listeners.flow import Flow
 from raftkv.net.listeners.http1_exchange import BadRequest, Http1Exchange, next_head
 from raftkv.net.listeners.http1_short import ShortExchange, short_exchange
-from raftkv.system.memory_budget import MemoryBudget
+from raftkv.net.listeners.uploads import ClientMemory
+from raftkv.system.memory_budget import Share, Use
 
 log = logging.getLogger("raftkv.http")
 
@@ -46,21 +48,26 @@ whether a client that sends nothing more still waits for its response or has dis
 """
 
 
+class _Sender(NamedTuple):
+    metadata: Metadata
+    identity: Identity | None
+
+
 class Http1Protocol(asyncio.Protocol):
     """Handles one HTTP/1 connection and all requests that the client sends on it.
 
     Args:
         answer: function that handles each request.
         identity: identity in the client's certificate.
-        budget: counts unread requests and responses.
+        memory: counts unread requests and responses.
 
     Attributes:
         closed: future that is done when the connection and the task that handles its request have ended. Wait for
             `closed` with `asyncio.wait`, because a cancelled `await` would also cancel this future.
     """
 
-    def __init__(self, answer: Answer, *, identity: Identity | None = None, budget: MemoryBudget | None = None) -> None:
-        self._budget = budget
+    def __init__(self, answer: Answer, *, identity: Identity | None = None, memory: ClientMemory | None = None) -> None:
+        self._memory = memory or ClientMemory()
         self._answer = answer
         self._identity = identity
         self._loop = asyncio.get_running_loop()
@@ -91,7 +98,7 @@ class Http1Protocol(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        self._flow = Flow(self._transport, self._budget)
+        self._flow = Flow(self._transport, self._memory.budget)
         peer = transport.get_extra_info("peername")
         self._connection = f"http:{peer_name(peer)}" if peer else f"http:{id(self):x}"
         self._is_head_begun = True
@@ -103,7 +110,7 @@ class Http1Protocol(asyncio.Protocol):
         self._flow.add(data)
         if self._exchange is None:
             self._next_request()
-        self._flow.count()
+        self._flow.count(self._new_share)
         if self._flow.refusal is not None:
             self._is_deaf = True
             if self._exchange is None:
@@ -111,6 +118,10 @@ class Http1Protocol(asyncio.Protocol):
                 self._refuse(BadRequest(text, HTTPStatus.TOO_MANY_REQUESTS))
             else:
                 self._exchange.is_last = True
+
+    def _new_share(self) -> Share:
+        headers = () if self._exchange is None else self._exchange.headers
+        return self._memory.share(Use.BUFFERS, _Sender(metadata_in(headers), self._identity))
 
     def eof_received(self) -> bool:
         """Handle the end of the client's data. The client might have disconnected, or might still wait for its

@@ -9,11 +9,14 @@ from contextlib import suppress
 from email.utils import formatdate
 from typing import Final
 
+from raftkv.errors import RequestError
+from raftkv.net.grpc_messages import Metadata
 from raftkv.net.http2 import ErrorCode
 from raftkv.net.http2.fields import RequestHead
 from raftkv.net.http2.hpack import Fields, encode
-from raftkv.net.listeners.exchange import NO_BODY, Answer, Headers
+from raftkv.net.listeners.exchange import NO_BODY, Answer, Headers, metadata_in
 from raftkv.net.listeners.served import Port, Progress, Served
+from raftkv.net.listeners.uploads import Upload
 from raftkv.system.memory_budget import SMALL_BYTES, Use
 
 log = logging.getLogger("raftkv.http")
@@ -43,6 +46,7 @@ class Http2Exchange(Served):
         "_has_begun",
         "_news",
         "_room",
+        "_upload",
         "headers",
         "method",
         "path",
@@ -65,7 +69,8 @@ class Http2Exchange(Served):
             ),
         ]
         self._body = bytearray()
-        self._buffered = port.memory.budget.share(Use.BUFFERS)
+        self._buffered = port.memory.share(Use.BUFFERS, self)
+        self._upload: Upload | None = None
         self._news: asyncio.Future[None] | None = None
         self._room: asyncio.Future[None] | None = None
         self._has_begun = False
@@ -86,7 +91,33 @@ class Http2Exchange(Served):
             else:
                 await self.respond(500, [("content-type", "text/plain; charset=utf-8")], b"500 Internal Server Error\n")
         finally:
-            self._drop_body()
+            self._release()
+
+    @property
+    def metadata(self) -> Metadata:
+        return metadata_in(self.headers)
+
+    @property
+    def needs_memory(self) -> bool:
+        """A user's stream of watches may have an endless body, so only callers without a login count."""
+        return not (self.is_ended_by_peer or self.is_over) and self._buffered.use is Use.STRANGERS
+
+    def take_memory(self) -> None:
+        self._upload = Upload(self._port.memory, self, lambda _: self.cut_off())
+        self._upload.expect_more(0)
+        try:
+            self._upload.add_call(self)
+        except RequestError:
+            self._refuse()
+
+    def _refuse(self) -> None:
+        self.carrier.reset(self, ErrorCode.ENHANCE_YOUR_CALM)
+        self.lost()
+
+    def _release(self) -> None:
+        self._drop_body()
+        if self._upload is not None:
+            self._upload.close()
 
     def _drop_body(self) -> None:
         self._body.clear()
@@ -103,11 +134,10 @@ class Http2Exchange(Served):
             self._drop_body()
         elif len(self._body) > SMALL_BYTES and not self._buffered.try_add(more):
             self._buffered.refusal(more)
-            self.carrier.reset(self, ErrorCode.ENHANCE_YOUR_CALM)
-            self.lost()
+            self._refuse()
 
     def lost(self) -> None:
-        self._drop_body()
+        self._release()
         self.cancel_task()
 
     def sent(self) -> None:

@@ -28,6 +28,8 @@ log = logging.getLogger("raftkv.server")
 
 GRPC_TYPE = b"application/grpc"
 LIMITS = Limits()
+FREE_STREAMS = 8
+"""A connection may have up to twice as many calls that have not begun before they count in the memory budget."""
 FLUSH_BYTES = 1 << 18
 """Collected responses of this size are written at once, instead of in the event loop's next iteration."""
 
@@ -82,10 +84,13 @@ class Http2Protocol(asyncio.Protocol):
         self._delayed: list[bytes] = []
         """Received data that waits for the pacer. After the second piece, nothing more is read."""
         self._waiting: OrderedDict[GrpcCall, None] = OrderedDict()
+        self._uncounted: list[Served] = []
+        """The newest streams that began while `FREE_STREAMS` were open."""
         self._streams_first = 0
         """Number of requests on streams that later calls must not overtake."""
         self._unread_bytes = 0
         """Size of unread responses to unary calls. Streaming methods wait for the client themselves."""
+        self.unread_count = 0
         self._outgoing: list[bytes] = []
         self._outgoing_bytes = 0
         self._flushed_bytes = 0
@@ -111,6 +116,15 @@ class Http2Protocol(asyncio.Protocol):
         except Http2Error as error:
             log.debug("%s: %s", self.name, error)
             self._close()
+        if len(self._uncounted) > FREE_STREAMS:
+            self._count_stuck_calls()
+
+    def _count_stuck_calls(self) -> None:
+        """Count the calls that wait for their client. The newest stay free, because a request can arrive in two reads."""
+        stuck = [stream for stream in self._uncounted if stream.needs_memory or stream in self._waiting]
+        self._uncounted = stuck[-FREE_STREAMS:]
+        for stream in stuck[:-FREE_STREAMS]:
+            stream.take_memory()
 
     def _delay(self, data: bytes) -> None:
         """Delay the whole connection instead of its new streams, so that its requests keep their order."""
@@ -141,6 +155,7 @@ class Http2Protocol(asyncio.Protocol):
     def connection_lost(self, _error: Exception | None) -> None:
         self._delayed.clear()
         self._waiting.clear()
+        self._uncounted.clear()
         tasks = [stream.task for stream in self.carrier.streams.values() if isinstance(stream, Served)]
         self.carrier.lost()
         self.carrier.detach()
@@ -249,12 +264,16 @@ class Http2Protocol(asyncio.Protocol):
             answer = _refusing(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, "the content type of gRPC is application/grpc")
         exchange = Http2Exchange(self, number, head)
         exchange.begin_answer(answer)
+        if len(self.carrier.streams) >= FREE_STREAMS:
+            self._uncounted.append(exchange)
         return exchange
 
     def _call(self, number: int, headers: CallHeaders) -> Served:
-        if headers.admit is None or headers.admit(self.name):
-            return GrpcCall(self, number, headers)
-        return RefusedCall(self, number)
+        is_admitted = headers.admit is None or headers.admit(self.name)
+        call = GrpcCall(self, number, headers) if is_admitted else RefusedCall(self, number)
+        if len(self.carrier.streams) >= FREE_STREAMS:
+            self._uncounted.append(call)
+        return call
 
     def begin(self, call: GrpcCall) -> None:
         """Execute a gRPC call. If the client reads its responses too slowly, the call waits before it is executed."""

@@ -281,7 +281,7 @@ class _UnidentifiedConnection(asyncio.Protocol):
                 memory=listener.memory,
             )
         else:
-            protocol = Http1Protocol(listener.answer, identity=self._identity, budget=listener.memory.budget)
+            protocol = Http1Protocol(listener.answer, identity=self._identity, memory=listener.memory)
         if listener.is_for_clients:
             self._transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
         self._served = protocol

@@ -84,6 +84,15 @@ class Served(Stream):
         """End the stream immediately, because the node is shutting down."""
         raise NotImplementedError
 
+    @property
+    def needs_memory(self) -> bool:
+        """Whether the client can keep this stream open for ever, and nothing else limits the number of such streams."""
+        return False
+
+    def take_memory(self) -> None:
+        """Count a stream that `needs_memory` in the budget, or end it."""
+        raise NotImplementedError
+
     def cancel_task(self) -> None:
         """Cancel the task, and drop it when it has ended. The traceback of its CancelledError refers to this stream, and
         that reference cycle would keep the response in memory.

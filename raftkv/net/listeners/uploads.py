@@ -13,10 +13,12 @@ from typing import Final, Protocol
 from raftkv.errors import DeadlineExceeded, Outcome, RequestError
 from raftkv.net.grpc_messages import Metadata
 from raftkv.net.listeners.exchange import Identity
-from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Use
+from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Share, Use
 
 UNCOUNTED_BYTES: Final = 4 << 10
 """A request of up to this size takes little more memory than its call, and is not counted."""
+CALL_BYTES: Final = 8 << 10
+"""What an open call takes with such a request, without its headers."""
 CHECK_S: Final = 3.0
 STEADY_BYTES: Final = 16 << 10
 """While memory is short, an upload ends unless this much arrives within each `CHECK_S`."""
@@ -50,6 +52,11 @@ class ClientMemory:
     budget: MemoryBudget = field(default_factory=MemoryBudget)
     user_of: Callable[[Sender], str | None] = lambda _: ""
 
+    def share(self, use: Use, sender: Sender) -> Share:
+        """Return an empty share for a request. Callers without a login cannot take the memory of users."""
+        user = self.user_of(sender)
+        return self.budget.share(Use.STRANGERS if user is None else use, user or "")
+
 
 class Upload:
     """The received bytes of one call. Call `close` when the call ends.
@@ -61,16 +68,21 @@ class Upload:
         user: the caller's name; empty without a login.
     """
 
-    __slots__ = ("_arrived_bytes", "_budget", "_on_stall", "_share", "_silent_checks", "_timer", "user")
+    __slots__ = ("_arrived_bytes", "_budget", "_call_bytes", "_on_stall", "_share", "_silent_checks", "_timer", "user")
 
     def __init__(self, memory: ClientMemory, sender: Sender, on_stall: Callable[[RequestError], None]) -> None:
-        user = memory.user_of(sender)
-        self.user = user or ""
         self._budget = memory.budget
-        self._share = memory.budget.share(Use.STRANGERS if user is None else Use.UPLOADS, self.user)
+        self._share = memory.share(Use.UPLOADS, sender)
+        self.user = self._share.user
         self._on_stall: Callable[[RequestError], None] | None = on_stall
         self._timer: asyncio.TimerHandle | None = None
-        self._arrived_bytes = self._silent_checks = 0
+        self._arrived_bytes = self._silent_checks = self._call_bytes = 0
+
+    def add_call(self, sender: Sender) -> None:
+        """Also hold memory for the call itself, and its headers. Raises ResourceExhausted."""
+        request_bytes = self._share.bytes
+        self._call_bytes = CALL_BYTES + sum(len(name) + len(value) for name, value in sender.metadata)
+        self.resize(request_bytes)
 
     def resize(self, size_bytes: int) -> None:
         """Hold memory for this many bytes, which have arrived or are announced. Raises ResourceExhausted."""
@@ -78,7 +90,7 @@ class Upload:
             raise self.refusal(size_bytes)
 
     def try_resize(self, size_bytes: int) -> bool:
-        more = size_bytes - self._share.bytes
+        more = size_bytes + self._call_bytes - self._share.bytes
         return not more or self._share.try_add(more)
 
     def refusal(self, size_bytes: int) -> RequestError:

@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 from raftkv.errors import TOO_MANY_REQUESTS, Code, RequestError, ResourceExhausted, as_result
 from raftkv.net.grpc_messages import Metadata, TooLarge
 from raftkv.net.listeners.call import Call, Response, whole
-from raftkv.net.listeners.exchange import CLIENT_CLOSED_REQUEST, Exchange, Headers, Identity, phrase_of
+from raftkv.net.listeners.exchange import CLIENT_CLOSED_REQUEST, Exchange, Headers, Identity, metadata_in, phrase_of
 from raftkv.net.listeners.grpc_call import RESPONSE_DROPPED
 from raftkv.net.listeners.rpc import Rpc
 from raftkv.net.listeners.uploads import WRITE_COPIES, WRITE_WAIT_S, ClientMemory
@@ -50,7 +50,6 @@ _PASSED_ON = ("Grpc-Metadata-Content-Type", "application/grpc")
 _TIMEOUT = re.compile(r"0*([0-9]{1,19})([HMSmun])")
 """As in Go, the number in a `grpc-timeout` header can have up to 64 bits."""
 _TIMEOUT_UNITS_S = {"H": 3600.0, "M": 60.0, "S": 1.0, "m": 1e-3, "u": 1e-6, "n": 1e-9}
-_METADATA_PREFIX = "grpc-metadata-"
 
 HTTP_STATUS = {
     Code.CANCELLED: CLIENT_CLOSED_REQUEST,
@@ -176,7 +175,7 @@ class Rpcs:
         try:
             async with asyncio.timeout(_timeout_s(headers.get("grpc-timeout"))) as limit:
                 call = JsonCall(
-                    metadata=_metadata(exchange.headers),
+                    metadata=metadata_in(exchange.headers),
                     deadline=limit.when(),
                     connection=exchange.connection,
                     send=answer.send,
@@ -360,17 +359,6 @@ def _parse(method: Method, text: str, start: int) -> tuple[bytes, int] | None:
     message = method.request_type()
     read_message(message, value)
     return message.SerializeToString(), end
-
-
-def _metadata(headers: Headers) -> Metadata:
-    """Return the gRPC metadata in the HTTP headers. As in grpc-gateway, the header `Authorization` is passed on, and a
-    header such as `Grpc-Metadata-Token` becomes `token`.
-    """
-    return tuple(
-        (name.removeprefix(_METADATA_PREFIX), value)
-        for name, value in headers
-        if name == "authorization" or name.startswith(_METADATA_PREFIX)
-    )
 
 
 def _timeout_s(text: str | None) -> float | None:

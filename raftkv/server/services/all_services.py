@@ -185,6 +185,7 @@ class AllServices:
             timeout_s=timeout_s,
             others=HEALTH_METHODS,
             call_counts=counts,
+            memory=self.memory,
         )
 
     async def require_login(self, call: Call) -> None:

@@ -17,6 +17,7 @@ import pytest
 
 from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
 from raftkv.net.grpc_messages import framed
+from raftkv.net.http2 import frames, hpack
 from raftkv.net.listeners import uploads
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
@@ -29,7 +30,7 @@ from raftkv.server.gateway import rpc as gateway
 from raftkv.server.gateway.routes import api_answer
 from raftkv.server.gateway.rpc import Rpcs
 from raftkv.system import memory_budget
-from raftkv.system.memory_budget import MemoryBudget, Room, Use
+from raftkv.system.memory_budget import PARTS, MemoryBudget, Room, Use
 from tests.rigs.memory_loads import Target, as_json
 from tests.support import eventually, free_port
 
@@ -98,6 +99,82 @@ async def test_uploads_without_a_login_leave_the_memory_to_users(route: str, mon
             await channel.unary_unary(paths.PUT)(b"a login", timeout=WAIT_S)
 
         await eventually(lambda: budget.used_bytes == 0)
+
+
+def open_streams(target: Target, stack: ExitStack, path: str, count: int, *, body: bytes | None = None) -> None:
+    """Open streams on one connection, whose window lets no response through. Without a body, no request ends."""
+    kind = b"application/json" if path.startswith("/v3/") else b"application/grpc"
+    fields = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", path.encode()), (b":authority", b"raftkv")]
+    fields += [(b"content-type", kind), *((b"authorization", value.encode()) for _, value in target.metadata)]
+    sent = [frames.PREFACE, frames.settings({frames.Setting.INITIAL_WINDOW_SIZE: 0})]
+    for number in range(1, 2 * count, 2):
+        sent.append(frames.frame(frames.HEADERS, frames.END_HEADERS, number, hpack.encode(fields)))
+        sent.append(b"" if body is None else frames.frame(frames.DATA, frames.END_STREAM, number, framed(body)))
+    target.connect(stack).sendall(b"".join(sent))
+
+
+@pytest.mark.parametrize(("path", "user"), [(paths.PUT, "ann"), (paths.PUT, ""), ("/v3/kv/put", "")])
+async def test_many_calls_without_a_request_are_counted_and_end(path, user, monkeypatch) -> None:
+    monkeypatch.setattr(memory_budget, "SMALL_ROOM_BYTES", 0)
+    monkeypatch.setattr(uploads, "CHECK_S", 0.01)
+    monkeypatch.setattr(uploads, "STEADY_BYTES", 0)
+    monkeypatch.setattr(uploads, "SILENT_CHECKS_MAX", 10**9)
+    use = Use.UPLOADS if user else Use.STRANGERS
+    async with served() as (address, budget):
+        with ExitStack() as stack:
+            open_streams(Target(address, user), stack, path, 200)
+            await eventually(lambda: budget.refusals[use] >= 100)
+            assert 0 < budget.used[use] <= PARTS[use] * SIZE_BYTES
+
+            monkeypatch.setattr(uploads, "SILENT_CHECKS_MAX", 1)
+
+            await eventually(lambda: budget.used_bytes == 0)
+
+
+async def test_many_small_calls_at_once_need_no_memory() -> None:
+    async with served() as (address, budget), grpc.aio.insecure_channel(address) as channel:
+        budget.share(Use.STRANGERS).add(SIZE_BYTES)
+
+        responses = await asyncio.gather(*(channel.unary_unary(paths.PUT)(b"a", timeout=WAIT_S) for _ in range(300)))
+
+    assert responses == [b""] * 300
+
+
+async def test_small_responses_that_nobody_reads_stay_within_the_budget() -> None:
+    async def respond(_request: bytes, _call: Call) -> bytes:
+        return bytes(30_000)
+
+    async with served(unary=respond) as (address, budget):
+        with ExitStack() as stack:
+            open_streams(Target(address, "ann"), stack, paths.PUT, 100, body=b"")
+
+            await eventually(lambda: budget.refusals[Use.RESPONSES] >= 50)
+            assert budget.used_bytes < 1.1 * SIZE_BYTES
+
+        await eventually(lambda: budget.used_bytes == 0)
+
+
+@pytest.mark.parametrize(("user", "use"), [("ann", Use.BUFFERS), ("", Use.STRANGERS)])
+async def test_data_behind_an_endless_response_counts_for_its_caller(user, use) -> None:
+    async def hang(_request: bytes, _call: Call) -> bytes:
+        return await asyncio.Future()
+
+    async with served(unary=hang) as (address, budget):
+        with ExitStack() as stack:
+            Target(address, user).post_without_reading(stack, "/v3/kv/put", b"{}").sendall(REQUEST)
+
+            await eventually(lambda: budget.used[use] == budget.used_bytes == len(REQUEST))
+
+
+@pytest.mark.parametrize(("use", "is_short"), [(Use.UPLOADS, True), (Use.STRANGERS, False)])
+async def test_refused_callers_without_a_login_end_no_slow_streams_of_others(use, is_short) -> None:
+    budget = MemoryBudget(lambda _: Room(0, SIZE_BYTES))
+    budget.share(use).add(SIZE_BYTES)
+
+    assert not budget.share(use).try_add(len(REQUEST))
+    budget.share(use).refusal(len(REQUEST))
+
+    assert budget.is_short == is_short
 
 
 async def test_a_refusal_has_the_text_of_etcd_and_names_the_limit_beside_it() -> None:
