@@ -227,8 +227,11 @@ class MemoryBudget:
             share.add(response_bytes)  # Otherwise, a measurement would take it for the node's own memory.
             return self.used_bytes <= (1 + OVERDRAFT_PART) * self.room.size_bytes
 
-    def refusal(self, use: Use, user: str, text: str, remedy: str = "") -> ResourceExhausted:
-        """Count and log a refusal, and return its error, which begins with `text`.
+    def refusal(
+        self, use: Use, user: str, text: str, remedy: str = "", *, is_shortage: bool = True
+    ) -> ResourceExhausted:
+        """Count and log a refusal, and return its error, which begins with `text`. Without `is_shortage`, only this
+        user lacks room.
 
         `TOO_MANY_REQUESTS` gets the explanation as `advice`, because clients retry only after exactly that text.
         """
@@ -239,7 +242,8 @@ class MemoryBudget:
         )
         message = f"{text}: {advice}"
         what = f"refused a request of {f'user {user[:100]!r}' if user else 'a client without a login'}"
-        self._note_shortage(use)
+        if is_shortage:
+            self._note_shortage(use)
         self.refusals[use] += 1
         self._last_refusal = time.monotonic(), f"{what}: {message}"
         self._log_once(log, what, message, key=use.value)

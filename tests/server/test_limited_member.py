@@ -24,7 +24,7 @@ from raftkv.net.caller import Caller, Timeouts
 from raftkv.net.grpc_messages import framed, prefix
 from raftkv.pb import lock_pb2, paths, rpc_pb2, store_pb2
 from tests.rigs.memory_loads import WAIT_S, Target, as_json, serve_with_limit, under
-from tests.support import wait_for
+from tests.support import eventually, wait_for
 
 LIMIT_MIB = 120
 """It leaves the smallest budget, 16 MiB, however much the member needs for itself."""
@@ -272,3 +272,26 @@ def test_the_open_calls_of_one_caller_leave_room_for_a_watch(empty: Target, path
         wait_for(lambda: metric(empty, "refusals_total") >= refused + 600, "refusals")
         with kv.watch("lasting", revision=kv.put("lasting", path).revision) as watch:
             assert [event.value for event in next(iter(watch)).events] == [path.encode()]
+
+
+async def test_the_lock_waiters_of_a_connection_leave_room_for_its_renewals(empty: Target) -> None:
+    refused = metric(empty, "refusals_total")
+    with client_of(empty) as kv, kv.lock("taken"), kv.lease(60) as lease:
+        request = lock_pb2.LockRequest(name=b"taken", lease=lease.id).SerializeToString()
+        async with grpc.aio.insecure_channel(empty.endpoint) as channel:
+            waiters = [channel.unary_unary(paths.LOCK)(request, metadata=empty.metadata) for _ in range(600)]
+            await eventually(lambda: any(waiter.done() for waiter in waiters))
+            renewal = rpc_pb2.LeaseKeepAliveRequest(ID=lease.id).SerializeToString()
+
+            renewals = channel.stream_stream(paths.LEASE_KEEP_ALIVE)([renewal], metadata=empty.metadata)
+
+            assert rpc_pb2.LeaseKeepAliveResponse.FromString(await renewals.read()).TTL == 60
+    assert metric(empty, "refusals_total") > refused
+
+
+async def test_many_lock_calls_with_an_expired_token_are_all_told_so(empty: Target) -> None:
+    request = lock_pb2.LockRequest(name=b"any", lease=1).SerializeToString()
+    async with grpc.aio.insecure_channel(empty.endpoint) as channel:
+        calls = [channel.unary_unary(paths.LOCK)(request, metadata=[("token", "expired")]) for _ in range(200)]
+
+        assert {await call.code() for call in calls} == {grpc.StatusCode.UNAUTHENTICATED}

@@ -16,11 +16,13 @@ from raftkv.net.http2.fields import RequestHead
 from raftkv.net.http2.hpack import Fields, encode
 from raftkv.net.listeners.exchange import NO_BODY, Answer, Headers, metadata_in
 from raftkv.net.listeners.served import Port, Progress, Served
-from raftkv.net.listeners.uploads import Upload
+from raftkv.net.listeners.uploads import UNCOUNTED_BYTES, Upload
 from raftkv.system.memory_budget import SMALL_BYTES, Use
 
 log = logging.getLogger("raftkv.http")
 
+TASK_BYTES = 4 << 10
+"""The memory of a handler that waits for its request."""
 UNWANTED_BYTES_MAX = 4 << 20
 UNWANTED_S = 0.5
 """Before it responds, the server waits up to this long for the rest of a body that the handler has not read. If it
@@ -106,7 +108,7 @@ class Http2Exchange(Served):
         self._upload = Upload(self._port.memory, self, lambda _: self.cut_off())
         self._upload.expect_more(0)
         try:
-            self._upload.add_call(self)
+            self._upload.add_call(self, TASK_BYTES + UNCOUNTED_BYTES)
         except RequestError:
             self._refuse()
 

@@ -17,8 +17,8 @@ from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Share, Use
 
 UNCOUNTED_BYTES: Final = 4 << 10
 """A request of up to this size takes little more memory than its call, and is not counted."""
-CALL_BYTES: Final = 8 << 10
-"""What an open call takes with such a request, without its headers."""
+CALL_BYTES: Final = 1 << 10
+"""What a call takes before it begins, without its headers and its request."""
 CHECK_S: Final = 3.0
 STEADY_BYTES: Final = 16 << 10
 """While memory is short, an upload ends unless this much arrives within each `CHECK_S`."""
@@ -78,10 +78,10 @@ class Upload:
         self._timer: asyncio.TimerHandle | None = None
         self._arrived_bytes = self._silent_checks = self._call_bytes = 0
 
-    def add_call(self, sender: Sender) -> None:
-        """Also hold memory for the call itself, and its headers. Raises ResourceExhausted."""
+    def add_call(self, sender: Sender, more_bytes: int) -> None:
+        """Also hold memory for the call itself, its headers, and `more_bytes`. Raises ResourceExhausted."""
         request_bytes = self._share.bytes
-        self._call_bytes = CALL_BYTES + sum(len(name) + len(value) for name, value in sender.metadata)
+        self._call_bytes = CALL_BYTES + more_bytes + sum(len(name) + len(value) for name, value in sender.metadata)
         self.resize(request_bytes)
 
     def resize(self, size_bytes: int) -> None:

@@ -18,7 +18,7 @@ import pytest
 from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
 from raftkv.net.grpc_messages import framed
 from raftkv.net.http2 import frames, hpack
-from raftkv.net.listeners import uploads
+from raftkv.net.listeners import http2_protocol, uploads
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.request_stream import HEAD_BYTES, Dropped, RequestStream
@@ -122,8 +122,8 @@ async def test_many_calls_without_a_request_are_counted_and_end(path, user, monk
     use = Use.UPLOADS if user else Use.STRANGERS
     async with served() as (address, budget):
         with ExitStack() as stack:
-            open_streams(Target(address, user), stack, path, 200)
-            await eventually(lambda: budget.refusals[use] >= 100)
+            open_streams(Target(address, user), stack, path, 400)
+            await eventually(lambda: budget.refusals[use] >= 200)
             assert 0 < budget.used[use] <= PARTS[use] * SIZE_BYTES
 
             monkeypatch.setattr(uploads, "SILENT_CHECKS_MAX", 1)
@@ -138,6 +138,19 @@ async def test_many_small_calls_at_once_need_no_memory() -> None:
         responses = await asyncio.gather(*(channel.unary_unary(paths.PUT)(b"a", timeout=WAIT_S) for _ in range(300)))
 
     assert responses == [b""] * 300
+
+
+async def test_thousands_of_small_calls_can_wait_for_a_client_that_pauses(monkeypatch) -> None:
+    monkeypatch.setattr(http2_protocol, "UNREAD_BYTES_MAX", -1)
+    monkeypatch.setattr(memory_budget, "SMALL_ROOM_BYTES", 0)
+    async with served(8 << 20) as (address, budget):
+        with ExitStack() as stack:
+            await asyncio.to_thread(open_streams, Target(address, "ann"), stack, paths.PUT, 3000, body=b"")
+
+            await eventually(lambda: budget.used[Use.UPLOADS] >= 2900 * uploads.CALL_BYTES)
+            assert not budget.refusals
+
+        await eventually(lambda: budget.used_bytes == 0)
 
 
 async def test_small_responses_that_nobody_reads_stay_within_the_budget() -> None:
