@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import faulthandler
 import gc
 import logging
 import os
@@ -75,6 +76,13 @@ def garbage_collected(request: pytest.FixtureRequest, caplog: pytest.LogCaptureF
         caplog.get_records(phase).clear()  # A logged traceback keeps its frames.
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(autouse=True)
+def soak_left_alone(request: pytest.FixtureRequest) -> None:
+    """A soak that outlasts `faulthandler_timeout` does not hang. Dumping the stack of a busy thread can crash Python."""
+    if request.node.get_closest_marker("before_release"):
+        faulthandler.cancel_dump_traceback_later()
 
 
 @pytest.fixture(autouse=True)
