@@ -36,7 +36,7 @@ LATE_METRICS: Final = (
     "raftkv_tie_breaker_term",
 )
 """These get their first values from work in the background, or only at the leader."""
-FIXED_LABELS: Final = {"action", "alarm", "cause", "grpc_type", "kind", "state"}
+FIXED_LABELS: Final = {"action", "alarm", "cause", "grpc_type", "kind", "state", "use"}
 """Queries select by the values of these labels."""
 
 

@@ -50,6 +50,7 @@ RELEASES: Final = (
     Release("b317cf680e37c706dbbc82fbfb4f01307a684f4e", cluster_version=10),
     Release("f1a54a225d4d960ee7d4a2db96150927ea147b0e", cluster_version=11),
     Release("7182cf2db29282fcaefbefecff74ff97cde4cdfd", cluster_version=11),
+    Release("559f399adebfcc0dc43016eac520e1655e3a5620", cluster_version=12),
 )
 """Oldest first. To test a new release, add a line."""
 
