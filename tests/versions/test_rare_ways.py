@@ -26,6 +26,7 @@ def test_leaders_of_both_versions_send_a_snapshot_to_a_new_member_of_the_other_v
     with connect(cluster) as kv:
         for number in range(ENTRIES):
             kv.put("counted", str(number))
+        kv.maintenance.defragment(cluster.endpoint("n1"))  # Commits the state, after which the log is compacted.
 
     for leader, newcomer, version in (("n1", "n2", today), ("n2", "n3", released)):
         make_leader(cluster, leader)
