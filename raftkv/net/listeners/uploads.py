@@ -18,7 +18,7 @@ from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Share, Use
 UNCOUNTED_BYTES: Final = 4 << 10
 """A request of up to this size takes little more memory than its call, and is not counted."""
 CALL_BYTES: Final = 1 << 10
-"""What a call takes before it begins, without its headers and its request."""
+"""The memory of a call that has not begun, without its headers and its request."""
 CHECK_S: Final = 3.0
 STEADY_BYTES: Final = 16 << 10
 """While memory is short, an upload ends unless this much arrives within each `CHECK_S`."""
