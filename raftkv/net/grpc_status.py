@@ -20,6 +20,7 @@ from raftkv.pb import paths
 _RESETS: Final[dict[int, tuple[Code, str]]] = {
     ErrorCode.REFUSED_STREAM: (Code.UNAVAILABLE, "the server takes no more calls"),
     ErrorCode.CANCEL: (Code.UNAVAILABLE, "the server closed the call"),
+    ErrorCode.INTERNAL_ERROR: (Code.UNAVAILABLE, "the server broke the call off"),
     ErrorCode.ENHANCE_YOUR_CALM: (Code.RESOURCE_EXHAUSTED, "the server finds this client too busy"),
     ErrorCode.INADEQUATE_SECURITY: (Code.PERMISSION_DENIED, "the connection is not secure enough for the server"),
 }

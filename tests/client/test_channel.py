@@ -143,7 +143,8 @@ REFUSED = End(Code.UNAVAILABLE, "the server takes no more calls", was_refused=Tr
         (frames.reset(1, ErrorCode.REFUSED_STREAM), REFUSED),
         (frames.goaway(0, ErrorCode.NO_ERROR), REFUSED),
         (frames.reset(1, ErrorCode.CANCEL), End(Code.UNAVAILABLE, "the server closed the call")),
-        (frames.reset(1, ErrorCode.INTERNAL_ERROR), End(Code.INTERNAL, "the server broke the call off with code 2")),
+        (frames.reset(1, ErrorCode.INTERNAL_ERROR), End(Code.UNAVAILABLE, "the server broke the call off")),
+        (frames.reset(1, ErrorCode.PROTOCOL_ERROR), End(Code.INTERNAL, "the server broke the call off with code 1")),
         (
             frames.frame(frames.HEADERS, HEADERS_ONLY, 1, encode([(b":status", b"503")])),
             End(Code.UNAVAILABLE, "Received http2 header with status: 503"),

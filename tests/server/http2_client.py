@@ -34,6 +34,8 @@ class Http2Client:
         self.bodies: dict[int, bytearray] = defaultdict(bytearray)
         self.statuses: dict[int, str] = {}
         """The `grpc-status` of the calls that have ended."""
+        self.resets: dict[int, int] = {}
+        """The error codes of the streams that the server has reset."""
         self.pongs = 0
         self.flush()
         self.read()  # Reads the server's settings.
@@ -81,6 +83,8 @@ class Http2Client:
                     fields = dict(event.headers)
                     if "grpc-status" in fields:
                         self.statuses[event.stream_id] = fields["grpc-status"]
+                case h2.events.StreamReset():
+                    self.resets[event.stream_id] = event.error_code
                 case h2.events.PingAckReceived():
                     self.pongs += 1
         self.flush()

@@ -17,6 +17,7 @@ from raftkv.config import ServerConfig, TlsConfig
 from raftkv.errors import Code, Outcome, RequestError
 from raftkv.net.blocking_channel import Channel
 from raftkv.net.grpc_messages import Metadata
+from raftkv.net.http2 import ErrorCode
 from raftkv.net.listeners import grpc_call, http1, listener, tls_server
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
@@ -25,7 +26,7 @@ from raftkv.pb.services import methods
 from raftkv.server.calls import dispatch
 from raftkv.server.certificates import open_tls
 from tests.certificate_files import Authority
-from tests.server.http2_client import speaking_http2
+from tests.server.http2_client import Http2Client, speaking_http2
 from tests.support import eventually, free_port
 
 PUT = methods()["etcdserverpb.KV"]["Put"]
@@ -271,3 +272,51 @@ async def test_a_client_that_reads_nothing_of_a_long_response_loses_its_call(
 
     channel.close()
     await port.close(0.0)
+
+
+def ended_call(address: str, *headers: tuple[str, str]) -> Http2Client:
+    """Make one call whose client has no deadline of its own, and leaves no room for the response."""
+    with speaking_http2(address, window_bytes=0) as client:
+        client.ask_often(PUT.path, b"", 1, *headers)
+        client.read_until(lambda: client.statuses or client.resets)
+        return client
+
+
+@pytest.mark.parametrize(("is_repeatable", "code"), [(False, ErrorCode.INTERNAL_ERROR), (True, ErrorCode.CANCEL)])
+async def test_the_unread_response_to_a_write_gets_a_reset_that_etcds_go_client_does_not_repeat(
+    is_repeatable: bool, code: ErrorCode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(grpc_call, "STALLED_S", 0.01)
+
+    async def serve(_request: bytes, _call: Call) -> bytes:
+        return bytes(100_000)
+
+    async with served(unary=serve, is_repeatable=is_repeatable) as (address, _):
+        assert (await asyncio.to_thread(ended_call, address)).resets == {1: code}
+
+
+@pytest.mark.parametrize("code", [Code.CANCELLED, Code.DEADLINE_EXCEEDED])
+@pytest.mark.parametrize("outcome", Outcome)
+async def test_only_a_write_that_was_not_applied_gets_a_status_that_etcds_go_client_repeats(
+    code: Code, outcome: Outcome
+) -> None:
+    async def serve(_request: bytes, _call: Call) -> bytes:
+        raise RequestError("too late", code=code, outcome=outcome)
+
+    async with served(unary=serve) as (address, _):
+        client = await asyncio.to_thread(ended_call, address)
+
+    assert int(client.statuses[1]) == (Code.UNAVAILABLE if outcome is Outcome.UNKNOWN else code)
+
+
+@pytest.mark.parametrize(("is_repeatable", "code"), [(False, Code.UNAVAILABLE), (True, Code.DEADLINE_EXCEEDED)])
+async def test_a_write_is_unavailable_if_its_deadline_passes_earlier_at_the_server(
+    is_repeatable: bool, code: Code
+) -> None:
+    async def hang(_request: bytes, _call: Call) -> bytes:
+        return await asyncio.Future()
+
+    async with served(unary=hang, is_repeatable=is_repeatable) as (address, _):
+        client = await asyncio.to_thread(ended_call, address, ("grpc-timeout", "10m"))
+
+    assert int(client.statuses[1]) == code
