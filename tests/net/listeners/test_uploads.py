@@ -17,7 +17,7 @@ import pytest
 
 from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
 from raftkv.net.grpc_messages import framed
-from raftkv.net.http2 import frames, hpack
+from raftkv.net.http2 import Connection, Limits, Stream, frames, hpack
 from raftkv.net.listeners import http2_protocol, uploads
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
@@ -248,7 +248,7 @@ async def requests_without_room(body: bytes, piece_bytes: int, *, may_drop: bool
     budget = MemoryBudget(lambda _: Room(0, SIZE_BYTES))
     budget.share(Use.UPLOADS).add(SIZE_BYTES)
     requests = RequestStream(message_bytes_max=1 << 20, encoding=b"", memory=ClientMemory(budget), may_drop=may_drop)
-    stream = SimpleNamespace(taken=lambda _: None, is_ended_by_peer=True)
+    stream = SimpleNamespace(taken=lambda _: None, is_ended_by_peer=True, carrier=None)
     for start in range(0, len(body), piece_bytes):
         requests.add(stream, None, body[start : start + piece_bytes])
     found = [request async for request in requests.each(stream, None)]
@@ -304,7 +304,7 @@ async def test_only_a_steady_upload_continues_while_memory_is_short(
 ) -> None:
     monkeypatch.setattr(uploads, "CHECK_S", 0.001)
     memory, errors = ClientMemory(), []
-    upload = Upload(memory, None, errors.append)
+    upload = Upload(memory, None, errors.append, None)
 
     for _ in range(20):
         memory.budget.share(Use.READS).refusal(1)
@@ -313,4 +313,40 @@ async def test_only_a_steady_upload_continues_while_memory_is_short(
         time.sleep(0.001)  # noqa: ASYNC251 - at most one check is due in each turn
 
     upload.close()
+    assert bool(errors) == is_ended
+
+
+@pytest.mark.parametrize("is_short", [False, True])
+@pytest.mark.parametrize(
+    ("traffic", "is_ended"),
+    [
+        pytest.param(frames.frame(frames.DATA, 0, 1, bytes(1 << 18)), False, id="a long frame of another request"),
+        pytest.param(frames.frame(frames.DATA, 0, 1, bytes(1000)) * 250, False, id="other requests"),
+        pytest.param(frames.frame(frames.DATA, 0, 1, b"a") * 100, True, id="a trickle"),
+        pytest.param(frames.frame(frames.PING, 0, 0, bytes(8)) * 15_000, True, id="pings"),
+    ],
+)
+async def test_an_upload_that_waits_behind_other_requests_is_not_stalled(
+    traffic: bytes, is_ended: bool, is_short: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Ignored(Stream):
+        def received(self, piece: bytes, is_last: bool) -> None:
+            self.taken(len(piece))
+
+    checks, errors, memory = [], [], ClientMemory()
+    carrier = Connection(lambda _: None, lambda *made: Ignored(*made[:2]), Limits(), on_done=lambda: None)
+    fields = hpack.encode([(b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/"), (b":authority", b"raftkv")])
+    carrier.receive(frames.PREFACE + frames.settings({}) + frames.frame(frames.HEADERS, frames.END_HEADERS, 1, fields))
+    if is_short:
+        memory.budget.share(Use.READS).refusal(1)
+    timers = SimpleNamespace(call_later=lambda _, check: checks.append(check))
+    monkeypatch.setattr(uploads, "asyncio", SimpleNamespace(get_running_loop=lambda: timers))
+    step_bytes = len(traffic) // uploads.SILENT_CHECKS_MAX
+
+    Upload(memory, None, errors.append, carrier).expect_more(0)
+    for start in range(0, uploads.SILENT_CHECKS_MAX * step_bytes, step_bytes):
+        carrier.receive(traffic[start : start + step_bytes])
+        if checks:
+            checks.pop()()
+
     assert bool(errors) == is_ended
