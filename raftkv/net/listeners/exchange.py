@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Final, Protocol
@@ -76,8 +76,14 @@ class Exchange(Protocol):
     async def write(self, piece: bytes) -> None:
         """Send a part of the response's body. Returns when the client has room for the next part."""
 
+    async def write_long(self, size_bytes: int, pieces: AsyncIterable[bytes]) -> None:
+        """Like `write`, for a part that is produced in pieces. In HTTP/1.1, it is still one chunk."""
+
     async def end(self) -> None:
         """End the response."""
+
+    async def break_off(self) -> None:
+        """End the response so that the client knows it to be incomplete. This cancels the current task."""
 
 
 Answer = Callable[[Exchange], Awaitable[None]]

@@ -10,8 +10,10 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections.abc import AsyncIterable
 from email.utils import formatdate
 from http import HTTPStatus
+from typing import cast
 
 import h11
 
@@ -163,6 +165,14 @@ class Http1Exchange:
 
     async def write(self, piece: bytes) -> None:
         await self._flow.send(*self._encoded(*self._data(piece)))
+
+    async def write_long(self, size_bytes: int, pieces: AsyncIterable[bytes]) -> None:
+        placeholder = cast(bytes, range(size_bytes))  # h11 needs only its length, and returns it between the framing.
+        for part in self._http.send_with_data_passthrough(h11.Data(data=placeholder)) or ():
+            await (self._flow.send_each(pieces) if part is placeholder else self._flow.send(part))
+
+    async def break_off(self) -> None:
+        await self._flow.break_off()
 
     async def end(self) -> None:
         last = self._encoded(h11.EndOfMessage())

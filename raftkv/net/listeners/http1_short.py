@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 import time
+from collections.abc import AsyncIterable
 from email.utils import formatdate
 from functools import lru_cache
 from http import HTTPStatus
@@ -76,6 +77,14 @@ class ShortExchange:
     async def write(self, piece: bytes) -> None:
         if piece:
             await self._flow.send(b"%x\r\n" % len(piece), piece, b"\r\n")
+
+    async def write_long(self, size_bytes: int, pieces: AsyncIterable[bytes]) -> None:
+        await self._flow.send(b"%x\r\n" % size_bytes)
+        await self._flow.send_each(pieces)
+        await self._flow.send(b"\r\n")
+
+    async def break_off(self) -> None:
+        await self._flow.break_off()
 
     async def end(self) -> None:
         self.is_answered = True

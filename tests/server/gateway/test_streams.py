@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 import socket
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from http.client import HTTPResponse
+from io import BufferedReader
 from typing import Any
 
 import pytest
@@ -170,3 +172,35 @@ def test_snapshot_and_observe_are_streamed_over_json() -> None:
     streams = {path for path, method in routes().items() if method.server_streaming and path.startswith("/v3/")}
     assert streams == {"/v3/watch", "/v3/lease/keepalive", "/v3/maintenance/snapshot", "/v3/election/observe"}
     assert rpc_pb2.SnapshotResponse is routes()["/v3/maintenance/snapshot"].response_type
+
+
+@contextmanager
+def raw_watch(http: Http, body: str, *headers: str) -> Iterator[BufferedReader]:
+    """The body of a watch's response, with the borders of its chunks."""
+    host, port = http.address.split(":")
+    with socket.create_connection((host, int(port)), timeout=20.0) as connection, connection.makefile("rb") as reader:
+        head = ("POST /v3/watch HTTP/1.1", "Host: raftkv", f"Content-Length: {len(body)}", *headers)
+        connection.sendall("\r\n".join((*head, "", body)).encode())
+        while reader.readline().strip():
+            pass
+        yield reader
+
+
+def next_chunk(reader: BufferedReader) -> Any:
+    chunk = reader.read(int(reader.readline(), 16))
+    assert reader.read(2) == b"\r\n"
+    return json.loads(chunk)
+
+
+@pytest.mark.parametrize("header", ["Accept: */*", "Connection: keep-alive"], ids=["short exchange", "h11"])
+def test_a_long_message_of_a_json_stream_is_one_chunk(ours: Http, header: str) -> None:
+    """etcd3gw parses each chunk as JSON."""
+    values = [bytes(1_100_000), b"small", bytes(600_000), bytes(600_000)]
+    ours.put_key(b"stream/long", b"")
+
+    with raw_watch(ours, create(b"stream/long", prev_kv=True), header) as reader:
+        assert next_chunk(reader)["result"]["created"]
+        for value in values:
+            ours.put_key(b"stream/long", value)
+            (event,) = next_chunk(reader)["result"]["events"]
+            assert event["kv"]["value"] == b64(value)
