@@ -146,11 +146,19 @@ GENERAL: Final = (
         SWITCH,
         "Label the metrics of queues and schedules with their names. Reading /metrics needs no login.",
     ),
+    ServeFlag("--enable-grpc-gateway", SWITCH, "Serve the API as JSON (/v3/...), and the live page (/)."),
+    ServeFlag(
+        "--cors",
+        "ORIGINS",
+        "Web sites whose pages may use the JSON API, such as https://tool.example.com; *: all.",
+        shown="none",
+        default="",
+    ),
     ServeFlag(
         "--host-whitelist",
         "HOSTS",
-        "Additional host names at which browsers may open the status page (/). API requests are accepted at "
-        "any host name.",
+        "Host names at which HTTP requests are accepted, besides IP addresses and the cluster's own names. With *, or "
+        "if all URLs have https://, programs may use any name, but browsers may not.",
         default="*",
     ),
     ServeFlag("--listen-peer-urls", "URLS", "URLs to listen on for peer traffic, from the other members."),

@@ -69,6 +69,9 @@ class ServerConfig:
     listen_client_urls: tuple[str, ...] = (DEFAULT_CLIENT_URL,)
     advertise_client_urls: tuple[str, ...] = ()
     listen_client_http_urls: tuple[str, ...] = ()
+    enable_grpc_gateway: bool = True
+    cors: tuple[str, ...] = ()
+    """Origins as browsers send them, or `*`."""
     host_whitelist: tuple[str, ...] = ()
     listen_metrics_urls: tuple[str, ...] = ()
     metrics_names: bool = False

@@ -210,3 +210,8 @@ def peer_name(address: tuple[str, int, *tuple[int, ...]]) -> str:
 def is_tls(url: str) -> bool:
     """Return whether a checked URL uses TLS."""
     return url.startswith("https://")
+
+
+def is_plain(url: str) -> bool:
+    """Return whether a checked URL is a TCP port without TLS."""
+    return url.startswith("http://")

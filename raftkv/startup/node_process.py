@@ -69,7 +69,7 @@ def answers_of(sources: Sources) -> Answers:
     inventory = Inventory(sources.node)
     render = Metrics(sources, probes, inventory).render
     clients = with_page(sources, inventory, client_answer(sources, probes, render))
-    return Answers(clients=clients, monitors=metrics_answer(probes, render))
+    return Answers(clients=clients, monitors=metrics_answer(sources, probes, render))
 
 
 async def run(

@@ -14,6 +14,7 @@ from raftkv.net.listeners.exchange import Exchange
 from raftkv.net.listeners.listener import Listener
 from raftkv.server.certificates import open_tls
 from raftkv.server.gateway.reply import plain
+from raftkv.server.gateway.site_guard import SiteGuard
 
 
 @asynccontextmanager
@@ -32,7 +33,8 @@ async def answering_probes(config: ServerConfig, reason: Callable[[], str]) -> A
 
     urls = config.listen_metrics_urls
     tls = open_tls(config) if any(map(is_tls, urls)) else None
-    listener = Listener(urls, flag="--listen-metrics-urls", answer=answer, tls=tls)
+    guarded = SiteGuard(config).protect(answer, is_for_monitors=True)
+    listener = Listener(urls, flag="--listen-metrics-urls", answer=guarded, tls=tls)
     try:
         listener.bind()
         await listener.open()

@@ -13,6 +13,7 @@ import hpack
 from google.protobuf.message import DecodeError
 
 from raftkv import wire
+from raftkv.config import ServerConfig
 from raftkv.diagnosis.drill_result import parse_result
 from raftkv.errors import PeerError, RequestError
 from raftkv.net import grpc_messages, namespace
@@ -38,8 +39,8 @@ from raftkv.server.gateway.body import Body
 from raftkv.server.gateway.json_values import Malformed, next_value
 from raftkv.server.gateway.messages import read_message, to_json
 from raftkv.server.gateway.routes import routes
+from raftkv.server.gateway.site_guard import SiteGuard
 from raftkv.server.page.application import Question
-from raftkv.server.page.guard import refusal
 from raftkv.state.machine.plain_puts import is_plain, plain_puts
 from raftkv.transport.packed import frame_around, pack, packed_in, unpack
 from raftkv.transport.peer_stream import PeerStream
@@ -228,7 +229,7 @@ GRPC_HEADERS = {
 
 def http1_server(data, size):
     async def answer(exchange):
-        refusal(dict(exchange.headers), {"localhost"}, is_navigation=False)
+        SiteGuard(ServerConfig()).refusal(dict(exchange.headers), is_navigation=False)
         await GATEWAY(exchange)
 
     serve(lambda: Http1Protocol(answer), pieces_of(data, size))

@@ -13,7 +13,10 @@ from tests.versions.programs.interface import NEEDS
 
 Interface = dict[str, list[str]]
 
-INTENDED_CHANGES: Final[dict[str, str]] = {}
+INTENDED_CHANGES: Final[dict[str, str]] = {
+    "raftkv serve no longer takes --enable-grpc-gateway VALUE": "it is a switch with an effect; =true and =false work",
+    "raftkv serve no longer leaves --enable-grpc-gateway unset or off by default": "JSON is served by default, as before",
+}
 """Each break that the next release has on purpose, as `breaks` words it, with its reason. Empty this after a release.
 
 docs/upgrading.md says which changes a release may have, and each one needs a line there.

@@ -184,8 +184,6 @@ FLAGS: tuple[EtcdFlag, ...] = (
         "only one process can use a port, which is free again as soon as that process ends",
         switches={"socket-reuse-port": OFF, "socket-reuse-address": ON},
     ),
-    *_rows("JSON is always served", switches={"enable-grpc-gateway": ON}),
-    *_rows("requests from all origins are accepted", "cors", met=frozenset({"", "*"})),
     *_rows("there is no profiler", switches={"enable-pprof": OFF}),
     *_rows("all metrics are always available", "metrics", met=frozenset({"basic"})),
     *_rows(

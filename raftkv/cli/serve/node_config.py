@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -74,7 +75,8 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
     return ServerConfig(
         **fields,
         data_dir=data_dir,
-        host_whitelist=tuple(set(_words(flags["host_whitelist"])) - {"*"}),
+        cors=tuple(map(_origin, _words(flags["cors"]))),
+        host_whitelist=_words(flags["host_whitelist"]),
         initial_cluster=initial_cluster,
         auto_compaction_s=retention_s,
         auto_compaction_revisions=revisions,
@@ -151,6 +153,19 @@ def _fitting_times(flags: dict[str, Any], given: Collection[str]) -> dict[str, i
 
 def _words(text: str) -> tuple[str, ...]:
     return tuple(filter(None, (word.strip() for word in text.split(","))))
+
+
+def _origin(text: str) -> str:
+    """Return an item of --cors as browsers send it: in lower case, and without the default port."""
+    if text == "*":
+        return text
+    found = re.fullmatch(r"([a-z][a-z0-9+.-]*)://([a-z0-9._-]+|\[[0-9a-f:.]+\])(:[0-9]{1,5})?/?", text.lower())
+    if found is None:
+        check_no_login(text, flag="--cors")
+        raise ConfigError(f"--cors: {text!r} is not an origin; allowed: * or SCHEME://HOST[:PORT]")
+    scheme, host, port = found.groups("")
+    is_default_port = (scheme, port) in (("http", ":80"), ("https", ":443"))
+    return f"{scheme}://{host}{'' if is_default_port else port}"
 
 
 def _peer_dial(item: str) -> tuple[str, str]:

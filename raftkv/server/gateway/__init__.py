@@ -3,6 +3,7 @@
       curl, etcd3gw, Patroni                       monitoring, Prometheus
            │ POST /v3/kv/range {"key":…}                │ GET /health /livez /readyz /version /metrics
            ▼                                            ▼
+      site_guard.py   rejects requests of other web sites
       routes.py       routing, for the client port and for the metrics port, with any version of HTTP
            ▼                                            ▼
       rpc.py          JSON to a request,           probes.py

@@ -5,7 +5,7 @@ Source of the paths: etcd's rpc.proto (google.api.http) of 3.4, with AuthStatus 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import replace
 from types import MappingProxyType
 from urllib.parse import unquote
@@ -21,6 +21,7 @@ from raftkv.server import Sources
 from raftkv.server.gateway.probes import Ask, Probes
 from raftkv.server.gateway.reply import Reply, plain
 from raftkv.server.gateway.rpc import Rpcs, error_reply
+from raftkv.server.gateway.site_guard import SiteGuard, cors_headers
 
 PREFIXES = ("/v3", "/v3beta")
 """etcd 3.4 serves every HTTP route under both prefixes, `/v3` and `/v3beta`."""
@@ -88,12 +89,6 @@ _ROUTES: dict[str, dict[str, str]] = {
 }
 
 SERVER = (("Server", "raftkv"),)
-CORS = (
-    ("Access-Control-Allow-Headers", "accept, content-type, authorization"),
-    ("Access-Control-Allow-Methods", "POST, GET, OPTIONS, PUT, DELETE"),
-    ("Access-Control-Allow-Origin", "*"),
-)
-"""HTTP headers that allow requests from all web sites, as etcd does by default (`--cors`)."""
 
 _BELOW = tuple(f"{prefix}/" for prefix in PREFIXES)
 
@@ -122,34 +117,42 @@ def client_answer(sources: Sources, probes: Probes, render_metrics: Render) -> A
     rpcs = Rpcs(
         known,
         request_bytes_max=sources.request_bytes_max,
-        headers=(*SERVER, *CORS),
+        headers=SERVER,
         memory=sources.memory,
         require_login=sources.require_login,
     )
-    return api_answer(rpcs, {**probes.paths(), "/version": probes.version, "/metrics": _metrics(render_metrics)})
+    config = sources.config
+    paths = {**probes.paths(), "/version": probes.version, "/metrics": _metrics(render_metrics)}
+    answer = api_answer(rpcs, paths, cors=config.cors) if config.enable_grpc_gateway else _only_at(paths, config.cors)
+    return SiteGuard(config, lambda: sources.node.members).protect(answer)
 
 
-def metrics_answer(probes: Probes, render_metrics: Render) -> Answer:
+def metrics_answer(sources: Sources, probes: Probes, render_metrics: Render) -> Answer:
     """Return the HTTP handler for the metrics port, which serves only the monitoring endpoints."""
-    paths = {**probes.paths(), "/metrics": _metrics(render_metrics)}
+    answer = _only_at({**probes.paths(), "/metrics": _metrics(render_metrics)}, sources.config.cors)
+    return SiteGuard(sources.config, lambda: sources.node.members).protect(answer, is_for_monitors=True)
 
+
+def _only_at(paths: Mapping[str, Ask], cors: Collection[str]) -> Answer:
     async def answer(exchange: Exchange) -> None:
-        await _send(exchange, await _at(paths, unquote(exchange.path), exchange), SERVER)
+        reply = await _at(paths, unquote(exchange.path), exchange)
+        await _send(exchange, reply, (*SERVER, *cors_headers(cors, exchange.headers)))
 
     return answer
 
 
-def api_answer(rpcs: Rpcs, paths: Mapping[str, Ask]) -> Answer:
-    """Routes HTTP requests to gRPC methods and to the handlers of other paths."""
+def api_answer(rpcs: Rpcs, paths: Mapping[str, Ask], *, cors: Collection[str] = ()) -> Answer:
+    """Routes HTTP requests to gRPC methods and to the handlers of other paths. The origins in `cors` can read the responses."""
     known = routes()
 
     async def answer(exchange: Exchange) -> None:
         path = unquote(exchange.path)
         method = known.get(path)
+        shared = cors_headers(cors, exchange.headers)
         if exchange.method == "OPTIONS":
             reply = Reply()
         elif method is not None and exchange.method == "POST":
-            await rpcs.serve(exchange, method)
+            await rpcs.serve(exchange, method, shared)
             return
         elif method is not None:
             # Since version 3.6, etcd answers a wrong HTTP method with status 501.
@@ -158,7 +161,7 @@ def api_answer(rpcs: Rpcs, paths: Mapping[str, Ask]) -> Answer:
             reply = error_reply(Code.NOT_FOUND, "Not Found")
         else:
             reply = await _at(paths, path, exchange)
-        await _send(exchange, reply, rpcs.headers)
+        await _send(exchange, reply, (*rpcs.headers, *shared))
 
     return answer
 

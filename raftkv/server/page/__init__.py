@@ -1,7 +1,7 @@
 """A web page that shows the whole cluster, even while nodes are down. Every node serves it at `/` on its client port.
 
       browser ── GET / ──► routes.py                   the page and its parts in static/
-         │                    │  guard.py              rejects requests from other sites, and checks the login
+         │                    │                        which rejects requests from other sites, and checks the login
          │── GET /page/live ──┼──► observer.py         once a second while a page is open: a report of every member,
          │   server-sent      │                        the time of a linearizable read, and the last failovers,
          │   events           │                        explained as by `raftkv why`

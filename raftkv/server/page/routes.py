@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable
 from datetime import datetime
 from importlib.resources import files
 from typing import Final
@@ -15,10 +15,11 @@ from raftkv.net.listeners.exchange import Answer, Exchange, Headers, MalformedBo
 from raftkv.pb import paths
 from raftkv.server import Sources
 from raftkv.server.auth.permit import Permit
+from raftkv.server.gateway.site_guard import SiteGuard
 from raftkv.server.inventory import MALFORMED, Inventory
 from raftkv.server.page.application import QUESTIONS, Application, Json, Question
+from raftkv.server.page.call import NOT_LET_IN, PageCall
 from raftkv.server.page.drills import Drills, NotDone
-from raftkv.server.page.guard import NOT_LET_IN, PageCall, own_names, refusal
 from raftkv.server.page.observer import Observer, event
 
 BELOW: Final = "/page/"
@@ -56,6 +57,8 @@ _PLACE: Final = re.compile(r"https?://[A-Za-z0-9.:\[\]-]+")
 
 def with_page(sources: Sources, inventory: Inventory, others: Answer) -> Answer:
     """Return a handler that serves the page at `/` and `/page/`, and passes all other requests to `others`."""
+    if not sources.config.enable_grpc_gateway:  # The page serves keys as JSON, too.
+        return others
     page = Page(sources, inventory)
 
     async def answer(exchange: Exchange) -> None:
@@ -73,6 +76,7 @@ class Page:
     def __init__(self, sources: Sources, inventory: Inventory) -> None:
         self._sources = sources
         self._inventory = inventory
+        self._guard = SiteGuard(sources.config, lambda: sources.node.members)
         self._files = static_files()
         self._observer = Observer(sources)
         self._drills = Drills(sources)
@@ -87,12 +91,11 @@ class Page:
     async def answer(self, exchange: Exchange) -> None:
         name = "index.html" if exchange.path == "/" else exchange.path.removeprefix(BELOW)
         is_file = name in self._files
-        names = own_names(self._urls(), self._sources.config.host_whitelist)
-        if why := refusal(dict(exchange.headers), names, is_navigation=is_file):
+        if why := self._guard.refusal(dict(exchange.headers), is_navigation=is_file):
             await _refuse(exchange, 403, why)
         elif is_file and exchange.method in ("GET", "HEAD"):
             content_type, content = self._files[name]
-            await exchange.respond(200, file_headers(name, content_type, self._urls()), content)
+            await exchange.respond(200, file_headers(name, content_type, self._guard.client_urls()), content)
         elif (exchange.method, name) in self._live:
             await self._answer_live(exchange, *self._live[exchange.method, name])
         else:
@@ -103,13 +106,6 @@ class Page:
             await do(exchange, await self._sources.services.permit(path, PageCall(exchange)))
         except RequestError as error:
             await _refuse(exchange, 401 if error.code in NOT_LET_IN else 503, error.message)
-
-    def _urls(self) -> Iterator[str]:
-        """Return the client URLs of the members, as far as this node knows them."""
-        config = self._sources.config
-        yield from (*config.client_urls, *config.listen_client_http_urls, *config.listen_client_urls)
-        for member in self._sources.node.members:
-            yield from member.clientURLs
 
     async def _show(self, exchange: Exchange, permit: Permit) -> None:
         """Send the state of the cluster once a second, until the browser disconnects or the node stops."""

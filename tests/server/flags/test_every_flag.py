@@ -34,6 +34,10 @@ TRIED: dict[str, dict[str, str]] = {
         "test_request_limits_follow_the_flags": "--max-request-bytes --max-txn-ops",
         "test_a_database_over_its_quota_refuses_puts_but_not_deletes": "--quota-backend-bytes",
     },
+    "server/page/test_other_sites.py": {
+        "test_a_site_in_cors_reads_and_writes_in_a_browser": "--cors",
+        "test_without_the_gateway_only_grpc_and_monitoring_are_served": "--enable-grpc-gateway",
+    },
     "server/flags/test_general.py": {
         "test_a_member_is_listed_with_its_name_and_its_advertised_urls": (
             "--name --listen-client-urls --advertise-client-urls --initial-advertise-peer-urls"

@@ -16,8 +16,10 @@ from tests.server.process import Servers, servers_in
 
 @pytest.fixture(scope="package")
 def cluster() -> Iterator[LocalCluster]:
-    """A node that has published its name and URLs, so that its log grows only by writes of tests and by leases."""
-    with LocalCluster.temporary(nodes=1, proxy=False, gateway=True) as cluster:
+    """A node that has published its name and URLs, so that its log grows only by writes of tests and by leases. It has
+    the `--cors` that is the default of etcd, so that their headers can be compared.
+    """
+    with LocalCluster.temporary(nodes=1, proxy=False, gateway=True, flags=("--cors=*",)) as cluster:
         cluster.up()
         yield cluster
 

@@ -80,7 +80,7 @@ def test_the_version_endpoint_reports_etcds_and_raftkvs_version(ours: Http) -> N
         {"Grpc-Timeout": "99999999999999999999n"},
         {"Grpc-Metadata-Hasleader": "true"},
         {"Accept": "text/html"},
-        {"Origin": "http://elsewhere.example"},
+        {"Host": "elsewhere.example"},
     ],
 )
 def test_http_headers_have_the_same_effect_as_in_etcd(both: Both, headers: dict[str, str]) -> None:

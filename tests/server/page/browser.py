@@ -157,11 +157,11 @@ def call(url: str, body: Any = None) -> Any:
 
 
 @contextmanager
-def chromium() -> Iterator[Browser]:
+def chromium(*more_flags: str) -> Iterator[Browser]:
     """A window of a new browser, which ends with the block."""
     program = require("chromium")
     require("chromedriver")
-    flags = [*FLAGS, *(["--no-sandbox"] if os.geteuid() == 0 else [])]
+    flags = [*FLAGS, *more_flags, *(["--no-sandbox"] if os.geteuid() == 0 else [])]
     with ExitStack() as stack:
         profile = stack.enter_context(TemporaryDirectory(prefix="chromium-", ignore_cleanup_errors=True))
         driver = subprocess.Popen(

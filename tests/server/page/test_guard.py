@@ -9,42 +9,6 @@ import socket
 import pytest
 
 from raftkv.lab.cluster import LocalCluster
-from raftkv.server.page.guard import own_names, refusal
-
-NAMES = own_names(["http://db1.internal:2379", "https://10.0.0.1:2379"], ["page.example"])
-
-
-@pytest.mark.parametrize(
-    "host",
-    ["127.0.0.1:2379", "10.9.9.9", "[::1]:2379", "localhost:1", "db1.internal:2379", "DB1.internal.", "page.example"],
-)
-def test_the_page_is_served_under_addresses_and_the_clusters_host_names(host: str) -> None:
-    assert refusal({"host": host}, NAMES, is_navigation=False) == ""
-
-
-@pytest.mark.parametrize(
-    "host", ["", "evil.example", "db1.internal.evil.example:2379", "127.0.0.1.evil.example", "[", "*"]
-)
-def test_the_page_is_refused_under_a_foreign_host_name(host: str) -> None:
-    """With DNS rebinding, such a name can resolve to this node."""
-    assert "is not a name of this cluster" in refusal({"host": host}, NAMES, is_navigation=True)
-
-
-@pytest.mark.parametrize(
-    "headers",
-    [
-        {"origin": "http://evil.example"},
-        {"origin": "null"},
-        {"origin": "http://10.0.0.1:9999"},
-        {"sec-fetch-site": "cross-site"},
-        {"sec-fetch-site": "same-site"},
-    ],
-)
-def test_requests_of_other_sites_are_refused_except_links(headers: dict[str, str]) -> None:
-    asked = {"host": "10.0.0.1:2379"} | headers
-
-    assert refusal(asked, NAMES, is_navigation=False) == "cross-site requests are not allowed"
-    assert refusal(asked, NAMES, is_navigation=True) == ""
 
 
 def ask(

@@ -8,7 +8,7 @@ Other tests cover these:
     GHSA-vjg6-93fv-qv64                    test_audit.py
     CVE-2026-59818, GHSA-3wh4-j44w-pg92    tests/server/test_tls_material.py: gRPC and HTTP share a port and its settings
     CVE-2026-73500, GHSA-6vch-q96h-7gc3    tests/net/listeners/test_grpc_call.py
-    CVE-2018-1098, GHSA-5gjm-fj42-x983     tests/server/page/test_guard.py
+    CVE-2018-1098, GHSA-5gjm-fj42-x983     tests/server/page/test_other_sites.py
     GHSA-5x4g-q5rc-36jp                    tests/server/test_tls_start.py: the offered cipher suites
     CVE-2020-15106, GHSA-p4g4-wgrh-qrg2,
     CVE-2020-15112, GHSA-m332-53r6-2w93    tests/storage/test_damage.py; users in a damaged state: tests/state/mvcc/test_checking.py

@@ -23,8 +23,11 @@ function onThisNode(path) {
   return location.origin + path;
 }
 
+/** By this header, the node recognizes its own page behind a proxy that changes `Host`. */
+const OWN = { "Raftkv-Page": "1" };
+
 function headers(more = {}) {
-  return token ? { ...more, Authorization: token } : more;
+  return token ? { ...OWN, ...more, Authorization: token } : { ...OWN, ...more };
 }
 
 /** The next step after each error. */
@@ -100,7 +103,7 @@ function logIn(why = "") {
     form.onsubmit = async (event) => {
       event.preventDefault();
       const { name, password } = Object.fromEntries(new FormData(form));
-      const found = await send("/v3/auth/authenticate", { name, password }).then((answer) => answer.json()).catch((error) => error);
+      const found = await send("/v3/auth/authenticate", { name, password }, OWN).then((answer) => answer.json()).catch((error) => error);
       if (!found.token) {
         trouble.textContent = loginAdvice(found.message ?? "Login failed.", name);
         return;
