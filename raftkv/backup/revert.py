@@ -39,12 +39,16 @@ class Plan:
         changed: number of keys that have another value now, and stay as they are.
         without_lease: keys that are not put back, because their lease has ended.
         with_lease: keys that are not put back although their lease lives, because they might be released locks.
+        finished: keys of jobs and schedules that are not put back, because these have run or moved on since.
+        doubtful: keys of jobs and schedules that are not put back, because the history since then is gone.
     """
 
     steps: list[Step] = field(default_factory=list)
     changed: int = 0
     without_lease: list[bytes] = field(default_factory=list)
     with_lease: list[bytes] = field(default_factory=list)
+    finished: list[bytes] = field(default_factory=list)
+    doubtful: list[bytes] = field(default_factory=list)
 
 
 def keys_in(

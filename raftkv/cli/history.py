@@ -70,6 +70,7 @@ def history(settings: Settings, arguments: tuple[str, ...], prefix: bool) -> Non
     "state that is minutes older than the time.",
 )
 @flag("--with-leases", help="Also put back keys whose lease is valid. Released locks are then held again.")
+@flag("--with-jobs", help="Also put back jobs and schedules whose history is gone, although they might run twice.")
 @flag("--overwrite", help="Also put back the keys whose value has changed.")
 @click.option(
     "--until",
@@ -90,6 +91,7 @@ def revert(
     skip_entry: str,
     force: bool,
     with_leases: bool,
+    with_jobs: bool,
     overwrite: bool,
     until: int | None,
     dry_run: bool,
@@ -99,13 +101,15 @@ def revert(
     so it needs --force if it had a lease or a TTL.
 
     With --prefix, the command shows the keys that it would put back, and asks for a confirmation. Keys that were
-    created since the revision stay, and deleted keys that had a lease are skipped. The keys are written in many
-    transactions, so repeat the command if it is interrupted.
+    created since the revision stay, and finished jobs and deleted keys that had a lease are skipped. The keys are written
+    in many transactions, so repeat the command if it is interrupted.
     """
     if (timeline or (force and prefix)) and not archive:
         raise bad_arguments("--timeline, and --force with --prefix, are allowed only with --from")
     if skip_entry and not archive:
         raise bad_arguments("--skip-entry is allowed only with --from")
+    if with_jobs and (until or not prefix):
+        raise bad_arguments("--with-jobs is allowed only with --prefix, and without --until")
     if until:
         from raftkv.cli.keys.undo import undo
 
@@ -127,6 +131,7 @@ def revert(
             force=force,
             overwrite=overwrite,
             with_leases=with_leases,
+            with_jobs=with_jobs,
             dry_run=dry_run,
             yes=yes,
         )
@@ -139,6 +144,8 @@ def revert(
         found = caller.call(paths.RANGE, key=key, revision=revision).kvs
         if not found:
             raise Failure(f"{arguments[0]} did not exist at revision {revision}; see: {settings.program} history KEY")
+        if _would_run_again(settings, caller, found[0], revision):
+            raise Failure(f"{arguments[0]} belongs to a job or schedule that has moved on since, and was not restored")
         put = rpc_pb2.PutRequest(key=key, value=found[0].value)
         kept = rpc_pb2.PutRequest(key=key, value=found[0].value, ignore_lease=True)
         exists = rpc_pb2.Compare(key=key, target=rpc_pb2.Compare.VERSION, result=rpc_pb2.Compare.GREATER, version=0)
@@ -149,6 +156,16 @@ def revert(
         advice = "unless it is a lock, add --force to restore it as a permanent key"
         raise Failure(f"{arguments[0]} had a lease or a TTL, and was not restored; {advice}")
     click.echo("OK")
+
+
+def _would_run_again(settings: Settings, caller: Caller, earlier: mvcc_pb2.KeyValue, revision: int) -> bool:
+    from raftkv.backup.revert import Step
+    from raftkv.cli.keys.reverted_work import RevertedWork
+
+    work = RevertedWork(settings, caller, earlier.key)
+    now = caller.call(paths.RANGE, key=earlier.key, keys_only=True).kvs
+    steps = [Step(kv, now[0].mod_revision if now else 0) for kv in work.noted([earlier])]
+    return any(work.refused(steps, revision))
 
 
 def revisions_of(caller: Caller, key: bytes) -> Iterator[mvcc_pb2.KeyValue]:

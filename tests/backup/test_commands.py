@@ -108,6 +108,24 @@ def test_revert_reads_compacted_keys_from_the_archive(caller: Caller, archive: A
     assert values(caller, b"b/") == before
 
 
+def test_revert_from_the_archive_puts_back_jobs_only_with_the_history_or_with_jobs(
+    caller: Caller, archive: Archive, tmp_path: Path
+) -> None:
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board)
+        revision = put(caller, "q/jobs/0123456789abcdef-01234567")
+        deleted = caller.call(paths.DELETE_RANGE, key=b"q/", range_end=b"q0").header.revision
+        wait_restored(board, deleted)
+    revert = ("revert", "--prefix", "q/", revision, "--from", archive)
+    assert at(caller, *revert, "--dry-run").out.startswith("put back")
+    caller.call(paths.COMPACT, revision=deleted)
+
+    skipped = at(caller, *revert, "--yes")
+
+    assert ("skipped without --with-jobs: 1" in skipped.out, values(caller, b"q/")) == (True, {})
+    assert (at(caller, *revert, "--yes", "--with-jobs").code, len(values(caller, b"q/"))) == (0, 1)
+
+
 def test_the_members_and_the_archive_tell_what_is_stored(caller: Caller, archive: Archive, tmp_path: Path) -> None:
     with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
         wait_restored(board, revision := put(caller, "told"))

@@ -20,8 +20,7 @@ from raftkv.cli import goformat
 from raftkv.cli.backup.common import confirm, steps_shown
 from raftkv.cli.clients import caller_of, namespace_of_settings
 from raftkv.cli.exits import Failure, bad_arguments
-from raftkv.cli.keys.spelling import counted
-from raftkv.cli.keys.work import Recognizer
+from raftkv.cli.keys.reverted_work import RevertedWork
 from raftkv.cli.options import Settings, wants_json
 from raftkv.errors import Compacted
 from raftkv.pb import paths
@@ -51,6 +50,7 @@ def revert_prefix(
     force: bool,
     overwrite: bool,
     with_leases: bool,
+    with_jobs: bool,
     dry_run: bool,
     yes: bool,
 ) -> None:
@@ -60,7 +60,11 @@ def revert_prefix(
     if revision == 0 or (revision is None and not archive):
         raise bad_arguments(f'"{when}" is not a revision; allowed: a number from 1 on, or a time with --from ARCHIVE')
     with caller_of(settings) as caller:
-        planner = partial(plan_revert, caller, key, overwrites=overwrite, with_leases=with_leases)
+        work = RevertedWork(settings, caller, key)
+
+        def planner(earlier: Iterable[KeyValue]) -> Plan:
+            return plan_revert(caller, key, work.noted(earlier), overwrites=overwrite, with_leases=with_leases)
+
         if archive:
             cluster_id = caller.call(paths.RANGE, key=key or b"\0", count_only=True).header.cluster_id
             revision, plan = _plan_from_archive(
@@ -78,9 +82,10 @@ def revert_prefix(
         else:
             assert revision is not None
             plan = _plan_from_history(caller, planner, key, revision)
+        finished, doubtful = work.refused(plan.steps, revision)
+        _leave_out(plan, finished, set() if with_jobs else doubtful)
         if not is_json:
             _show(plan, revision, limit=None if dry_run else SHOWN_MAX)
-        _warn_of_work(plan)
         written = 0
         if plan.steps and not dry_run:
             confirm(f"Put back {len(plan.steps):,} keys?", is_confirmed=yes)
@@ -93,6 +98,8 @@ def revert_prefix(
             "keys": [step.kv.key for step in plan.steps],
             "without_lease": plan.without_lease,
             "with_lease": plan.with_lease,
+            "finished": plan.finished,
+            "doubtful": plan.doubtful,
         }
         encoded = {name: [base64.b64encode(key).decode() for key in found] for name, found in keys.items()}
         click.echo(json.dumps({"revision": revision, **encoded, "changed": plan.changed, "written": written}))
@@ -163,26 +170,23 @@ def _read_restored(machine: StateMachine, namespace: Namespace | None, request: 
     return RangeResponse.FromString(namespace.response(paths.RANGE, response.SerializeToString()))
 
 
-def _warn_of_work(plan: Plan) -> None:
-    """Jobs are not left out, because a revert must bring back a queue that was deleted by mistake."""
-    work_of = Recognizer().work_of
-    count = sum(work_of(step.kv.key, step.kv.value) is not None for step in plan.steps)
-    if count:
-        click.echo(
-            f"warning: this includes {counted(count)} of queues and schedules, so jobs and periods that were finished "
-            "since then run again; to keep them out, use a longer prefix, or --until",
-            err=True,
-        )
+def _leave_out(plan: Plan, finished: set[bytes], doubtful: set[bytes]) -> None:
+    plan.finished, plan.doubtful = sorted(finished), sorted(doubtful)
+    plan.steps = [step for step in plan.steps if step.kv.key not in finished and step.kv.key not in doubtful]
 
 
 def _show(plan: Plan, revision: int, *, limit: int | None) -> None:
     lines = [("overwrite" if step.mod_revision else "put back", step.kv.key) for step in plan.steps[:limit]]
     lines += [("lease ended", key) for key in plan.without_lease[:limit]]
     lines += [("has a lease", key) for key in plan.with_lease[:limit]]
+    lines += [("has run", key) for key in plan.finished[:limit]]
+    lines += [("no history", key) for key in plan.doubtful[:limit]]
     for action, key in lines:
         click.echo(f"{action:<12}{goformat.quote(key).decode()}")
     skipped = f", skipped because their lease has ended: {len(plan.without_lease):,}" if plan.without_lease else ""
     skipped += f", skipped without --with-leases: {len(plan.with_lease):,}" if plan.with_lease else ""
+    skipped += f", skipped because their job or schedule has moved on: {len(plan.finished):,}" if plan.finished else ""
+    skipped += f", skipped without --with-jobs: {len(plan.doubtful):,}" if plan.doubtful else ""
     changed = f", changed since and kept without --overwrite: {plan.changed:,}" if plan.changed else ""
     click.echo(f"keys to put back from revision {revision}: {len(plan.steps):,}{skipped}{changed}")
     if plan == Plan() and revision > 1:

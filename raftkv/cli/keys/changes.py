@@ -108,7 +108,7 @@ def changes_of(
         if value is None:
             counts.left_out += 1
         elif work := work_in_file(key, value):
-            move.add(key, work, exists=old is not None)
+            move.add(key, value, work, exists=old is not None)
             if old is not None and old.value == value:
                 counts.unchanged += 1
                 move.unchanged_count += 1

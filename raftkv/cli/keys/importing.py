@@ -70,7 +70,7 @@ def import_(
     The whole file is checked first, and unchanged keys are not written. Changes that fit into one transaction, by
     default 128, are atomic. The last line has the command that undoes the import.
 
-    The jobs and schedules in an export move to an empty store. A store that is in use keeps its own.
+    The jobs and schedules in an export move to a new store. A store that is in use keeps its own.
     """
     from raftkv.cli.keys.changes import Counts, changes_of, changes_of_work, print_differences, print_with_differences
     from raftkv.cli.keys.moving import Move

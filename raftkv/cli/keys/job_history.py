@@ -18,6 +18,7 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from raftkv.cli.history import changes_of_range
+from raftkv.cli.keys.work import Work
 from raftkv.client.scheduling.job_store import id_of
 from raftkv.net.caller import Caller
 from raftkv.pb.mvcc_pb2 import KeyValue
@@ -39,6 +40,11 @@ class Step(NamedTuple):
     new: bytes
     is_finished: bool = False
     is_arrival: bool = False
+
+
+def is_job_itself(key: bytes, work: Work) -> bool:
+    """Return whether a key has the value of a job, unlike its notes, its ID or its claim."""
+    return any(key == work.queue + area + b"/" + work.name for area in AREAS_WITH_VALUES)
 
 
 def steps_of(caller: Caller, queue: bytes) -> Iterator[Step]:

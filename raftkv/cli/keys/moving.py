@@ -5,7 +5,7 @@ The store's keys and history tell these apart:
 
 | the store | what is written |
 |---|---|
-| is empty, or the user has passed --with-jobs | all but the jobs that the history shows as finished |
+| is empty and has its whole history, or the user has passed --with-jobs | all but the work that the history shows as finished |
 | has settings of the file | nothing. The history is not read, because it can be long |
 | shows in its history how the file's first job was created | what it has not had since then |
 | has its whole history, and has never had these queues | all, unless the keys get another prefix or namespace |
@@ -13,7 +13,8 @@ The store's keys and history tell these apart:
 
 The third row continues an interrupted import beside workers: jobs are written in order, before the settings. In the store
 that the export came from, it writes nothing: all jobs of the file have existed there after the first one was created.
-Keys that exist are never overwritten.
+Keys that exist are never overwritten. Under another prefix, the history of the new keys shows nothing, so an empty store
+must never have had any work.
 
 The store is always the whole one, also with --namespace.
 """
@@ -26,7 +27,7 @@ from dataclasses import dataclass, field, replace
 from raftkv.cli.clients import caller_of
 from raftkv.cli.history import changes_of_range
 from raftkv.cli.keys.job_history import AREAS_WITH_VALUES, Step, steps_of
-from raftkv.cli.keys.work import Work
+from raftkv.cli.keys.work import RUN_STATE, Recognizer, Work
 from raftkv.cli.options import Settings
 from raftkv.client import Client
 from raftkv.client.scheduling.job_store import id_of
@@ -41,7 +42,7 @@ class _Past:
 
     Attributes:
         present: the work that it has now.
-        finished: the jobs that a worker has finished.
+        finished: the jobs that a worker has finished, and the schedules that have reached a later state.
         deleted_at: the last revision at which a job was deleted or changed its state, or a schedule was deleted.
         arrived_at: the last revision at which the file's first job was created; 0 if the history has none.
         has_used_queues: whether one of the queues has or had any job.
@@ -69,9 +70,12 @@ class Move:
         self.doubtful_count = 0
         self._past = _Past()
         self._first: Work | None = None
+        self._schedules: dict[Work, bytes] = {}
 
-    def add(self, key: bytes, work: Work, *, exists: bool) -> None:
+    def add(self, key: bytes, value: bytes, work: Work, *, exists: bool) -> None:
         """Record a key of the file."""
+        if not work.queue:
+            self._schedules[work] = value
         if work.queue and (self._first is None or work < self._first):
             self._first = work
         if exists:
@@ -96,23 +100,28 @@ class Move:
         if has_settings and not is_forced:
             self.doubtful_count = sum(work in wanted for work in self.lacking.values())
             return {}
-        is_empty = _is_empty(settings, caller, min(self.lacking))
-        queues = {work.queue for work in (*wanted, *past.present) if work.queue}
-        for queue in sorted(queues):
-            self._read_queue(kv, caller, queue, wanted)
-        possible = wanted - past.present - past.finished
-        if is_empty or is_forced:
+        readable_key = min(self.lacking)
+        is_empty = _is_empty(settings, caller, readable_key, never_had_work=is_renamed)
+        finished, present = self.fates(kv, caller, wanted)
+        possible = wanted - present - finished
+        is_whole = _has_whole_history(kv, readable_key)  # Asked last, because a compaction can happen meanwhile.
+        if is_forced or (is_empty and is_whole):
             chosen = possible
-        elif past.arrived_at or (
-            not is_renamed and not past.has_used_queues and _has_whole_history(kv, min(self.lacking))
-        ):
-            for schedule in (work for work in possible if not work.queue):
-                self._read_schedule(caller, schedule)
+        elif past.arrived_at or (is_whole and not is_renamed and not past.has_used_queues):
             chosen = {work for work in possible if past.deleted_at.get(work, 0) <= past.arrived_at}
         else:
             chosen = set()
         self.doubtful_count = sum(work in possible and work not in chosen for work in self.lacking.values())
         return {key: work for key, work in self.lacking.items() if work in chosen}
+
+    def fates(self, kv: Client, caller: Caller, wanted: set[Work]) -> tuple[set[Work], set[Work]]:
+        """Return the work that the history shows as finished, and the work that the store has in any state."""
+        past = self._past
+        for queue in sorted({work.queue for work in (*wanted, *past.present) if work.queue}):
+            self._read_queue(kv, caller, queue, wanted)
+        for schedule in (work for work in wanted if not work.queue):
+            self._read_schedule(caller, schedule)
+        return past.finished, past.present
 
     def _read_queue(self, kv: Client, caller: Caller, queue: bytes, wanted: set[Work]) -> None:
         """Read the keys before the history, so that a job that ends in between appears in both."""
@@ -156,20 +165,33 @@ class Move:
             past.arrived_at = step.revision
 
     def _read_schedule(self, caller: Caller, schedule: Work) -> None:
+        known = self._schedules[schedule]
         for change in changes_of_range(caller, schedule.name, schedule.name + b"\0"):
             self._past.deleted_at[schedule] = change.mod_revision
+            if _progress_of(change.value) > _progress_of(known):
+                self._past.finished.add(schedule)
+
+
+def _progress_of(state: bytes) -> tuple[bytes, bool]:
+    """Return the period in a schedule's state, and whether its run is done. Other values sort first."""
+    found = RUN_STATE.match(state)
+    return (found["at"], found["done"] == b"true") if found else (b"", False)
 
 
 def _current_keys(kv: Client, prefix: bytes) -> Iterator[bytes]:
     return (item.key for item in kv.range(prefix=prefix, keys_only=True))
 
 
-def _is_empty(settings: Settings, caller: Caller, readable_key: bytes) -> bool:
+def _is_empty(settings: Settings, caller: Caller, readable_key: bytes, *, never_had_work: bool) -> bool:
     if caller.call(paths.RANGE, key=readable_key).header.revision == 1:
         return True  # Nothing was ever written. A user with one prefix can see this, too.
     with caller_of(replace(settings, namespace="")) as whole:
         try:
-            return not whole.call(paths.RANGE, key=b"\0", range_end=b"\0", count_only=True).count
+            if whole.call(paths.RANGE, key=b"\0", range_end=b"\0", count_only=True).count:
+                return False
+            work_of = Recognizer().work_of
+            history = changes_of_range(whole, b"\0", b"\0") if never_had_work else ()
+            return not any(work_of(change.key, change.value) for change in history)
         except PermissionDenied:
             return False
 

@@ -19,7 +19,9 @@ _FAILED: Final = re.compile(rb"/failed(?=/(.+)\Z)")
 _FAILED_NOTES: Final = re.compile(rb"/failed\.notes/(.+)\Z")
 _KEY_IN_NOTES: Final = re.compile(rb'\{.*"key":"[0-9a-f]{16}[-=]')
 _ANY_AREA: Final = re.compile(rb"/(?:jobs|taken|failed)[./]")
-_RUN_STATE: Final = re.compile(rb'\{"at": "[0-9T:-]+Z", "attempt": \d+, "done": (?:true|false), "token": \d+')
+RUN_STATE: Final = re.compile(
+    rb'\{"at": "(?P<at>[0-9T:-]+)Z", "attempt": \d+, "done": (?P<done>true|false), "token": \d+'
+)
 _OF_SCHEDULES: Final = (b'{"at": "', b'{"function": "')
 NOTES_KEPT_MAX: Final = 100_000
 """Further notes of failed jobs are not remembered, but looked up."""
@@ -55,7 +57,7 @@ class Recognizer:
         if not value.startswith(_OF_SCHEDULES):
             return None
         is_record = SCHEDULE_PREFIXES[0] in key and b'"period": ' in value
-        return Work(b"", key) if is_record or _RUN_STATE.match(value) else None
+        return Work(b"", key) if is_record or RUN_STATE.match(value) else None
 
     def _job_of(self, key: bytes, value: bytes) -> Work | None:
         if (found := _FAILED_NOTES.search(key)) and _KEY_IN_NOTES.match(value):

@@ -6,6 +6,7 @@ import asyncio
 import json
 import signal
 import threading
+from functools import partial
 
 import pytest
 
@@ -133,14 +134,17 @@ def test_an_edited_export_changes_settings_and_repeats_no_work(call, kv, app, is
     assert b"of queues and schedules" in done.out
 
 
-def test_a_store_that_its_workers_have_emptied_gets_no_finished_job_again(call, kv, app):
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_a_store_that_its_workers_have_emptied_gets_no_finished_job_again(call, kv, app, is_compacted):
     kv.queue(app).put_many(["a", "b"])
     exported = call("export").out
     finish(kv, app, 2)
+    if is_compacted:
+        compact(kv)
 
     done = call("import", "-", stdin=exported)
 
-    assert (kv.count(), b"2 left out (2 of queues and schedules)\n" in done.out) == (0, True)
+    assert (kv.count(), b"2 left out (2 of queues and schedules)" in done.out) == (0, True)
 
 
 def test_a_copy_of_settings_to_another_prefix_has_no_work(call, kv, app):
@@ -178,7 +182,8 @@ def test_with_jobs_does_not_add_a_job_that_has_changed_its_state(call, kv, app):
     assert content(kv) == before
 
 
-def test_all_work_moves_to_an_emptied_store_also_after_a_compaction(call, kv, app):
+def test_all_work_moves_to_an_emptied_store_but_needs_with_jobs_after_a_compaction(raftkv, new_store, app):
+    kv, call = new_store, partial(raftkv, "--endpoints", new_store.endpoints[0])
     fill(kv, app)
     before, exported = content(kv), call("export").out
     kv.delete(prefix="")
@@ -186,10 +191,27 @@ def test_all_work_moves_to_an_emptied_store_also_after_a_compaction(call, kv, ap
     assert content(kv) == before
     kv.delete(prefix="")
     compact(kv)
+    assert call("import", "-", stdin=exported).out.startswith(b"1 created")
 
-    call("import", "-", stdin=exported)
+    call("import", "-", "--with-jobs", stdin=exported)
 
     assert content(kv) == before
+
+
+@pytest.mark.parametrize("has_had_jobs", [False, True])
+def test_jobs_get_another_prefix_in_an_emptied_store_only_if_it_never_had_any(
+    call, kv, app, raftkv, new_store, has_had_jobs
+):
+    kv.queue(f"{app}mails").put("a")
+    exported = call("--namespace", app, "export").out
+    new_store.put("other", "1")
+    if has_had_jobs:
+        new_store.queue(f"{app}mails").put("a")
+    new_store.delete(prefix="")
+
+    raftkv("--endpoints", new_store.endpoints[0], "import", "-", stdin=exported)
+
+    assert new_store.count() == (not has_had_jobs)
 
 
 def test_work_moves_to_a_new_cluster_with_other_keys_and_small_transactions(call, kv, app, raftkv, tmp_path):
@@ -219,7 +241,7 @@ def test_an_import_that_is_repeated_after_a_hangup_adds_each_job_once(call, kv, 
     earlier = signal.signal(signal.SIGHUP, signal.SIG_DFL)
     with monkeypatch.context() as patch:
         patch.setattr(Writer, "_send", hang_up)
-        interrupted = call("import", "-", stdin=exported)
+        interrupted = call("import", "-", "--with-jobs", stdin=exported)
     signal.signal(signal.SIGHUP, earlier)
     assert (interrupted.code, b"written: 128 of 300" in interrupted.err) == (Exit.INTERRUPTED, True)
     done = finish(kv, app, 5)
@@ -244,17 +266,62 @@ def test_an_undo_neither_deletes_nor_repeats_the_work_of_its_revisions(call, kv,
     assert undone.out.endswith(f"({len(before)} of queues and schedules)\n".encode())
 
 
-def test_a_revert_warns_if_it_puts_back_jobs(call, kv, app):
-    kv.queue(f"{app}mails").put("a")
+def test_a_revert_puts_back_settings_and_deleted_jobs_but_no_finished_ones(call, kv, app):
+    queue = kv.queue(f"{app}mails")
+    for text in ("finished", "postponed", "deleted"):
+        queue.put(text, id=text)
     revision = str(kv.put(f"{app}ci/jobs/build", "make").revision)
     finish(kv, f"{app}mails", 1)
+    queue.get(timeout=PATIENCE_S).postpone(600)
+    kv.delete(prefix=f"{app}mails/jobs/")
     kv.delete(f"{app}ci/jobs/build")
 
-    with_job = call("revert", "--prefix", app, revision, "--dry-run")
-    without_job = call("revert", "--prefix", f"{app}ci/", revision, "--dry-run")
+    done = call("revert", "--prefix", app, revision, "--yes", "--overwrite")
 
-    assert b"includes 1 key of queues and schedules" in with_job.err
-    assert (b"ci/jobs/build" in without_job.out, without_job.err) == (True, b"")
+    assert sorted(job.text for job in queue.jobs()) == ["deleted", "postponed"]
+    assert (kv.get(f"{app}ci/jobs/build").text, done.code, done.err) == ("make", 0, b"")
+    assert b"skipped because their job or schedule has moved on: 4" in done.out
+
+
+def test_a_revert_puts_back_all_work_that_was_deleted_and_a_second_one_repeats_none(call, kv, app):
+    fill(kv, app)
+    before, revision = content(kv), str(kv.delete(prefix="").revision - 1)
+
+    call("revert", "--prefix", "", revision, "--yes")
+    assert content(kv) == before
+    finish(kv, f"{app}mails", 2)
+    later = content(kv)
+    call("revert", "--prefix", "", revision, "--yes")
+
+    assert content(kv) == later
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_no_revert_or_import_takes_a_schedule_back(call, kv, app, is_deleted):
+    state = '{"at": "2026-01-0%dT00:00:00Z", "attempt": 1, "done": true, "token": 1}'
+    revision = str(kv.put(f"{app}bill", state % 1).revision)
+    exported = call("export").out
+    kv.put(f"{app}bill", state % 2)
+    if is_deleted:
+        kv.delete(f"{app}bill")
+    before = content(kv)
+
+    call("revert", "--prefix", app, revision, "--yes", "--overwrite")
+    call("revert", f"{app}bill", revision)
+    call("import", "-", "--with-jobs", stdin=exported)
+
+    assert content(kv) == before
+
+
+def test_a_revert_of_one_key_restores_a_deleted_job_but_no_finished_one(call, kv, app):
+    kv.queue(app).put_many(["finished", "deleted"])
+    first, second = kv.range(prefix=app)
+    finish(kv, app, 1)
+    kv.delete(prefix=app)
+
+    refused, done = (call("revert", job.name, str(second.mod_revision)) for job in (first, second))
+
+    assert (refused.code, done.code, [job.text for job in kv.queue(app).jobs()]) == (1, 0, ["deleted"])
 
 
 def test_an_undo_that_includes_other_writes_says_so_and_asks(call, kv, monkeypatch, many_transactions):
