@@ -14,7 +14,7 @@ from raftkv.net.listeners.exchange import Exchange
 from raftkv.net.listeners.listener import Listener
 from raftkv.server.certificates import open_tls
 from raftkv.server.gateway.reply import plain
-from raftkv.server.gateway.site_guard import SiteGuard
+from raftkv.server.site_guard import SiteGuard
 
 
 @asynccontextmanager

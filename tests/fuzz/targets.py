@@ -39,8 +39,8 @@ from raftkv.server.gateway.body import Body
 from raftkv.server.gateway.json_values import Malformed, next_value
 from raftkv.server.gateway.messages import read_message, to_json
 from raftkv.server.gateway.routes import routes
-from raftkv.server.gateway.site_guard import SiteGuard
 from raftkv.server.page.application import Question
+from raftkv.server.site_guard import SiteGuard
 from raftkv.state.machine.plain_puts import is_plain, plain_puts
 from raftkv.transport.packed import frame_around, pack, packed_in, unpack
 from raftkv.transport.peer_stream import PeerStream

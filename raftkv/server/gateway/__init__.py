@@ -3,13 +3,14 @@
       curl, etcd3gw, Patroni                       monitoring, Prometheus
            │ POST /v3/kv/range {"key":…}                │ GET /health /livez /readyz /version /metrics
            ▼                                            ▼
-      site_guard.py   rejects requests of other web sites
       routes.py       routing, for the client port and for the metrics port, with any version of HTTP
            ▼                                            ▼
       rpc.py          JSON to a request,           probes.py
                       response to JSON
            ▼                                            ▼
       the handlers of the gRPC server in the same process
+
+Before the routing, `raftkv.server.site_guard` rejects requests of other web sites.
 
 Each method is implemented only once, because the gateway calls the gRPC server's handlers with a `JsonCall`
 (`rpc.py`). `routes.py` lists the HTTP paths of etcd's API.

@@ -21,7 +21,7 @@ from raftkv.server import Sources
 from raftkv.server.gateway.probes import Ask, Probes
 from raftkv.server.gateway.reply import Reply, plain
 from raftkv.server.gateway.rpc import Rpcs, error_reply
-from raftkv.server.gateway.site_guard import SiteGuard, cors_headers
+from raftkv.server.site_guard import SiteGuard, cors_headers
 
 PREFIXES = ("/v3", "/v3beta")
 """etcd 3.4 serves every HTTP route under both prefixes, `/v3` and `/v3beta`."""

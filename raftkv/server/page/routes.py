@@ -15,12 +15,12 @@ from raftkv.net.listeners.exchange import Answer, Exchange, Headers, MalformedBo
 from raftkv.pb import paths
 from raftkv.server import Sources
 from raftkv.server.auth.permit import Permit
-from raftkv.server.gateway.site_guard import SiteGuard
 from raftkv.server.inventory import MALFORMED, Inventory
 from raftkv.server.page.application import QUESTIONS, Application, Json, Question
 from raftkv.server.page.call import NOT_LET_IN, PageCall
 from raftkv.server.page.drills import Drills, NotDone
 from raftkv.server.page.observer import Observer, event
+from raftkv.server.site_guard import SiteGuard
 
 BELOW: Final = "/page/"
 INTERVAL_S: Final = 1.0

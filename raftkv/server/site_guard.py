@@ -22,7 +22,6 @@ from raftkv.config import ServerConfig
 from raftkv.net.addresses import is_plain
 from raftkv.net.listeners.exchange import Answer, Exchange, Headers
 from raftkv.pb import rpc_pb2
-from raftkv.server.gateway.reply import plain
 
 ANY: Final = "*"
 SAME_SITE: Final = frozenset({"same-origin", "none"})
@@ -159,5 +158,5 @@ def _foreign_name(host: str) -> str:
 
 
 async def _refuse(exchange: Exchange, status: int, why: str) -> None:
-    reply = plain(f"{why}\n", status=status)
-    await exchange.respond(reply.status, reply.headers, reply.body)
+    headers = [("Content-Type", "text/plain; charset=utf-8"), ("X-Content-Type-Options", "nosniff")]
+    await exchange.respond(status, headers, f"{why}\n".encode())

@@ -6,7 +6,7 @@ import pytest
 
 from raftkv.config import ServerConfig
 from raftkv.pb import rpc_pb2
-from raftkv.server.gateway.site_guard import CROSS_SITE, SiteGuard
+from raftkv.server.site_guard import CROSS_SITE, SiteGuard
 
 GUARD = SiteGuard(
     ServerConfig(host_whitelist=("page.example", "*")),
