@@ -179,7 +179,7 @@ def revisions_of(caller: Caller, key: bytes) -> Iterator[mvcc_pb2.KeyValue]:
         following = Following(caller, rpc_pb2.WatchCreateRequest(key=key, start_revision=start))
         start = 0
         for response in following.responses_with_progress():
-            if response.compact_revision:
+            if response.compact_revision and not response.cancel_reason:
                 start = response.compact_revision + 1
                 for one in caller.call(paths.RANGE, key=key, revision=response.compact_revision).kvs:
                     seen = one.mod_revision
@@ -221,7 +221,7 @@ def changes_of_range(caller: Caller, key: bytes, end: bytes) -> Iterator[mvcc_pb
     while start <= now:
         following = Following(caller, rpc_pb2.WatchCreateRequest(key=key, range_end=end, start_revision=start))
         for response in following.responses_with_progress():
-            if response.compact_revision:
+            if response.compact_revision and not response.cancel_reason:
                 start = max(start + 1, response.compact_revision)
                 break
             if response.canceled:

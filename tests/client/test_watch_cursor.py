@@ -113,6 +113,11 @@ def test_a_watch_that_fell_behind_a_compaction_raises_with_the_first_available_r
     assert raised.value.compact_revision == 40
 
 
+def test_a_watch_that_the_server_ends_raises_the_reason_instead_of_a_compaction() -> None:
+    with pytest.raises(ResourceExhausted, match="too many changes"):
+        cursor(3).take(response(4, canceled=True, compact_revision=6, cancel_reason="etcdserver: too many changes"))
+
+
 def test_a_refused_watch_raises_with_the_servers_reason() -> None:
     with pytest.raises(ResourceExhausted, match="limit"):
         cursor().take(response(1, created=True, canceled=True, cancel_reason="etcdserver: too many watches: the limit"))

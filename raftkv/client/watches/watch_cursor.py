@@ -284,11 +284,11 @@ def _event(event: mvcc_pb2.Event) -> WatchEvent:
 
 def _end_of(response: rpc_pb2.WatchResponse) -> RequestError:
     """Return the error for a watch that the server has rejected or ended."""
-    compacted = response.compact_revision
-    if compacted:
-        return Compacted(f"{COMPACTED}: the oldest revision left is {compacted}", compact_revision=compacted)
     reason = response.cancel_reason.rpartition("desc = ")[2] or "the server ended the watch"
     for start, kind in _REASONS.items():
         if reason.startswith(start):
             return kind(reason)
+    compacted = response.compact_revision
+    if compacted:
+        return Compacted(f"{COMPACTED}: the oldest revision left is {compacted}", compact_revision=compacted)
     return Cancelled(reason)

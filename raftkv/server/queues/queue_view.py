@@ -130,7 +130,7 @@ class QueueView:
                 if not response.fragment:
                     self._revision = response.events[-1].kv.mod_revision
                     self._wake()
-            return response.compact_revision > 0
+            return response.compact_revision > 0 and not response.cancel_reason
 
     def _apply(self, item: mvcc_pb2.KeyValue) -> None:
         key = item.key

@@ -35,9 +35,20 @@ def refused(header: rpc_pb2.ResponseHeader, reason: str) -> bytes:
     ).SerializeToString()
 
 
-def canceled(header: rpc_pb2.ResponseHeader, watch_id: int, reason: str = "") -> bytes:
+def canceled(header: rpc_pb2.ResponseHeader, watch_id: int) -> bytes:
+    """Return the response to a cancel request."""
+    return rpc_pb2.WatchResponse(header=header, watch_id=watch_id, canceled=True).SerializeToString()
+
+
+def ended(header: rpc_pb2.ResponseHeader, watch_id: int, reason: str, resume_revision: int) -> bytes:
+    """Return the response that ends a running watch for a reason that etcd lacks.
+
+    etcd ends such a watch only after a compaction. Without `compact_revision`, its Go client therefore closes the
+    channel without an error, and python-etcd3 and aetcd wait for ever. With it, programs read their keys again.
+    """
+    assert resume_revision > 0, f"clients would ignore the revision {resume_revision}"
     return rpc_pb2.WatchResponse(
-        header=header, watch_id=watch_id, canceled=True, cancel_reason=reason
+        header=header, watch_id=watch_id, canceled=True, cancel_reason=reason, compact_revision=resume_revision
     ).SerializeToString()
 
 

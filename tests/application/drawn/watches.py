@@ -134,7 +134,7 @@ class _Stream:
 
     def _check_end(self, request: rpc.WatchCreateRequest, response: rpc.WatchResponse) -> None:
         start, end = span = self._span(request)
-        if response.compact_revision:
+        if response.compact_revision and not response.cancel_reason:
             has_reason = (request.start_revision or self.floor) <= response.compact_revision <= self.compacted
         elif PERMISSION_DENIED in response.cancel_reason:
             has_reason = not all(one.allow(READ, span) for one in self.rights)

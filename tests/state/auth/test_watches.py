@@ -78,6 +78,7 @@ def test_a_revoked_permission_cancels_only_the_watches_that_need_it(sides: list[
 
         ended, told = sorted((stream.next(), stream.next()), key=lambda response: not response.canceled)
         assert (ended.watch_id, ended.canceled, ended.cancel_reason) == (ids[0], True, DENIED)
+        assert 0 < ended.compact_revision <= told.header.revision - 1, "a client that resumes there must miss nothing"
         assert [(event.kv.key, event.kv.value) for event in told.events] == [(b"b", b"after")]
     root.auth("UserGrantRole", "root", user="bob", role="a")
 

@@ -63,7 +63,7 @@ def test_a_revision_that_can_never_fit_ends_only_the_watch_that_needs_it(store: 
     settle(driver, client)
 
     (ended,) = (one for one in client.read if one.canceled)
-    assert (ended.watch_id, ended.header.revision) == (0, start - 1)
+    assert (ended.watch_id, ended.header.revision, ended.compact_revision) == (0, start - 1, start + 1)
     assert f"too many changes in revision {start}" in ended.cancel_reason
     assert [len(client.events(watch_id)) for watch_id in range(3)] == [0, 30, 10]
     assert driver.memory.used_bytes == 0

@@ -51,7 +51,7 @@ async function lastBeforeDeletions(key, since = 1) {
   const found = [];
   const watch = { create_request: { key, start_revision: since, prev_kv: true, filters: ["NOPUT"] } };
   for await (const { result } of answers("/v3/watch", watch, { progress_request: {} })) {
-    if (!result) break;
+    if (!result || result.cancel_reason) break;
     if (result.compact_revision) return lastBeforeDeletions(key, result.compact_revision);
     if (result.created) continue;
     if (!result.events) break; // The requested progress notification: no more events follow.
