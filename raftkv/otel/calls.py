@@ -34,6 +34,8 @@ RETRY_EVENTS_MAX: Final = 16
 """Later retries of a call are only counted."""
 _SUPPRESSED: Final = "suppress_instrumentation"
 """The key in OpenTelemetry's context that its function of this name sets."""
+_EXPORTING: Final = getattr(context, "_SUPPRESS_INSTRUMENTATION_KEY", _SUPPRESSED)
+"""The key that the SDK sets while it calls an exporter. It has no public name."""
 
 _current: Final = ContextVar["Call | None"]("raftkv_call", default=None)
 
@@ -241,7 +243,7 @@ def note_attempt(operation: Operation[Any], address: str, access: Access) -> Non
 
 
 def is_suppressed() -> bool:
-    return bool(context.get_value(_SUPPRESSED)) or is_deferred_step.get()
+    return bool(context.get_value(_EXPORTING) or context.get_value(_SUPPRESSED)) or is_deferred_step.get()
 
 
 def _record_key(call: Call, key: object) -> None:

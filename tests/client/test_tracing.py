@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 from opentelemetry.instrumentation.utils import suppress_instrumentation
 from opentelemetry.sdk.metrics import Meter, MeterProvider
-from opentelemetry.sdk.metrics.export import InMemoryMetricReader
+from opentelemetry.sdk.metrics.export import ConsoleMetricExporter, InMemoryMetricReader, PeriodicExportingMetricReader
 from opentelemetry.sdk.trace import TracerProvider
-from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export import BatchSpanProcessor, ConsoleSpanExporter, SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import SpanKind, StatusCode
 
@@ -396,6 +396,27 @@ def test_threads_that_share_a_client_keep_their_own_parents(recorded, node):
 
     found = Counter(tuple(recorded.below(span)) for span in recorded.named("request"))
     assert found == {("lock.acquire", "increment", "lock.release"): 8}
+
+
+def test_calls_of_exporters_are_not_traced(node):
+    """Otherwise, each export would cause another one."""
+    recorded, exported = Recorded(), []
+    with raftkv.connect(node, namespace=f"{time.time_ns()}/") as kv:
+
+        def store(item):
+            exported.append(kv.put("exported", type(item).__name__))
+            return ""
+
+        recorded.traces.add_span_processor(BatchSpanProcessor(ConsoleSpanExporter(formatter=store)))
+        reader = PeriodicExportingMetricReader(ConsoleMetricExporter(formatter=store))
+        recorded.metrics = MeterProvider([reader], shutdown_on_exit=False)
+        recorded.instrument()
+        kv.get("k")
+        recorded.metrics.shutdown()
+        recorded.traces.shutdown()
+        raftkv.otel.uninstrument()
+
+    assert (recorded.names, len(exported)) == (["get"], 2)
 
 
 async def test_nothing_is_recorded_while_suppressed_or_after_uninstrument(recorded, kv):
