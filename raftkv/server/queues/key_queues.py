@@ -152,11 +152,8 @@ class KeyQueues:
         return await self._txn(requests.change(key, revision, operation), context)
 
     async def _enter(self, prefix: bytes, lease: int, value: bytes | None, context: Context) -> QueueEntry:
-        request = requests.enter(prefix, lease, value or b"")
-        key = request.compare[0].key
-        put = rpc_pb2.PutRequest(key=key, value=value or b"", lease=lease, ignore_value=value is None, prev_kv=True)
-        again = requests.if_attached(key, lease, rpc_pb2.RequestOp(request_put=put))
-        request.failure[0].CopyFrom(rpc_pb2.RequestOp(request_txn=again))
+        key = requests.key_of(prefix, lease)
+        request = _entering(key, lease, value)
         while True:
             try:
                 done = await self._txn(request, context)
@@ -247,8 +244,9 @@ class KeyQueues:
         return rpc_pb2.RangeResponse.FromString(response)
 
     async def _txn(self, request: rpc_pb2.TxnRequest, context: Context) -> rpc_pb2.TxnResponse:
-        response: rpc_pb2.TxnResponse = await self._kv.txn(request, self._bounded(context))
-        return response
+        response = await self._kv.txn(request, self._bounded(context))
+        is_parsed = isinstance(response, rpc_pb2.TxnResponse)
+        return response if is_parsed else rpc_pb2.TxnResponse.FromString(whole(response))
 
     def _bounded(self, context: Context) -> Context:
         """Return the context for one request to the store. A call that waits for other clients has no deadline."""
@@ -293,13 +291,28 @@ class KeyQueues:
             await asyncio.sleep(LEAVE_AGAIN_S)
 
 
+def _entering(key: bytes, lease: int, value: bytes | None) -> rpc_pb2.TxnRequest:
+    """Delete a key that was detached from its lease, and otherwise write it. The value can be large, so it occurs once."""
+    detached = [requests.created_at(key, 0), requests.attached_to(key, lease)]
+    for compare in detached:
+        compare.result = rpc_pb2.Compare.NOT_EQUAL
+    write = rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=key, value=value, lease=lease))
+    if value is None:
+        keep = rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=key, lease=lease, ignore_value=True))
+        either = rpc_pb2.TxnRequest(compare=[requests.created_at(key, 0)], success=[write], failure=[keep])
+        write = rpc_pb2.RequestOp(request_txn=either)
+    delete = rpc_pb2.RequestOp(request_delete_range=rpc_pb2.DeleteRangeRequest(key=key))
+    before = rpc_pb2.RequestOp(request_range=rpc_pb2.RangeRequest(key=key, keys_only=True))
+    return rpc_pb2.TxnRequest(compare=detached, success=[delete], failure=[before, write])
+
+
 def _entry_in(done: rpc_pb2.TxnResponse, key: bytes, lease: int) -> QueueEntry | None:
-    """Return the entry that the transaction of `KeyQueues._enter` has written; None if it has deleted a detached key."""
+    """Return the entry that the transaction of `_entering` has written; None if it has deleted a detached key."""
     if done.succeeded:
-        return QueueEntry(key, done.header.revision, lease, True, done.header)
-    if (existing := done.responses[0].response_txn).succeeded:
-        return QueueEntry(key, existing.responses[0].response_put.prev_kv.create_revision, lease, False, done.header)
-    return None
+        return None
+    if existing := done.responses[0].response_range.kvs:
+        return QueueEntry(key, existing[0].create_revision, lease, False, done.header)
+    return QueueEntry(key, done.header.revision, lease, True, done.header)
 
 
 def _might_have_entered(entering: asyncio.Future[QueueEntry]) -> bool:

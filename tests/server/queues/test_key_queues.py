@@ -19,6 +19,14 @@ from tests.server.gates import by_nobody
 from tests.support import eventually
 
 
+def is_entering(request: rpc_pb2.TxnRequest) -> bool:
+    return bool(request.failure)
+
+
+def entered(revision: int) -> rpc_pb2.TxnResponse:
+    return rpc_pb2.TxnResponse(header={"revision": revision}, responses=[{"response_range": {}}, {"response_txn": {}}])
+
+
 class HeldLock:
     """A fake store in which lease 1 holds the lock and lease 2 waits. The first deletions find no quorum."""
 
@@ -27,6 +35,8 @@ class HeldLock:
         self.deleted: list[bytes] = []
 
     async def txn(self, request: rpc_pb2.TxnRequest, _context: object) -> rpc_pb2.TxnResponse:
+        if is_entering(request):
+            return entered(3)
         operation = request.success[0]
         if operation.HasField("request_delete_range"):
             if self.failures:
@@ -64,7 +74,7 @@ class LosingQuorum(HeldLock):
         self.late = LateResult()
 
     async def txn(self, request: rpc_pb2.TxnRequest, context: object) -> rpc_pb2.TxnResponse:
-        if request.success[0].HasField("request_put"):
+        if is_entering(request):
             raise Unanswered(NO_LEADER, self.late)
         return await super().txn(request, context)
 
@@ -75,7 +85,7 @@ async def test_a_key_that_is_written_after_its_call_has_failed_is_deleted() -> N
         await KeyQueues(store, store, store, timeout_s=10.0).take(b"lock", 2, None, by_nobody(10.0))
     assert store.deleted == []
 
-    store.late.set([rpc_pb2.TxnResponse(succeeded=True, header=rpc_pb2.ResponseHeader(revision=3))])
+    store.late.set([entered(3)])
 
     await eventually(lambda: store.deleted == [b"lock/2"])
 
@@ -106,7 +116,7 @@ class RefusingLock(HeldLock):
     refusal: weakref.ref[RequestError]
 
     async def txn(self, request: rpc_pb2.TxnRequest, context: object) -> rpc_pb2.TxnResponse:
-        if not self.refuses or request.success[0].HasField("request_delete_range"):
+        if not self.refuses or not is_entering(request):
             return await super().txn(request, context)
         error = Unavailable(NO_LEADER, outcome=Outcome.NOT_APPLIED)
         self.refusal = weakref.ref(error)
@@ -141,10 +151,10 @@ class EmptiedQueue:
 
     async def txn(self, request: rpc_pb2.TxnRequest, _context: object) -> rpc_pb2.TxnResponse:
         self.requests += 1
-        put = request.success[0].request_put
+        key = request.compare[0].key
         if self.requests > 1:
-            self.keys = [mvcc_pb2.KeyValue(key=put.key, create_revision=self.requests, lease=put.lease)]
-        return rpc_pb2.TxnResponse(succeeded=True, header=rpc_pb2.ResponseHeader(revision=self.requests))
+            self.keys = [mvcc_pb2.KeyValue(key=key, create_revision=self.requests, lease=request.compare[1].lease)]
+        return entered(self.requests)
 
     async def range(self, request: rpc_pb2.RangeRequest, _context: object) -> bytes:
         self.requests += 1

@@ -182,6 +182,23 @@ def test_observing_an_election_gets_etcds_answers(both: Any) -> None:
     both(script)
 
 
+def test_a_campaign_takes_a_value_as_large_as_a_put_does(ours: QueueClient) -> None:
+    first = ours.campaign(ours.lease("a"), b"1" * 1_400_000)
+    again = ours.campaign(ours.lease("a"), b"2" * 1_400_000)
+
+    assert again.leader == first.leader
+    assert ours.leader().kv.value == b"2" * 1_400_000
+    assert ours.campaign(ours.lease("a"), bytes(1_600_000)).text == "etcdserver: request is too large"
+
+
+def test_a_lock_with_a_long_name_can_be_taken_again(ours: QueueClient) -> None:
+    request = lock_pb2.LockRequest(name=ours.prefix + b"n" * 100_000, lease=ours.lease("a"))
+
+    first, again = (ours.api.call("v3lockpb.Lock", "Lock", request) for _ in range(2))
+
+    assert first.key == again.key
+
+
 def test_a_lock_without_a_lease_gets_one_of_a_minute(ours: QueueClient) -> None:
     held = ours.lock(0)
 
