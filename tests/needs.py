@@ -3,13 +3,18 @@
 `make test` uses none of these programs, so its result does not depend on what is installed. A test that needs one is
 marked with `needs`, or uses the fixture `needs_etcd`. Both move it to `make test-long`. There, a missing program skips
 the test, unless the environment variable CI is set, which makes every skip an error.
+
+Any other test that can be skipped, for example without root or IPv6, moves to `make test-long`, too.
 """
 
 from __future__ import annotations
 
+import inspect
 import os
 import shutil
 from collections import Counter
+from collections.abc import Callable
+from functools import cache
 from typing import NoReturn
 
 import pytest
@@ -91,8 +96,25 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_itemcollected(item: pytest.Function) -> None:
-    if item.get_closest_marker("needs") or "needs_etcd" in item.fixturenames:
+    if item.get_closest_marker("needs") or "needs_etcd" in item.fixturenames or _can_be_skipped(item):
         item.add_marker(pytest.mark.long)
+
+
+def _can_be_skipped(item: pytest.Function) -> bool:
+    """Look at its markers, its own code, and that of its fixtures."""
+    if item.get_closest_marker("skipif") or item.get_closest_marker("skip"):
+        return True
+    fixtures = [found[-1].func for found in item._fixtureinfo.name2fixturedefs.values()]
+    return any(map(_calls_skip, [item.function, *fixtures]))
+
+
+@cache
+def _calls_skip(function: Callable[..., object]) -> bool:
+    function = inspect.unwrap(function)
+    names = set(function.__code__.co_names)
+    if "pytest" in names and not names.isdisjoint({"skip", "importorskip"}):
+        return True
+    return "missing" in names and function.__globals__.get("missing") is missing
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
