@@ -131,6 +131,10 @@ class HeldApplier:
     def cluster_version(self) -> int:
         return self.machine.records.cluster_version
 
+    @property
+    def revision(self) -> int:
+        return self.machine.revision
+
     def apply(self, entries: Sequence[Entry]) -> None:
         self.given_index = entries[-1].index
         self._do(lambda: self._apply(entries))

@@ -10,11 +10,11 @@ sizes of its values, so that it is refused before it has read a whole budget of 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from time import monotonic
 from typing import Any, Final, TypeVar
 
-from raftkv.errors import BATCH_ANSWERS_TOO_LARGE, ResourceExhausted
+from raftkv.errors import BATCH_ANSWERS_TOO_LARGE, DeadlineExceeded, ResourceExhausted, Unavailable
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2
 from raftkv.pb.fast_parse import begins_with_header
@@ -41,6 +41,8 @@ READ_WEIGHT = 32
 """The `weight` of one step for `Node.read`, in reads of a single key. A step of a new range takes about 1 ms."""
 SHORT_RANGE_WEIGHT: Final = 8
 """The same for a short range."""
+CATCH_UP_S: Final = 5.0
+"""Longest wait of a serializable read for its revision."""
 
 
 class RangeReading:
@@ -199,6 +201,22 @@ class RangeReading:
         self._rest = None
         if rest is not None:
             rest.close()
+
+
+def newest_revision(request: rpc_pb2.RangeRequest | Txn) -> int:
+    """Return the highest revision that a range, or a txn that only reads, asks for; 0 for none."""
+    steps = request.success + request.failure if isinstance(request, Txn) else [request]
+    return max((step.revision for step in steps if isinstance(step, rpc_pb2.RangeRequest)), default=0)
+
+
+async def catch_up(node: Node, revision: int, timeout_s: float) -> None:
+    """Before a serializable read of a revision that another member might have told the client, wait for that revision.
+
+    Without a quorum, the read goes on with this member's state, and fails with FutureRevision.
+    """
+    if node.lacks(revision) and not node.serving.is_cut_off:
+        with suppress(Unavailable, DeadlineExceeded):
+            await node.read(lambda _: None, timeout_s=min(timeout_s / 2, CATCH_UP_S), is_short=True)
 
 
 async def begin_with_room(node: Node, begin: Callable[[], Awaitable[R]], share: Share, timeout_s: float) -> R:

@@ -48,7 +48,7 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.counts import CallCounts
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.long_reads import LongReadLimit, Slot
-from raftkv.server.calls.ranges import SHORT_GETS_MAX, SHORT_RANGE_WEIGHT, RangeReading
+from raftkv.server.calls.ranges import SHORT_GETS_MAX, SHORT_RANGE_WEIGHT, RangeReading, catch_up
 from raftkv.server.calls.responses import header, header_bytes, submit_command
 from raftkv.server.calls.write_checks import WriteChecks, is_from_worker
 from raftkv.state.auth import Caller
@@ -230,7 +230,7 @@ class StoreService:
         if steps.reads:
             work.append(self._read(request, steps.reads, answers, context, room, share, self._node.read))
         if steps.local_reads:
-            work.append(self._read(request, steps.local_reads, answers, context, room, share, self._node.read_local))
+            work.append(self._read_locally(request, steps.local_reads, answers, context, room, share))
         if len(work) == 1:
             await work[0]  # Most batches contain only one kind of operation, and need no additional task.
         else:
@@ -313,6 +313,19 @@ class StoreService:
             results = [as_result(error)] * len(positions)
         for position, result in zip(positions, results, strict=True):
             answers[position] = result
+
+    async def _read_locally(
+        self,
+        request: store_pb2.BatchRequest,
+        positions: list[int],
+        answers: list[Any],
+        context: Context,
+        room: Allowance,
+        share: Share,
+    ) -> None:
+        revision = max(request.commands[position].range.revision for position in positions)
+        await catch_up(self._node, revision, context.timeout_s)
+        await self._read(request, positions, answers, context, room, share, self._node.read_local)
 
     async def _read(
         self,

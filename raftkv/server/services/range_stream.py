@@ -30,7 +30,7 @@ from raftkv.pb.encode_responses import streamed_range
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import ServeMany
 from raftkv.server.calls.long_reads import LongReadLimit, let_writes_pass
-from raftkv.server.calls.ranges import READ_WEIGHT, RangeReading, begin_with_room
+from raftkv.server.calls.ranges import READ_WEIGHT, RangeReading, begin_with_room, catch_up
 from raftkv.server.calls.responses import timeline_header_bytes
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
@@ -72,6 +72,8 @@ class RangeStreamService:
             ResourceExhausted: too many other long reads were running, or the member has no memory left for clients.
         """
         _check(request)
+        if request.serializable:
+            await catch_up(self._node, request.revision, context.timeout_s)
         share = self._slots.memory.share(Use.READS, context.caller.user)
         with share, self._sorted_slots.slot(context.timeout_s) as slot:
             if request.sort_target != rpc_pb2.RangeRequest.KEY:

@@ -154,6 +154,10 @@ class VirtualApplier:
     def cluster_version(self) -> int:
         return self._machine.records.cluster_version
 
+    @property
+    def revision(self) -> int:
+        return self._machine.revision
+
     def apply(self, entries: Sequence[Entry]) -> None:
         before = self._machine.applied_index
         self._queue.apply(entries)
