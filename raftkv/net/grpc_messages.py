@@ -149,6 +149,15 @@ def first_message(body: bytes | bytearray, encoding: bytes, size_max: int) -> by
     return decompressed(message, encoding, size_max) if is_compressed else message
 
 
+def inflates_beyond(message: bytes, encoding: bytes, size_bytes: int) -> bool:
+    """Return whether a compressed message has more than this size, without decompressing more. Raises RequestError."""
+    try:
+        decompressed(message, encoding, size_bytes)
+    except TooLarge:
+        return True
+    return False
+
+
 def framed(message: bytes) -> bytes:
     """Return a gRPC message with its prefix, which contains the message's length."""
     return prefix.pack(0, len(message)) + message

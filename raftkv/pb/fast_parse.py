@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import lru_cache
 
 from raftkv.pb import tags
 from raftkv.pb.varint import varint
 
+_VARINT, _LENGTH_DELIMITED = 0, 2
+_FIXED_BYTES = {1: 8, 5: 4}
+"""By wire type."""
+_BRANCHES, _NESTED_TXN = (2, 3), (4,)
+"""The numbers of `TxnRequest.success` and `failure`, and of `RequestOp.request_txn`."""
 (_KEY_TAG,) = tags.REQUEST_KEY
 SERIALIZABLE = tags.RANGE_SERIALIZABLE + varint(1)
 """The serialized field `RangeRequest.serializable = true`, which follows the key."""
@@ -69,3 +75,43 @@ def split_kvs(fields: bytes, count: int) -> tuple[bytes, bytes]:
             at += 1
         at += 1 + (size | byte << shift)
     return fields[:at], fields[at:]
+
+
+def txn_field_count(raw: bytes, count_max: int) -> int:
+    """Count the fields of a serialized TxnRequest, of its operations, and of its nested txns, up to `count_max` + 1.
+
+    Counting also stops at malformed data, which the parser then refuses.
+    """
+    count = 0
+    spans = [(0, len(raw), True)]
+    with suppress(IndexError):
+        while spans:
+            position, end, is_txn = spans.pop()
+            while position < end:
+                count += 1
+                if count > count_max:
+                    return count
+                tag, position = _read_varint(raw, position)
+                number, wire_type = tag >> 3, tag & 7
+                if wire_type == _LENGTH_DELIMITED:
+                    size, position = _read_varint(raw, position)
+                    if number in (_BRANCHES if is_txn else _NESTED_TXN):
+                        spans.append((position, position + size, not is_txn))
+                    position += size
+                elif wire_type == _VARINT:
+                    _, position = _read_varint(raw, position)
+                else:
+                    position += _FIXED_BYTES.get(wire_type, 0)
+    return count
+
+
+def _read_varint(raw: bytes, position: int) -> tuple[int, int]:
+    """Return a varint, and the position after it. Raises IndexError if it does not end."""
+    value = 0
+    for shift in range(0, 70, 7):
+        byte = raw[position]
+        position += 1
+        value |= (byte & 0x7F) << shift
+        if byte < 0x80:
+            return value, position
+    raise IndexError(position)

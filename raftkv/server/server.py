@@ -546,7 +546,6 @@ class Server:
             transport=parts.transport,
             client_traffic=self._client_traffic,
             memory=memory,
-            require_login=self._services.require_login,
             stopping=self._stopping,
         )
         answers = self._make_answers(sources)

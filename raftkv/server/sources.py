@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from raftkv.config import ServerConfig
-from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.exchange import Answer
 from raftkv.net.listeners.http2_protocol import Traffic
 from raftkv.net.listeners.uploads import ClientMemory
@@ -36,7 +35,6 @@ class Sources:
         voters: plans changes of the voters.
         guard: knows the nodes that have another history.
         client_traffic: bytes on the HTTP/2 connections of clients.
-        require_login: raises RequestError if authentication is on, and the caller has no valid login.
         stopping: set when the node begins to stop, so that endless responses end.
     """
 
@@ -55,7 +53,6 @@ class Sources:
     transport: PeerTransport
     client_traffic: Traffic
     memory: ClientMemory
-    require_login: Callable[[Call], Awaitable[None]]
     stopping: asyncio.Event
 
     @property

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
+import re
 import socket
 import sys
 import urllib.error
@@ -18,6 +19,7 @@ from typing import Final
 import grpc
 from google.protobuf.message import Message
 
+from raftkv.net.caller import Caller, Timeouts
 from raftkv.net.grpc_messages import framed
 from raftkv.net.http2 import frames, hpack
 from raftkv.pb import paths, rpc_pb2
@@ -54,6 +56,16 @@ class Target:
     def metadata(self) -> tuple[tuple[str, str], ...]:
         return (("token", self.token),) if self.token else ()
 
+    def caller(self) -> Caller:
+        return Caller([self.endpoint], Timeouts(call_s=WAIT_S, dial_s=WAIT_S), token=self.token)
+
+    def metric(self, name: str) -> float:
+        """Return the sum over all labels."""
+        with urllib.request.urlopen(f"http://{self.endpoint}/metrics", timeout=WAIT_S) as response:
+            values = re.findall(rf"^{name}\b\S* (\S+)$", response.read().decode(), re.MULTILINE)
+        assert values, name
+        return sum(map(float, values))
+
     def connect(self, stack: ExitStack) -> socket.socket:
         """Return a connection with a small buffer, so that the kernel takes little of what is not read."""
         host, _, port = self.endpoint.rpartition(":")
@@ -64,11 +76,12 @@ class Target:
         return connection
 
     def call_without_reading(
-        self, stack: ExitStack, path: str, body: bytes, *, calls: int = 1, is_whole: bool = True
+        self, stack: ExitStack, path: str, body: bytes, *, calls: int = 1, is_whole: bool = True, is_gzip: bool = False
     ) -> socket.socket:
         """Send the same gRPC body `calls` times on a new connection."""
         fields = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", path.encode()), (b":authority", b"raftkv")]
         fields += [(b"content-type", b"application/grpc"), *((k.encode(), v.encode()) for k, v in self.metadata)]
+        fields += [(b"grpc-encoding", b"gzip")] if is_gzip else []
         connection = self.connect(stack)
         with suppress(ConnectionError):
             connection.sendall(frames.PREFACE + frames.settings({}))
@@ -126,6 +139,22 @@ class Target:
                 await asyncio.gather(*(channel.close() for channel in channels))
 
         return asyncio.run(call_all())
+
+
+def enable_users(target: Target, *others: str) -> Target:
+    """Enable authentication, and return the member with root's token. All users are root, with the password `secret`."""
+    with target.caller() as caller:
+        caller.call(paths.ROLE_ADD, name="root")
+        for name in ("root", *others):
+            caller.call(paths.USER_ADD, name=name, password="secret")
+            caller.call(paths.USER_GRANT_ROLE, user=name, role="root")
+        caller.call(paths.AUTH_ENABLE)
+    return logged_in(target, "root")
+
+
+def logged_in(target: Target, user: str) -> Target:
+    with Target(target.endpoint).caller() as caller:
+        return Target(target.endpoint, caller.call(paths.AUTHENTICATE, name=user, password="secret").token)
 
 
 def as_json(**fields: bytes) -> bytes:

@@ -5,10 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 import random
-import re
 import subprocess
 import sys
-import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -20,10 +18,9 @@ import raftkv
 import raftkv.aio
 from raftkv.errors import TOO_MANY_REQUESTS, Outcome, ResourceExhausted
 from raftkv.lab.cluster import LocalCluster
-from raftkv.net.caller import Caller, Timeouts
 from raftkv.net.grpc_messages import framed, prefix
 from raftkv.pb import lock_pb2, paths, rpc_pb2, store_pb2
-from tests.rigs.memory_loads import WAIT_S, Target, as_json, serve_with_limit, under
+from tests.rigs.memory_loads import WAIT_S, Target, as_json, enable_users, serve_with_limit, under
 from tests.support import eventually, wait_for
 
 LIMIT_MIB = 120
@@ -49,20 +46,11 @@ def limited_member(parent: Path, values_count: int) -> Iterator[Target]:
     command = serve_with_limit(LIMIT_MIB << 20)
     with LocalCluster.temporary(nodes=1, proxy=False, command=command, parent=parent) as cluster:
         cluster.up()
-        with caller_of(Target(cluster.endpoint("n1"))) as caller:
+        with Target(cluster.endpoint("n1")).caller() as caller:
             for number in range(values_count):
                 caller.call(paths.PUT, key=b"big/%03d" % number, value=VALUE)
-            caller.call(paths.USER_ADD, name="root", password="secret")
-            caller.call(paths.ROLE_ADD, name="root")
-            caller.call(paths.USER_GRANT_ROLE, user="root", role="root")
-            caller.call(paths.AUTH_ENABLE)
-            token = caller.call(paths.AUTHENTICATE, name="root", password="secret").token
-        yield Target(cluster.endpoint("n1"), token)
+        yield enable_users(Target(cluster.endpoint("n1")))
         assert "Traceback" not in cluster.log_path("n1").read_text()
-
-
-def caller_of(target: Target) -> Caller:
-    return Caller([target.endpoint], Timeouts(call_s=WAIT_S, dial_s=WAIT_S), token=target.token)
 
 
 def client_of(target: Target) -> raftkv.Client:
@@ -75,17 +63,13 @@ def command(target: Target, *words: str) -> bytes:
 
 
 def metric(target: Target, name: str) -> float:
-    """Return the sum over all labels."""
-    with urllib.request.urlopen(f"http://{target.endpoint}/metrics", timeout=WAIT_S) as response:
-        values = re.findall(rf"^raftkv_client_memory_{name}\b\S* (\S+)$", response.read().decode(), re.MULTILINE)
-    assert values
-    return sum(map(float, values))
+    return target.metric(f"raftkv_client_memory_{name}")
 
 
 @pytest.mark.parametrize("options", [{}, {"sort_target": "VALUE", "keys_only": True}], ids=["plain", "sorted"])
 def test_a_range_is_refused_only_if_it_cannot_fit(target: Target, options: dict[str, object]) -> None:
     refusals = metric(target, "refusals_total")
-    with caller_of(target) as caller:
+    with target.caller() as caller:
         with pytest.raises(ResourceExhausted, match=f"too large: .* limit of {LIMIT_MIB} MiB .* read in pages"):
             caller.call(paths.RANGE, **under(b"big/"), **options)
 
@@ -295,3 +279,37 @@ async def test_many_lock_calls_with_an_expired_token_are_all_told_so(empty: Targ
         calls = [channel.unary_unary(paths.LOCK)(request, metadata=[("token", "expired")]) for _ in range(200)]
 
         assert {await call.code() for call in calls} == {grpc.StatusCode.UNAUTHENTICATED}
+
+
+@pytest.mark.parametrize("token", ["", "expired"])
+def test_large_requests_without_a_valid_login_all_get_the_error_of_the_gate(empty: Target, token: str) -> None:
+    stranger, code = Target(empty.endpoint, token), "UNAUTHENTICATED" if token else "INVALID_ARGUMENT"
+
+    assert stranger.at_once(paths.PUT, [rpc_pb2.PutRequest(key=b"k", value=VALUE)], calls=16) == {code: 16}
+    assert stranger.post("/v3/kv/put", as_json(key=b"k", value=bytes(5000)))[0] == (401 if token else 400)
+
+
+@pytest.mark.parametrize("path", [paths.PUT, paths.WATCH])
+@pytest.mark.parametrize("is_signed_in", [False, True])
+def test_a_request_is_decompressed_only_after_a_login(empty: Target, path: str, is_signed_in: bool) -> None:
+    """It exceeds the size limit, which only its decompression can show."""
+    with grpc.insecure_channel(empty.endpoint, compression=grpc.Compression.Gzip) as channel:
+        metadata = empty.metadata if is_signed_in else ()
+
+        with pytest.raises(grpc.RpcError, match="larger than max" if is_signed_in else "user name is empty"):
+            next(channel.stream_stream(path)(iter([bytes(2_200_000)]), metadata=metadata, timeout=WAIT_S))
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_a_txn_is_counted_before_it_is_parsed(empty: Target, is_nested: bool) -> None:
+    """Its end is malformed, which only the parser can find."""
+    txn = rpc_pb2.TxnRequest.FromString(b"\x0a\x00" * 100_000)
+    txn = rpc_pb2.TxnRequest(failure=[{"request_txn": txn}]) if is_nested else txn
+    with grpc.insecure_channel(empty.endpoint) as channel, pytest.raises(grpc.RpcError, match="too many operations"):
+        channel.unary_unary(paths.TXN)(txn.SerializeToString() + b"\x0a\x01\xff", metadata=empty.metadata)
+
+
+def test_the_longest_valid_txn_passes_that_count(empty: Target) -> None:
+    puts = [{"request_put": {"key": b"long/%d" % number, "value": bytes(1200)}} for number in range(128)]
+    with empty.caller() as caller:
+        assert caller.call(paths.TXN, compare=[{"key": b"none"}] * 128, success=puts, failure=puts).succeeded

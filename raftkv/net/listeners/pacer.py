@@ -16,6 +16,8 @@ from typing import Final
 
 TURN_S: Final = 0.01
 """Time for the steps of one turn: a fifth of the default heartbeat interval."""
+INFLATED_BYTE_S: Final = 2e-8
+"""Estimated time to parse and copy a byte of a decompressed request."""
 
 
 class Pacer:
@@ -27,7 +29,7 @@ class Pacer:
 
     def __init__(self) -> None:
         self._waiting: deque[Callable[[], object]] = deque()
-        """Each connection has at most one step here, so the limit of connections bounds this queue."""
+        """Each connection has at most two steps here, and one for each stream, which bounds this queue."""
         self._spent_s = 0.0
         self._is_scheduled = False
         self.is_behind = False
@@ -45,10 +47,25 @@ class Pacer:
         self.is_behind |= self._spent_s >= TURN_S
         self._schedule()
 
-    async def wait(self) -> None:
-        """Wait for a later turn, and for the steps that already wait."""
+    def inflate(self, decompress: Callable[[], bytes]) -> bytes:
+        """Decompress a request, and count the time. One read from a socket can contain 250 MB of compressed requests."""
+        began = time.perf_counter()
+        message = b""
+        try:
+            message = decompress()
+        finally:
+            self.charge(time.perf_counter() - began + INFLATED_BYTE_S * len(message))
+        return message
+
+    async def wait(self, *, cost_s: float = 0.0) -> None:
+        """Wait for a later turn, and for the steps that already wait. `cost_s` estimates the caller's next step."""
         reached = asyncio.Event()
-        self._waiting.append(reached.set)
+
+        def step() -> None:
+            self._spent_s += cost_s
+            reached.set()
+
+        self._waiting.append(step)
         self._schedule()
         await reached.wait()
 

@@ -119,7 +119,6 @@ def client_answer(sources: Sources, probes: Probes, render_metrics: Render) -> A
         request_bytes_max=sources.request_bytes_max,
         headers=SERVER,
         memory=sources.memory,
-        require_login=sources.require_login,
     )
     config = sources.config
     paths = {**probes.paths(), "/version": probes.version, "/metrics": _metrics(render_metrics)}

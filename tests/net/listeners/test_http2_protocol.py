@@ -25,6 +25,7 @@ from raftkv.net.listeners.http2_protocol import Http2Protocol
 from raftkv.net.listeners.rpc import MethodCounts, PendingCall, Rpc
 from raftkv.pb.services import Method, methods
 from tests.net.http2.raw_frames import frames_of
+from tests.support import eventually
 
 PUT = methods()["etcdserverpb.KV"]["Put"]
 WATCH = methods()["etcdserverpb.Watch"]["Watch"]
@@ -170,7 +171,7 @@ async def test_a_compressed_grpc_message_is_decompressed_when_it_is_read() -> No
         protocol.data_received(call(WATCH, 1, (b"grpc-encoding", b"gzip")) + in_frames(1, body, 16_384))
         await settled()
     may_take.set()
-    await settled()
+    await eventually(lambda: taken)
 
     assert taken == 50 * [MESSAGE_BYTES_MAX]
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 import json
 import subprocess
 import sys
@@ -16,13 +17,13 @@ import grpc
 import pytest
 
 from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
-from raftkv.net.grpc_messages import framed
+from raftkv.net.grpc_messages import framed, prefix
 from raftkv.net.http2 import Connection, Limits, Stream, frames, hpack
 from raftkv.net.listeners import http2_protocol, uploads
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.request_stream import HEAD_BYTES, Dropped, RequestStream
-from raftkv.net.listeners.rpc import MethodCounts, Rpc, Unary
+from raftkv.net.listeners.rpc import MethodCounts, Rpc, Streaming, Unary
 from raftkv.net.listeners.uploads import ClientMemory, Upload
 from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.services import methods
@@ -49,13 +50,15 @@ async def read_all(requests: AsyncIterator[bytes], _call: Call) -> None:
 
 
 @asynccontextmanager
-async def served(size_bytes: int = SIZE_BYTES, unary: Unary = ignore) -> AsyncIterator[tuple[str, MemoryBudget]]:
+async def served(
+    size_bytes: int = SIZE_BYTES, unary: Unary = ignore, streaming: Streaming = read_all
+) -> AsyncIterator[tuple[str, MemoryBudget]]:
     """A port with a small budget. Each token is the name of its user."""
     budget = MemoryBudget(lambda _: Room(0, size_bytes))
     memory = ClientMemory(budget, lambda sender: next((str(value) for _, value in sender.metadata), None))
     rpcs = {
         paths.PUT: Rpc(method=methods()["etcdserverpb.KV"]["Put"], counts=MethodCounts(), unary=unary),
-        paths.WATCH: Rpc(method=methods()["etcdserverpb.Watch"]["Watch"], counts=MethodCounts(), streaming=read_all),
+        paths.WATCH: Rpc(method=methods()["etcdserverpb.Watch"]["Watch"], counts=MethodCounts(), streaming=streaming),
     }
     address, answer = f"127.0.0.1:{free_port()}", api_answer(Rpcs(rpcs, request_bytes_max=1 << 20, memory=memory), {})
     port = Listener([f"http://{address}"], flag="", rpcs=rpcs, answer=answer, message_bytes_max=1 << 20, memory=memory)
@@ -350,3 +353,29 @@ async def test_an_upload_that_waits_behind_other_requests_is_not_stalled(
             checks.pop()()
 
     assert bool(errors) == is_ended
+
+
+@pytest.mark.parametrize("path", [paths.PUT, paths.WATCH])
+async def test_other_tasks_run_between_the_decompressions_of_one_read(path: str) -> None:
+    begun: list[int] = []
+
+    async def note(_request: bytes, _call: Call) -> bytes:
+        begun.append(turn_count)
+        return b""
+
+    async def note_each(requests: AsyncIterator[bytes], call: Call) -> None:
+        async for request in requests:
+            await note(request, call)
+
+    packed, turn_count = gzip.compress(bytes(1_000_000)), 0
+    body = prefix.pack(1, len(packed)) + packed
+    async with served(1 << 30, note, note_each) as (address, _):
+        with ExitStack() as stack:
+            body, calls = (body, 20) if path == paths.PUT else (20 * body, 1)
+            Target(address, "ann").call_without_reading(stack, path, body, calls=calls, is_gzip=True)
+            async with asyncio.timeout(WAIT_S):
+                while len(begun) < 20:
+                    turn_count += 1
+                    await asyncio.sleep(0)
+
+    assert len(set(begun)) >= 10

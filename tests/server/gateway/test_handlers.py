@@ -132,10 +132,10 @@ async def test_json_stream_requests_are_answered_in_order() -> None:
 
 
 async def test_a_json_stream_refused_before_its_first_message_has_an_http_status() -> None:
-    async def observe(_requests: AsyncIterator[bytes], call: Any) -> None:
+    async def observe(_request: bytes, call: Any) -> None:
         raise Unavailable("etcdserver: no leader", outcome=Outcome.NOT_APPLIED)
 
-    async with listener_to(served(OBSERVE, streaming=observe)) as (_, port):
+    async with listener_to(served(OBSERVE, many=observe)) as (_, port):
         status, text = await ask(port, "/v3/election/observe", '{"name":"YQ=="}')
 
     assert (status, json.loads(text)["code"]) == (503, 14)
