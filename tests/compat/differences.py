@@ -18,6 +18,8 @@ LEFT_OUT: dict[str, dict[str, str]] = {
     "etcd3aio": {},
     "etcd-client-py": {},
     "etcd3 (npm)": {},
+    "large events": {},
+    "ended calls": {},
     "Django": {},
     "limits": {
         "tests/test_strategy.py::TestSlidingWindow::test_sliding_window_counter_previous_window": (
@@ -39,6 +41,8 @@ EXPECTED: dict[str, dict[str, str]] = {
     "etcd3aio": {},
     "etcd-client-py": {},
     "etcd3 (npm)": {},
+    "large events": {},
+    "ended calls": {},
     "Django": {},
     "limits": {},
 }

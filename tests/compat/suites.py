@@ -15,7 +15,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from tests.compat.packages import HOME, FetchError, Package, once, run, unpack, virtual_environment
@@ -242,7 +242,7 @@ def _prepare_client(suite: Suite, folder: Path) -> None:
 
 
 def _without_suite(name: str, client: str, suite: str) -> Suite:
-    """A client whose package has no tests. The tests for it are in `inside/`."""
+    """Tests in `inside/`, for a client whose package lacks them."""
     return Suite(
         name=name,
         packages=(),
@@ -258,6 +258,8 @@ def _without_suite(name: str, client: str, suite: str) -> Suite:
 
 ETCD3AIO = _without_suite("etcd3aio", "etcd3aio==0.3.0", "etcd3aio_suite.py")
 ETCD_CLIENT = _without_suite("etcd-client-py", "etcd-client-py==0.5.1", "etcd_client_suite.py")
+LARGE_EVENTS = replace(_without_suite("large events", "etcd3gw==2.8.0", "etcd3gw_suite.py"), needs_http=True)
+ENDED_CALLS = _without_suite("ended calls", "aetcd==1.0.0", "ended_calls_suite.py")
 
 # Frameworks, with raftkv's adapters
 
@@ -357,5 +359,18 @@ NODE_ETCD3 = Suite(
 )
 
 SUITES = {
-    suite.name: suite for suite in (AETCD, ETCD3, ETCD3GW, ETCETRA, ETCD3AIO, ETCD_CLIENT, NODE_ETCD3, DJANGO, LIMITS)
+    suite.name: suite
+    for suite in (
+        AETCD,
+        ETCD3,
+        ETCD3GW,
+        ETCETRA,
+        ETCD3AIO,
+        ETCD_CLIENT,
+        NODE_ETCD3,
+        LARGE_EVENTS,
+        ENDED_CALLS,
+        DJANGO,
+        LIMITS,
+    )
 }

@@ -14,7 +14,7 @@ from tests.needs import needs
 
 pytestmark = pytest.mark.before_release
 
-TOO_LONG = frozenset({"etcd3 (Python)", "aetcd", "Django", "limits"})
+TOO_LONG = frozenset({"etcd3 (Python)", "aetcd", "ended calls", "Django", "limits"})
 """Left to `make compat`, because they sleep or install for a minute and more."""
 
 
