@@ -13,12 +13,12 @@ from typing import Any
 import grpc
 import pytest
 
-from raftkv.errors import ResourceExhausted
+from raftkv.errors import TOO_MANY_REQUESTS, Code, RequestError, ResourceExhausted
 from raftkv.net.grpc_messages import framed
 from raftkv.net.http2 import ErrorCode, frames, hpack
 from raftkv.net.listeners.listener import Listener
 from raftkv.node.health.serving import Serving
-from raftkv.pb import rpc_pb2
+from raftkv.pb import paths, rpc_pb2
 from raftkv.server.calls import dispatch
 from raftkv.server.calls.dispatch import Services
 from tests.server.gates import nobody_signs_in
@@ -163,3 +163,25 @@ async def test_an_error_after_the_first_response_reaches_the_client_unchanged() 
             await call.read()
         assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
         assert caught.value.details() == "etcdserver: too many requests"
+
+
+@pytest.mark.parametrize(
+    ("path", "text", "code"),
+    [
+        (paths.WATCH, TOO_MANY_REQUESTS, Code.UNAVAILABLE),
+        (paths.WATCH, "etcdserver: too many watch streams", Code.RESOURCE_EXHAUSTED),
+        (paths.BATCHES, TOO_MANY_REQUESTS, Code.RESOURCE_EXHAUSTED),
+    ],
+)
+async def test_only_a_watch_stream_that_finds_no_room_is_sent_elsewhere(path: str, text: str, code: Code) -> None:
+    async def refuse(*_: object) -> None:
+        raise ResourceExhausted(text)
+
+    node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
+    call: Any = SimpleNamespace(metadata=(), deadline=None, connection="", identity=None)
+    rpc = Services(node, {}, gate=nobody_signs_in(node), streams={path: refuse}, timeout_s=1.0).rpcs[path]
+
+    with pytest.raises(RequestError) as raised:
+        await rpc.streaming(None, call)
+
+    assert raised.value.code is code
