@@ -472,7 +472,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             async for item in kv.range(prefix="config/"):
                 print(item.name, item.text)
 
-        `range("a")` reads from "a" to the last key.
+        `range("a")` reads from "a" to the last key. The blocking client reads the first page at the call, and the
+        asyncio client when the iteration begins.
 
         Args:
             start: first key of the range; None: the first key in the store.
@@ -929,7 +930,10 @@ class AsyncRange(AsyncIterator[KeyValue]):
                 return item
             if self._pages.is_done:
                 raise StopAsyncIteration
-            self._items = iter(await self._pages.read(self._read))
+            await self._read_page()
+
+    async def _read_page(self) -> None:
+        self._items = iter(await self._pages.read(self._read))
 
     async def _read(self, page: Operation[RangeResult]) -> RangeResult:
         return await self._client.sender.send(page, self._timeout)

@@ -61,7 +61,8 @@ def to_bytes(text: object, what: str = "key") -> bytes:
     if isinstance(text, Json):
         return bytes(text)
     if isinstance(text, (int, float)) and not isinstance(text, bool):
-        return str(text).encode()
+        # A subclass can have another text, such as the name of an enum's member.
+        return (int.__repr__(text) if isinstance(text, int) else float.__repr__(text)).encode()
     raise TypeError(
         f"a value is str, bytes, int or float, not {type(text).__name__}: use str(…), or raftkv.Json(…) and item.json()"
     )

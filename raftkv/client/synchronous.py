@@ -52,6 +52,7 @@ class Range(Iterator[KeyValue]):
 
     def __init__(self, pages: AsyncRange) -> None:
         self._inner = pages
+        finished(pages._read_page())  # Otherwise, the range would show writes that its caller makes after the call.
 
     revision: Final[int] = forwarded(AsyncRange.revision)
 

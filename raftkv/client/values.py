@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import warnings
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, TypeVar
@@ -86,16 +85,19 @@ class PutResult:
 
 @dataclass(frozen=True, slots=True)
 class DeleteResult:
-    """The result of a deletion: the number of `deleted` keys and, if requested, their `previous` values."""
+    """The result of a deletion, which is true if keys were `deleted`. If requested, it has their `previous` values."""
 
     revision: int
     deleted: int
     previous: tuple[KeyValue, ...] = ()
 
+    def __bool__(self) -> bool:
+        return self.deleted > 0
+
 
 @dataclass(frozen=True, slots=True)
 class RangeResult:
-    """Keys of a range at one revision. `count` is the number in the whole range, even if a limit was given."""
+    """Keys of a range at one revision; false if it has none. `count` is their number, even if a limit was given."""
 
     revision: int
     items: tuple[KeyValue, ...]
@@ -106,6 +108,9 @@ class RangeResult:
     def first(self) -> KeyValue | None:
         """The single item of a get; None if the key does not exist."""
         return self.items[0] if self.items else None
+
+    def __bool__(self) -> bool:
+        return bool(self.count or self.items)
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +123,7 @@ class IncrementResult:
 
 @dataclass(frozen=True, slots=True)
 class TxnResult:
-    """The result of a transaction.
+    """The result of a transaction, which is true if it has `succeeded`.
 
         done = kv.txn().then(kv.op.put("mode", "red"), kv.op.get("size")).commit()
         size = done.reads[0].first
@@ -165,14 +170,7 @@ class TxnResult:
         return tuple(response for response in self.responses if isinstance(response, kind))
 
     def __bool__(self) -> bool:
-        """Always true, because programs tell a result from None in this way. Warns if that might hide a failure."""
-        if not self.succeeded:
-            warnings.warn(
-                "this transaction has failed, but its result counts as true; test `.succeeded`, or `is not None`",
-                RuntimeWarning,
-                stacklevel=2,
-            )
-        return True
+        return self.succeeded
 
 
 @dataclass(frozen=True, slots=True)

@@ -284,7 +284,6 @@ def test_client_objects_have_a_readable_repr() -> None:
             lock.lost,
             election,
             election.observe(),
-            kv.range("a"),
             kv.watch("a", revision=1),
             kv.follow("a"),
         ]

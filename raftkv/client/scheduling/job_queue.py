@@ -9,6 +9,7 @@ import inspect
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from datetime import datetime
+from itertools import chain, islice
 from typing import Any, Final, TypeVar
 
 from raftkv.client import calls
@@ -329,6 +330,11 @@ class JobQueue(Jobs, Iterator[Job]):
 
     @described_by(AsyncJobQueue.jobs)
     def jobs(self, state: JobState | None = None, *, timeout: Duration | None = None) -> Iterator[JobInfo]:
+        jobs = self._jobs(state, timeout)
+        first = list(islice(jobs, 1))  # Like `Client.range`, begin to read at the call.
+        return chain(first, jobs)
+
+    def _jobs(self, state: JobState | None, timeout: Duration | None) -> Iterator[JobInfo]:
         reader = self._reader(timeout)
         for area, pages in reader.areas(state):
             while not pages.is_done:
