@@ -19,7 +19,7 @@ from raftkv.cli import goformat
 from raftkv.cli.exits import unsupported_format
 from raftkv.durations import parse_time
 from raftkv.errors import ConfigError
-from raftkv.net.endpoints import LOGIN_IGNORED, PATH_IGNORED, EndpointOrder, has_path, parse_endpoints, without_login
+from raftkv.net.endpoints import LOGIN_IGNORED, EndpointOrder, parse_endpoints, without_login
 
 ENVIRONMENT_PREFIXES = ("RAFTKV_", "ETCDCTL_")
 FORMATS = ("simple", "json", "table", "fields", "protobuf")
@@ -135,8 +135,6 @@ class Endpoints(click.ParamType):  # type: ignore[type-arg]
             self.fail(str(error), param, ctx)
         if endpoints != tuple(given):
             click.echo(f"warning: {LOGIN_IGNORED}, as --user", err=True)
-        if any(map(has_path, endpoints)):
-            click.echo(f"warning: {PATH_IGNORED} --namespace", err=True)
         return endpoints  # The output shows the endpoints exactly as they were given.
 
 

@@ -155,9 +155,7 @@ def _access(
     )
     if channels is None:
         tls = tls_of(ca_cert, cert, key, with_environment=endpoints is None)
-        parsed = parse_endpoints(
-            endpoints, tls=tls is not None, refuses_login=endpoints is not None, warns_of_path=True
-        )
+        parsed = parse_endpoints(endpoints, tls=tls is not None, refuses_login=endpoints is not None)
         return Access(parsed, tls, login)
     for name, value in {"endpoints": endpoints, "ca_cert": ca_cert, "cert": cert, "key": key}.items():
         if value is not None:

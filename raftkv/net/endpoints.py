@@ -1,4 +1,4 @@
-"""Parses the endpoints that users give to the client and the commands, in every form that etcdctl 3.4 accepts."""
+"""Parses the endpoints that users give to the client and the commands, in the forms that etcdctl 3.4 accepts."""
 
 from __future__ import annotations
 
@@ -26,8 +26,6 @@ _IPV4: Final = re.compile(r"[0-9.]+")
 _LOGIN: Final = re.compile(r"(https?://)[^/?#]*@", re.IGNORECASE)
 """Pattern for the user name and password in a URL."""
 LOGIN_IGNORED: Final = "the user name and password in an endpoint are ignored; give them separately"
-_PATH: Final = re.compile(r"https?://[^/?#]*/+[^/?#\"']", re.IGNORECASE)
-PATH_IGNORED: Final = "the path in an endpoint is ignored, and does not limit the keys; for a prefix of all keys, use"
 _NOT_SHOWN: Final = (
     f"an endpoint that may contain a password is malformed; a user and a password are given separately; {_ALLOWED}"
 )
@@ -86,17 +84,11 @@ def without_login(endpoint: str) -> str:
     return _LOGIN.sub(r"\1", endpoint)
 
 
-def has_path(endpoint: str) -> bool:
-    """Return whether an endpoint is a URL with a path, which a user might take for a namespace."""
-    return _PATH.search(endpoint) is not None
-
-
 def parse_endpoints(
     endpoints: str | Iterable[str] | None = None,
     *,
     tls: bool = False,
     refuses_login: bool = False,
-    warns_of_path: bool = False,
 ) -> tuple[str, ...]:
     """Return each endpoint as `HOST:PORT`, `https://HOST:PORT` for TLS, or `unix://PATH`, in order, without duplicates.
 
@@ -108,7 +100,6 @@ def parse_endpoints(
         tls: whether the user gave certificates.
         refuses_login: reject a URL with a user name or a password. Otherwise, both are ignored with a warning, as in
             etcdctl.
-        warns_of_path: warn the caller of `connect` that a path is ignored.
 
     Raises:
         ConfigError: an endpoint is malformed. The message never contains a user name or a password.
@@ -137,8 +128,6 @@ def parse_endpoints(
                 "an endpoint contains a user name or a password; allowed are the arguments user= and password="
             )
         warnings.warn(LOGIN_IGNORED, stacklevel=3)
-    if warns_of_path and any(map(has_path, parts)):
-        warnings.warn(f"{PATH_IGNORED} namespace=", stacklevel=4)
     default = SECURE if tls or any(scheme == SECURE for scheme, _ in parsed) else ""
     return tuple(dict.fromkeys((default if scheme is None else scheme) + at for scheme, at in parsed))
 
@@ -161,7 +150,7 @@ def _parse_endpoint(text: str) -> tuple[str | None, str]:
     """Return the scheme of an endpoint, None if it has none, and its address."""
     scheme, separator, rest = text.partition("://")
     if not separator:
-        return None, _parse_address(text, text.rstrip("/"))
+        return None, _parse_address(text, text)
     scheme = scheme.lower()
     if scheme in _SOCKETS:
         if IS_WINDOWS:
@@ -171,19 +160,23 @@ def _parse_endpoint(text: str) -> tuple[str | None, str]:
         return f"{scheme}://", rest
     if scheme not in ("http", "https"):
         raise ConfigError(f"endpoint {text!r} has an unknown scheme; {_ALLOWED}")
-    # Like etcdctl, accept a URL with a path, and ignore the path.
-    address = re.split("[/?#]", without_login(text).partition("://")[2], maxsplit=1)[0]
+    address = without_login(text).partition("://")[2]
     return SECURE if scheme == "https" else "", _parse_address(text, address)
 
 
 def _parse_address(text: str, address: str) -> str:
+    address = address.rstrip("/")
+    if re.search(r":[0-9]+[/?#]", address):  # etcdctl ignores the rest, but a user might take it for a namespace.
+        raise ConfigError(
+            f"endpoint {text!r} has a path or a query; for a prefix of all keys, use a namespace; {_ALLOWED}"
+        )
     host, colon, port = address.rpartition(":")
     if not colon:
         raise ConfigError(f"endpoint {text!r} lacks a port; {_ALLOWED}")
     is_in_brackets = host.startswith("[") and host.endswith("]") and len(host) > 2
     if is_in_brackets and _IPV4.fullmatch(host[1:-1]):
         host, is_in_brackets = host[1:-1], False
-    if re.search(r"[/@\s]", host) or (not is_in_brackets and re.search(r"[:\[\]]", host)):
+    if re.search(r"[/?#@\s]", host) or (not is_in_brackets and re.search(r"[:\[\]]", host)):
         raise ConfigError(f"endpoint {text!r} has a malformed host; {_ALLOWED}")
     if not re.fullmatch(r"\+?[0-9]{1,9}", port) or not 0 < int(port) < 65536:
         raise ConfigError(f"endpoint {text!r} has no port between 1 and 65535; {_ALLOWED}")

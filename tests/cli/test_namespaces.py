@@ -201,7 +201,7 @@ def test_the_user_of_a_namespace_and_root_list_its_queues_schedules_and_locks(ra
 
 
 @pytest.mark.long
-def test_a_path_in_an_endpoint_gets_one_warning(raftkv, kv):
+def test_a_path_in_an_endpoint_is_refused(raftkv, kv):
     done = raftkv("--endpoints", f"http://{kv.endpoints[0]}/shop/", "ls")
 
-    assert (done.code, done.err.count(b"use --namespace")) == (0, 1)
+    assert (done.code, done.err.count(b"use a namespace")) == (2, 1)

@@ -31,9 +31,6 @@ ACCEPTED_BY_ETCDCTL = {
     ":2379": "127.0.0.1:2379",
     "http://:2379": "127.0.0.1:2379",
     "http://127.0.0.1:2379/": "127.0.0.1:2379",
-    "http://127.0.0.1:2379/some/path": "127.0.0.1:2379",
-    "http://127.0.0.1:2379?x=1": "127.0.0.1:2379",
-    "http://127.0.0.1:2379#fragment": "127.0.0.1:2379",
     "HTTP://127.0.0.1:2379": "127.0.0.1:2379",
     "localhost:2379": "localhost:2379",
     "0.0.0.0:2379": "0.0.0.0:2379",
@@ -63,7 +60,7 @@ def test_quotes_from_an_environment_file_are_ignored(quoted: str) -> None:
 def test_a_login_in_an_endpoint_is_ignored_with_a_warning() -> None:
     """As by etcdctl 3.4.23."""
     with pytest.warns(UserWarning, match="give them separately"):
-        assert parse_endpoints("http://me:secret@127.0.0.1:2379/x@y") == ("127.0.0.1:2379",)
+        assert parse_endpoints("http://me:secret@127.0.0.1:2379/") == ("127.0.0.1:2379",)
 
 
 @pytest.mark.parametrize("connect", [raftkv.connect, raftkv.aio.connect])
@@ -146,16 +143,14 @@ def test_endpoints_default_to_the_environment_and_then_to_localhost(monkeypatch:
     assert parse_endpoints() == ("127.0.0.1:2379",)
 
 
-async def test_a_client_warns_its_caller_of_a_path_in_an_endpoint():
-    with pytest.warns(UserWarning, match="namespace=") as seen:  # noqa: PT031 - both are counted
-        raftkv.connect("127.0.0.1:1,http://127.0.0.1:2/shop/").close()
-        await raftkv.aio.connect(["HTTP://127.0.0.1:1/shop"]).close()
+@pytest.mark.parametrize("connect", [raftkv.connect, raftkv.aio.connect])
+@pytest.mark.parametrize("rest", ["/shop/", "//shop", "/shop:1", "?namespace=shop", "/?x=/y", "#shop"])
+@pytest.mark.parametrize("scheme", ["", "http://", "HTTPS://"])
+def test_a_client_refuses_an_endpoint_that_seems_to_name_a_part_of_the_keys(connect, scheme, rest):
+    with pytest.raises(raftkv.ConfigError, match="use a namespace"):
+        connect(f"127.0.0.1:1,{scheme}127.0.0.1:2{rest}")
 
-    assert [one.filename for one in seen] == [__file__] * 2
 
-
-@pytest.mark.parametrize("endpoint", ["http://a:1/", "a:1/", "http://a:1/?x=/y", "unix:///run/kitchen"])
-def test_an_endpoint_without_a_path_gets_no_warning(endpoint, recwarn):
-    parse_endpoints(endpoint, warns_of_path=True)
-
-    assert not recwarn
+@pytest.mark.parametrize("endpoint", ["http://a:1/", "a:1/", "http://a:1//"])
+def test_a_slash_at_the_end_of_an_endpoint_is_no_path(endpoint):
+    assert parse_endpoints(endpoint) == ("a:1",)
