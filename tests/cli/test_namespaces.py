@@ -127,7 +127,6 @@ def test_the_printed_undo_of_an_import_names_the_namespace(shop, whole, kv, name
 @pytest.mark.parametrize(
     ("words", "suggested"),
     [
-        ("del a c", "revert"),
         ("import - --format json --prefix c/ --prune", "del --prefix"),
         ("queue count mails", "queue count"),
     ],

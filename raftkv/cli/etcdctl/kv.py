@@ -168,27 +168,25 @@ def _print_raw(response: rpc_pb2.RangeResponse) -> None:
 @flag("--prefix", help="Delete all keys with the prefix KEY.")
 @flag("--from-key", help="Delete all keys greater than or equal to KEY, compared byte by byte.")
 @flag("--prev-kv", help="Also print the deleted keys and their values.")
-@flag("--range", help="Delete the keys from KEY up to RANGE_END without a question or a warning.")
+@flag("--range", help="Delete the keys from KEY up to RANGE_END without a question.")
 def delete(settings: Settings, arguments: tuple[str, ...], **options: Any) -> None:
     """Delete a key, or the keys from KEY up to RANGE_END (exclusive). Prints the number of deleted keys.
 
     Two arguments are a range, and not two keys. Without --range, the command therefore asks in a terminal, and
-    otherwise warns.
+    otherwise fails.
     """
     is_meant = options.pop("range")
     request = requests.delete_request(arguments, **options)
     if len(arguments) == 2 and request.range_end and not is_meant:
-        _warn_of_range(settings, request)
+        _confirm_range(request)
     show_answer(settings, "delete", paths.DELETE_RANGE, request)
 
 
-def _warn_of_range(settings: Settings, request: rpc_pb2.DeleteRangeRequest) -> None:
+def _confirm_range(request: rpc_pb2.DeleteRangeRequest) -> None:
     keys = f"every key from {quote(request.key).decode()} up to before {quote(request.range_end).decode()}"
-    if not (sys.stdin and sys.stdin.isatty() and sys.stderr and sys.stderr.isatty()):  # A closed stream is None.
-        undo = f"`{settings.program} revert` puts keys back"
-        click.echo(f"warning: this deletes {keys}; --range confirms that, and {undo}", err=True)
-    elif not click.confirm(f"Two arguments are a range. Delete {keys}?", err=True):
-        raise Failure("nothing was deleted; delete single keys one by one, or confirm a range with --range")
+    can_ask = sys.stdin and sys.stdin.isatty() and sys.stderr and sys.stderr.isatty()  # A closed stream is None.
+    if not (can_ask and click.confirm(f"Two arguments are a range. Delete {keys}?", err=True)):
+        raise Failure(f"nothing was deleted; delete single keys one by one, or add --range to delete {keys}")
 
 
 @command("compaction", examples=COMPACTION_EXAMPLES)

@@ -200,8 +200,11 @@ def parse_operation(line: str) -> RequestOp:
             return RequestOp(request_range=requests.range_request(keys, **options))
         case "del":
             keys, options = _parse(kv.delete, arguments, line)
-            options.pop("range")
-            return RequestOp(request_delete_range=requests.delete_request(keys, **options))
+            is_meant = options.pop("range")
+            request = requests.delete_request(keys, **options)
+            if len(keys) == 2 and request.range_end and not is_meant:
+                raise _invalid(f"invalid txn request: {line} (two arguments are a range, which needs --range)")
+            return RequestOp(request_delete_range=request)
     raise _invalid(f"invalid txn request: {line}")
 
 

@@ -72,7 +72,7 @@ WRITES: list[tuple[list[str], bytes]] = [
     (["del", "c", "--prev-kv"], b""),
     (["del", "k", "--prefix", "--prev-kv", "-w", "fields"], b""),
     (["del", "empty", "--prev-kv", "-w", "json"], b""),
-    (["del", "dash", "dash2"], b""),
+    (["del", "dash", "dash2", "--range"], b""),
     (["del", "\xf0", "--from-key", "--prev-kv", "--hex"], b""),
     (["compaction", "3"], b""),
     (["compaction", "4", "--physical"], b""),

@@ -195,20 +195,24 @@ def test_a_lock_whose_name_looks_like_a_subcommand_names_the_right_command(endpo
     assert (meant.code, meant.err) == (0, b"")
 
 
-@pytest.mark.parametrize("flags", [[], ["--range"]])
-def test_a_script_deletes_a_range_and_is_warned_unless_it_confirms(endpoint, raftkv, flags):
+@pytest.mark.parametrize("is_in_txn", [False, True])
+@pytest.mark.parametrize("flags", ["", "--range"])
+def test_a_script_deletes_a_range_only_if_it_confirms(endpoint, raftkv, flags, is_in_txn):
     raftkv("--endpoints", endpoint, "put", "b", "1")
+    line = f"del a c {flags}"
 
-    deleted = raftkv("--endpoints", endpoint, "del", "a", "c", *flags)
+    done = raftkv("--endpoints", endpoint, *(["txn"] if is_in_txn else line.split()), stdin=f"\n{line}\n\n\n".encode())
 
-    assert (deleted.code, deleted.out) == (0, b"1\n")
-    assert (b"raftkv revert" in deleted.err) == (not flags)
+    left = raftkv("--endpoints", endpoint, "get", "b").out
+    assert (done.code == 0, b"--range" in done.err, left) == ((True, False, b"") if flags else (False, True, b"b\n1\n"))
 
 
-def test_a_script_with_closed_stdin_deletes_a_range(endpoint: str) -> None:
+def test_a_script_with_closed_stdin_is_told_to_confirm_a_range(endpoint: str) -> None:
     command = ["sh", "-c", '"$@" <&-', "sh", sys.executable, "-m", "raftkv", "--endpoints", endpoint, "del", "x", "y"]
 
-    assert subprocess.check_output(command, timeout=PROGRAM_S) == b"0\n"
+    done = subprocess.run(command, capture_output=True, timeout=PROGRAM_S, check=False)
+
+    assert (done.returncode, done.stderr.startswith(b"Error: nothing was deleted")) == (1, True)
 
 
 @pytest.mark.parametrize(("answer", "code", "left"), [(b"\n", 1, b"b\n1\n"), (b"y\n", 0, b"")])
