@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 import os
 import re
@@ -22,12 +21,13 @@ from raftkv.client.threads.check_monkeypatching import check_threads
 from raftkv.client.transport.login import Login, login_of
 from raftkv.durations import DURATION_FORMS, Duration, in_seconds
 from raftkv.errors import ConfigError
-from raftkv.net.endpoints import ENVIRONMENT
+from raftkv.net.endpoints import ENVIRONMENT, parse_endpoints, target_of
 from raftkv.net.namespace import Namespace, namespace_of
 
 if TYPE_CHECKING:
     from raftkv.embedded.supervisor import Supervisor
 
+NO_MEMBER: Final = "RAFTKV_NO_MEMBER"
 PEER_PORT: Final = 2380
 START_S: Final = 60.0
 LINGER_S: Final = 10.0
@@ -81,8 +81,8 @@ def member(
     the hosts is sufficient. All processes of a host share one member. The first process on a host starts the member. If
     the member's process ends, one of the application's processes starts it again.
 
-    If the environment variable RAFTKV_ENDPOINTS is set, no member is started, and the function logs a warning and
-    returns the client of `raftkv.connect()`.
+    With RAFTKV_NO_MEMBER=1 in the environment, no member is started, and the function returns the client of
+    `raftkv.connect()` for the cluster in RAFTKV_ENDPOINTS.
 
     Args:
         directory: directory for the member's data and log, which is created if it does not exist. Each host and each
@@ -106,7 +106,7 @@ def member(
 
     Raises:
         ConfigError: an argument is invalid, a package of the extra `server` is missing, the system is neither Linux
-            nor macOS, or `sys.executable` is not Python.
+            nor macOS, `sys.executable` is not Python, or RAFTKV_ENDPOINTS alone names another store.
         MemberStartError: the member did not start, or is not ready in time.
     """
     if _is_replaced(directory):
@@ -165,13 +165,28 @@ async def member_async(
 
 
 def _is_replaced(directory: str | os.PathLike[str]) -> bool:
-    """Return whether the environment names a cluster to use instead of a member, and warn if so."""
-    if endpoints := os.environ.get(ENVIRONMENT):
-        logging.getLogger("raftkv.member").warning(
-            "raftkv.member ignores the directory %s and uses the store at %s, because %s is set",
-            *(directory, endpoints, ENVIRONMENT),
+    """Return whether the environment asks for a separate cluster instead of a member.
+
+    Raises:
+        ConfigError: the environment is ambiguous. Its endpoints may be meant only for the commands, so that a test
+            would change a real store; or for this program, whose directory is then empty or outdated.
+    """
+    has_endpoints = bool(os.environ.get(ENVIRONMENT))
+    if os.environ.get(NO_MEMBER, "").lower() in ("1", "true"):
+        if not has_endpoints:
+            raise ConfigError(f"{NO_MEMBER} is set without {ENVIRONMENT}; allowed: both, or neither")
+        return True
+    if has_endpoints and not all(_is_socket_in(directory, endpoint) for endpoint in parse_endpoints()):
+        raise ConfigError(
+            f"{ENVIRONMENT} names another store than the member in {os.fspath(directory)}; set {NO_MEMBER}=1 to use "
+            f"that store, or unset {ENVIRONMENT} to run the member"
         )
-    return bool(endpoints)
+    return False
+
+
+def _is_socket_in(directory: str | os.PathLike[str], endpoint: str) -> bool:
+    path = target_of(endpoint).path
+    return bool(path) and Path(path).parent.resolve() == Path(directory).resolve()
 
 
 def _checked_start_timeout(start_timeout: Duration) -> float:
@@ -193,14 +208,13 @@ def _supervisor(
 ) -> Supervisor:
     """Check the arguments of `raftkv.member`, and prepare the directory of the member."""
     check_threads()
+    instead = f"set {NO_MEMBER}=1, and {ENVIRONMENT} to the endpoints of a cluster"
     if sys.platform not in ("linux", "darwin"):
-        raise ConfigError(
-            f"a member runs only on Linux and macOS; elsewhere, set {ENVIRONMENT} to the endpoints of a cluster"
-        )
+        raise ConfigError(f"a member runs only on Linux and macOS; elsewhere, {instead}")
     if getattr(sys, "frozen", False) or not sys.executable or Path(sys.executable).name.startswith("uwsgi"):
         raise ConfigError(
             f"a member needs a Python interpreter, but sys.executable is {sys.executable!r}; under uWSGI and in frozen "
-            f"programs, set {ENVIRONMENT} to the endpoints of a cluster"
+            f"programs, {instead}"
         )
     from raftkv.extras import how_to_install, import_server
 

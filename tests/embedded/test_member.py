@@ -208,27 +208,41 @@ def test_a_program_without_a_python_interpreter_is_refused(
         raftkv.member(home)
 
 
-def test_endpoints_in_the_environment_replace_the_member(
-    home: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_the_environment_can_replace_the_member(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("RAFTKV_NO_MEMBER", "1")
     monkeypatch.setenv("RAFTKV_ENDPOINTS", endpoint := f"unix://{home}.sock")
 
     with raftkv.member(home) as kv:
         assert kv.endpoints == (endpoint,)
 
     assert not home.exists()
-    assert f"ignores the directory {home} and uses the store at {endpoint}" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("endpoints", "no_member"),
+    [("127.0.0.1:1", ""), ("unix://{}.sock", "0"), ("unix://{}/kv.sock,127.0.0.1:1", ""), ("", "1")],
+)
+async def test_an_ambiguous_environment_reaches_neither_store(home, monkeypatch, endpoints, no_member):
+    monkeypatch.setenv("RAFTKV_ENDPOINTS", endpoints.format(home))
+    monkeypatch.setenv("RAFTKV_NO_MEMBER", no_member)
+
+    with pytest.raises(raftkv.ConfigError, match="RAFTKV_NO_MEMBER"):
+        raftkv.member(home)
+    with pytest.raises(raftkv.ConfigError, match="RAFTKV_NO_MEMBER"):
+        await raftkv.aio.member(home).__aenter__()
+
+    assert not home.exists()
 
 
 @pytest.mark.long
-def test_the_test_in_the_manual_ignores_endpoints_in_the_environment(
+def test_the_test_in_the_manual_runs_if_the_environment_names_its_own_socket(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("RAFTKV_ENDPOINTS", f"unix://{home}.sock")
+    monkeypatch.setenv("RAFTKV_ENDPOINTS", f"unix://{home}/kv.sock")
     blocks = (Path(__file__).parents[2] / "docs/embedding.md").read_text().split("```")
     (code,) = (block.removeprefix("py") for block in blocks if "def test_mode" in block)
 
-    exec(f"{code}\ntest_mode(*fixtures)", {"raftkv": raftkv, "fixtures": (home, monkeypatch)})
+    exec(f"{code}\ntest_mode(home)", {"raftkv": raftkv, "home": home})
 
     assert (home / "node").exists()
 
@@ -304,7 +318,7 @@ def test_on_other_systems_the_error_names_the_variable_for_a_cluster(
 ) -> None:
     monkeypatch.setattr(sys, "platform", "win32")
 
-    with pytest.raises(raftkv.ConfigError, match="runs only on Linux and macOS; elsewhere, set RAFTKV_ENDPOINTS"):
+    with pytest.raises(raftkv.ConfigError, match="runs only on Linux and macOS; elsewhere, set RAFTKV_NO_MEMBER"):
         raftkv.member(home)
 
 
