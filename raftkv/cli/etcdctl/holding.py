@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import math
 import os
 import signal
 import sys
@@ -21,6 +22,12 @@ if TYPE_CHECKING:
     from raftkv.system.guard.wrapper import Ending, Guard
 
 KILLED = 255
+NOTICE_SHARE = 1 / 4
+"""The command gets SIGTERM when this share of the TTL is left."""
+KILL_MARGIN_S = 0.25
+"""It gets SIGKILL when this time is left, which covers the guard's polling and the work of the kernel."""
+RENEWALS_PER_TTL = 12
+"""With these, the command outlasts a silence of two thirds of the TTL in spite of the notice, like any other holder."""
 
 
 class CommandFailed(Failure):
@@ -57,14 +64,15 @@ def run_command(
     held: Lock,
     command: Sequence[str],
     *,
-    notice_s: float = 0.0,
-    grace_s: float,
+    grace_max_s: float = math.inf,
     on_lost: Callable[[], object],
 ) -> Ending:
-    """Run a command, which gets SIGTERM `notice_s` before the lock expires, and SIGKILL `grace_s` after that signal."""
+    """Run a command, which gets SIGTERM and at most `grace_max_s` later SIGKILL, both before the lock can expire."""
     from raftkv.client.coordination.queue_member_sync import ownership_of
 
     hold = ownership_of(held)
+    notice_s = min(hold.granted_ttl * NOTICE_SHARE, grace_max_s + KILL_MARGIN_S)
+    grace_s = max(notice_s - KILL_MARGIN_S, notice_s / 2)
     environment = dict(os.environb) | {
         b"RAFTKV_FENCING_TOKEN": b"%d" % held.fencing_token,
         b"ETCD_LOCK_KEY": held.key,

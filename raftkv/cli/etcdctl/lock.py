@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from raftkv.cli.clients import client_of
-from raftkv.cli.etcdctl.holding import failure_of, read_own_key, run_command, say
+from raftkv.cli.etcdctl.holding import RENEWALS_PER_TTL, failure_of, read_own_key, run_command, say
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Integer, Settings, flag
@@ -30,7 +30,7 @@ raftkv lock --service web -- gunicorn app:app   on every host: one runs the serv
 raftkv lock --service --kill-mode mixed jobs -- celery -A tasks worker
 """
 KILL_AFTER_S = 10.0
-"""Time between SIGTERM and SIGKILL for a command whose lock is lost."""
+"""Longest time between SIGTERM and SIGKILL. If the lock's key was deleted, a successor already runs meanwhile."""
 LOST = "the lock was lost while the command ran"
 
 
@@ -56,14 +56,16 @@ def lock(settings: Settings, arguments: tuple[str, ...], ttl: int, service: bool
     environment contains RAFTKV_FENCING_TOKEN, which increases with every new holder, so a system that COMMAND writes to
     can reject requests with an older one. It also contains etcdctl's ETCD_LOCK_KEY and ETCD_LOCK_REV.
 
-    If the lock is lost or this program dies, COMMAND and its child processes get SIGTERM, and SIGKILL ten seconds
-    later. The exit code is then 1. They also get any SIGTERM, SIGHUP or SIGQUIT, and keep the lock until they end. Only
-    COMMAND gets SIGUSR1 and SIGUSR2.
+    COMMAND and its child processes end before the lock can expire: they get SIGTERM when a quarter of the TTL is left,
+    and SIGKILL just before its end. They also get both if the lock is taken away or this program dies.
 
-    With --service, all processes of COMMAND end before the lock can expire: they get SIGTERM when a quarter of the TTL
-    is left, and SIGKILL just before its end. SIGTERM and SIGINT stop them. Only COMMAND gets the other signals.
+    Without --service, they have at most ten seconds to stop, and the exit code is then 1. They also get any SIGTERM,
+    SIGHUP or SIGQUIT, and keep the lock until they end. Only COMMAND gets SIGUSR1 and SIGUSR2.
+
+    With --service, SIGTERM and SIGINT stop all processes of COMMAND. Only COMMAND gets the other signals.
     """
     from raftkv.cli.printers import printer
+    from raftkv.client import Lock
 
     if service and len(arguments) == 1:
         raise bad_arguments("--service needs a command: lock --service NAME -- COMMAND")
@@ -80,7 +82,8 @@ def lock(settings: Settings, arguments: tuple[str, ...], ttl: int, service: bool
 
             Service(client, arguments[0], arguments[1:], ttl, is_mixed=kill_mode == "mixed").run()
             return
-        held = client.lock(os.fsencode(arguments[0]), ttl=ttl)
+        name, sender = os.fsencode(arguments[0]), client.sender
+        held = Lock(sender.runner, name, ttl, timeout=sender.timeout, wait=None, renewals_per_ttl=RENEWALS_PER_TTL)
         try:
             with interruptible():
                 if len(arguments) > 1:
@@ -125,7 +128,11 @@ def run_holding(held: Lock, guard: Guard, command: Sequence[str]) -> None:
     guard.wait_until_ready()
     with guard.passing_signals():
         ending = run_command(
-            guard, held, command, grace_s=KILL_AFTER_S, on_lost=lambda: say("the lock is lost, so the command is ended")
+            guard,
+            held,
+            command,
+            grace_max_s=KILL_AFTER_S,
+            on_lost=lambda: say("the lock is lost, so the command is ended"),
         )
         failed = Failure(LOST) if ending.is_lost or held.lost.is_set() else failure_of(command, ending)
         try:

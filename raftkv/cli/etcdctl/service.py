@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from raftkv.cli.etcdctl.holding import failure_of, not_started, run_command, say
+from raftkv.cli.etcdctl.holding import RENEWALS_PER_TTL, failure_of, not_started, run_command, say
 from raftkv.cli.signals import Interrupted, handled_by, interruptible
 from raftkv.client import Client, Lease, Lock
 from raftkv.client.coordination.lock_listing import read_lock
@@ -30,12 +30,6 @@ from raftkv.system.guard.channel import STOPPING, not_ignored
 from raftkv.system.guard.wrapper import Ending, Guard
 from raftkv.system.log_output import LogOutput, unblock_stream
 
-NOTICE_SHARE = 1 / 4
-"""The command gets SIGTERM when this share of the TTL is left."""
-KILL_MARGIN_S = 0.25
-"""It gets SIGKILL when this time is left, which covers the guard's polling and the work of the kernel."""
-RENEWALS_PER_TTL = 12
-"""With these, the command outlasts a silence of two thirds of the TTL in spite of the notice, like any other holder."""
 RETRY_S = 0.2
 PROBE_S = 0.5
 """Timeout of the first requests. The client reports a rejected certificate only when a request times out."""
@@ -97,18 +91,10 @@ class Service:
         """Wait for the lock, and run the command. Returns None if this process is to be a standby again."""
         with Guard(is_service=True, is_mixed=self._is_mixed) as guard:
             lease, held = self._acquire()
-            notice_s = lease.ttl * NOTICE_SHARE
             guard.wait_until_ready()
             with guard.passing_signals():
                 self._report("active", f" with fencing token {held.fencing_token}")
-                ending = run_command(
-                    guard,
-                    held,
-                    self._command,
-                    notice_s=notice_s,
-                    grace_s=max(notice_s - KILL_MARGIN_S, notice_s / 2),
-                    on_lost=lambda: self._report_loss(lease, held),
-                )
+                ending = run_command(guard, held, self._command, on_lost=lambda: self._report_loss(lease, held))
                 self._revoke(lease)
             if guard.is_stopping:  # As for systemd, a command that the signal has ended has not failed.
                 return Ending() if -ending.status in STOPPING else ending

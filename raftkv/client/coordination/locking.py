@@ -10,6 +10,7 @@ from typing import Any, Final, Self
 from raftkv.client.calls import Key
 from raftkv.client.coordination.direct_hold import DirectHold
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
+from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL
 from raftkv.client.coordination.leasing import RELEASE_S, AsyncLease, checked_wait
 from raftkv.client.coordination.leasing_sync import Lease, in_a_thread
 from raftkv.client.coordination.local_turn import Caller, this_task
@@ -41,9 +42,19 @@ class AsyncLock(AsyncQueueMember):
         lease: AsyncLease | None = None,
         on_lost: Callable[[AsyncLock], object] | None = None,
         queue: KeyQueue | None = None,
+        renewals_per_ttl: int = RENEWALS_PER_TTL,
     ) -> None:
         """Arguments are those of `AsyncQueueMember`, and `wait`: seconds to wait for the lock; None: no limit."""
-        super().__init__(home, name, ttl, timeout=timeout, lease=lease, on_lost=on_lost, queue=queue)
+        super().__init__(
+            home,
+            name,
+            ttl,
+            timeout=timeout,
+            lease=lease,
+            on_lost=on_lost,
+            queue=queue,
+            renewals_per_ttl=renewals_per_ttl,
+        )
         self._wait = checked_wait(wait)
 
     @property
@@ -247,10 +258,21 @@ class Lock(QueueMember[_ThreadsLock]):
         lease: Lease | None = None,
         on_lost: Callable[[Lock], object] | None = None,
         queue: KeyQueue | None = None,
+        renewals_per_ttl: int = RENEWALS_PER_TTL,
     ) -> None:
         lends = None if lease is None else lease.inner
         told = in_a_thread(on_lost, self)
-        inner = _ThreadsLock(runner, name, ttl, timeout=timeout, wait=wait, lease=lends, on_lost=told, queue=queue)
+        inner = _ThreadsLock(
+            runner,
+            name,
+            ttl,
+            timeout=timeout,
+            wait=wait,
+            lease=lends,
+            on_lost=told,
+            queue=queue,
+            renewals_per_ttl=renewals_per_ttl,
+        )
         super().__init__(runner, inner)
 
     is_held: Final[bool] = forwarded(AsyncLock.is_held)

@@ -57,6 +57,10 @@ class Ownership:
         """Whether the ownership was released or lost."""
         return self._end is not None or self._lease.is_over
 
+    @property
+    def granted_ttl(self) -> int:
+        return self._lease.granted_ttl
+
     def remaining(self) -> float:
         """Return the seconds for which the lease is certainly valid; 0 if the ownership has ended."""
         return 0.0 if self._end is not None else self._lease.remaining()

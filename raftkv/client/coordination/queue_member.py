@@ -23,6 +23,7 @@ from typing import Any, ClassVar, Final
 from raftkv.client.calls import Key
 from raftkv.client.cancelling import take_error
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
+from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL
 from raftkv.client.coordination.leasing import RELEASE_S, AsyncLease, AsyncLost, with_reported_errors
 from raftkv.client.coordination.local_turn import Caller, LocalTurn, this_task
 from raftkv.client.coordination.loop_tasks import CLEANUP_S, Cleanup, EngineProvider, end_block, log, to_its_end
@@ -82,6 +83,7 @@ class AsyncQueueMember:
         lease: AsyncLease | None,
         on_lost: Callable[[Any], object] | None,
         queue: KeyQueue | None = None,
+        renewals_per_ttl: int = RENEWALS_PER_TTL,
     ) -> None:
         """Args:
         home: sends the requests of the client.
@@ -92,11 +94,13 @@ class AsyncQueueMember:
             get the lock or the leadership uses a new lease.
         on_lost: function that is called with this object when the lock or the leadership is lost.
         queue: the queue in which members wait. By default, a `KeyQueue`, whose first member is the only owner.
+        renewals_per_ttl: of the leases that this object creates.
         """
         self.name = name
         self._home = home
         self._queue = queue or KeyQueue(home, name, timeout=timeout)
         self._ttl = ttl
+        self._renewals_per_ttl = renewals_per_ttl
         self._timeout = timeout
         self._on_lost = with_reported_errors(on_lost)
         self._lends = lease
@@ -456,7 +460,9 @@ class AsyncQueueMember:
                 await self._delete_left_behind(RELEASE_S)
 
     def _make_lease(self) -> AsyncLease:
-        return AsyncLease(self._home, self._ttl, timeout=self._timeout, goes_with_client=True)
+        return AsyncLease(
+            self._home, self._ttl, timeout=self._timeout, goes_with_client=True, renewals_per_ttl=self._renewals_per_ttl
+        )
 
     __reduce__ = stays_here
 

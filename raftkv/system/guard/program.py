@@ -111,8 +111,7 @@ def _supervise(
         now = host_time()
         if not is_lost and (now >= deadline or not channel.is_open):
             is_lost = True
-            # After a pause of the host, a script still gets its time to clean up, but a service has a successor.
-            command.end((min(now, deadline) if is_service else now) + grace_s)
+            command.end(min(now, deadline) + grace_s)  # After a pause of the host, a successor may already run.
             channel.send("lost")
         for number, has_arrived in arrivals.take_due():
             if is_service or number != signal.SIGINT:  # Only the terminal interrupts a script.

@@ -18,6 +18,7 @@ from raftkv.cli.etcdctl.holding import KILLED
 from raftkv.system.process import ProcessRef, family_of
 from raftkv.testing import cluster
 from tests.cli.conftest import Command
+from tests.client.bad_network import network_to
 from tests.server.process import servers_in
 from tests.state.auth.signing_in import Side
 from tests.support import PROGRAM_S, free_port, wait_for
@@ -117,6 +118,21 @@ def test_a_command_that_ignores_the_loss_of_its_lock_is_killed(endpoint, raftkv,
 
     assert b"the lock was lost" in ended.err
     assert not (tmp_path / "done").exists()
+
+
+def test_a_slow_command_that_is_cut_off_has_ended_when_its_successor_gets_the_lock(endpoint):
+    script = "trap 'echo stopping; exec sleep 600' TERM; echo $$; sleep 600 & wait"
+    with network_to([endpoint]) as network, connect(endpoint) as kv:
+        command = [sys.executable, "-m", "raftkv", "--endpoints", network.endpoints[0], "lock", "--ttl=4", "cut", "--"]
+        with subprocess.Popen([*command, "sh", "-c", script], stdout=subprocess.PIPE) as process:
+            first = ProcessRef.of(int(process.stdout.readline()))
+
+            network.is_cut = True
+
+            with kv.lock("cut", timeout=PROGRAM_S):
+                was_running = first.alive
+            process.kill()
+            assert (was_running, process.stdout.read()) == (False, b"stopping\n")
 
 
 @pytest.mark.parametrize(("number", "ttl"), [(signal.SIGKILL, 600), (signal.SIGSTOP, 3)])
