@@ -219,7 +219,7 @@ class BaseKeeper:
             )
             whole = SnapshotFile(file)
             with self._blaming(endpoint), caller.stream(endpoint, paths.SNAPSHOT) as stream:
-                stream.send(b"")
+                stream.send(rpc_pb2.SnapshotRequest(allowStale=True).SerializeToString())  # Its index is checked later.
                 stream.finish()
                 while (message := stream.read()) is not None:
                     self._board.check_running()

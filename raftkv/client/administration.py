@@ -83,20 +83,26 @@ class AsyncAdministration:
         """Alarms and defragmentation."""
         return AsyncMaintenance(self)
 
-    async def snapshot(self, target: Target, *, endpoint: str | None = None, timeout: Duration | None = None) -> int:
+    async def snapshot(
+        self, target: Target, *, endpoint: str | None = None, allow_stale: bool = False, timeout: Duration | None = None
+    ) -> int:
         """Save a snapshot of the cluster's data for `raftkv snapshot restore`. Returns the size of the snapshot in
         bytes.
 
         Args:
             target: an open binary file, or a path. If a path is given, a file appears there only after the snapshot is
                 complete.
-            endpoint: endpoint of the member that sends the snapshot; by default, the first endpoint that answers.
+            endpoint: endpoint of the member that sends the snapshot; by default, the first one with a quorum.
+            allow_stale: if no member has a quorum, accept a snapshot that might lack acknowledged writes.
             timeout: maximum seconds between two responses of the member. There is no time limit for the whole snapshot.
 
         Raises:
+            Unavailable: no member with a quorum can be reached.
             ResourceExhausted: the member has no space for a copy of its state, or is already sending too many
                 snapshots.
             DataLoss: the received data is incomplete or altered.
             OSError: the file cannot be written.
         """
-        return await AsyncMaintenance(self).snapshot(target, endpoint=endpoint, timeout=timeout)
+        return await AsyncMaintenance(self).snapshot(
+            target, endpoint=endpoint, allow_stale=allow_stale, timeout=timeout
+        )

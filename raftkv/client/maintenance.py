@@ -14,7 +14,7 @@ from typing import Final
 from raftkv.client.coordination.loop_tasks import outwait
 from raftkv.client.operation import Kind, Operation
 from raftkv.client.sending import SendingClient
-from raftkv.client.snapshot_file import SnapshotFile, Writable, written_whole
+from raftkv.client.snapshot_file import SnapshotFile, Writable, lacks_quorum, snapshot_request, written_whole
 from raftkv.client.threads.forwarding import blocking
 from raftkv.client.transport.access import Access
 from raftkv.client.transport.connection import Connection
@@ -23,7 +23,7 @@ from raftkv.client.transport.outcomes import CallFailed, failure_of
 from raftkv.client.transport.own_cluster import refusal_of
 from raftkv.client.transport.pool import cannot_connect
 from raftkv.durations import Duration
-from raftkv.errors import DeadlineExceeded, Outcome, RequestError, Unavailable
+from raftkv.errors import STALE_SNAPSHOT, DeadlineExceeded, Outcome, RequestError, Unavailable
 from raftkv.net.grpc_status import CallEnded
 from raftkv.net.same_cluster import HIDDEN
 from raftkv.pb import paths, rpc_pb2
@@ -34,6 +34,7 @@ DISARM: Final = Kind(name="disarm", path=paths.ALARM, parse=rpc_pb2.AlarmRespons
 DEFRAGMENT: Final = Kind(name="defragment", path=paths.DEFRAGMENT, parse=rpc_pb2.DefragmentResponse.FromString)
 DEFRAGMENT_TIMEOUT_S: Final = 600.0
 """Default time limit of a defragmentation, during which the member copies its whole state."""
+NO_QUORUM: Final = f"{STALE_SNAPSHOT}; allow_stale=True accepts that"
 
 Target = str | PathLike[str] | Writable
 """The destination of a snapshot: a path, or an open binary file."""
@@ -76,13 +77,15 @@ class AsyncMaintenance:
         """
         await self._client.sender.send_to(defragment(), endpoint, timeout)
 
-    async def snapshot(self, target: Target, *, endpoint: str | None = None, timeout: Duration | None = None) -> int:
+    async def snapshot(
+        self, target: Target, *, endpoint: str | None = None, allow_stale: bool = False, timeout: Duration | None = None
+    ) -> int:
         """See `AsyncClient.snapshot`."""
         sender = self._client.sender
         seconds, access = sender.seconds(timeout), sender.access
         if endpoint is not None:
             access = replace(access, endpoints=(access.address_of(endpoint),))
-        return await sender.run(lambda _: save_snapshot(access, target, seconds))
+        return await sender.run(lambda _: save_snapshot(access, target, seconds, allow_stale=allow_stale))
 
 
 class Maintenance:
@@ -120,15 +123,15 @@ def _alarms(response: rpc_pb2.AlarmResponse) -> tuple[Alarm, ...]:
     return tuple(Alarm(member=one.memberID, kind=rpc_pb2.AlarmType.Name(one.alarm)) for one in response.alarms)
 
 
-async def save_snapshot(access: Access, target: Target, timeout_s: float) -> int:
-    """Receive a snapshot from the first address that can be reached, over a separate connection. Returns the size of
-    the snapshot in bytes.
+async def save_snapshot(access: Access, target: Target, timeout_s: float, *, allow_stale: bool = False) -> int:
+    """Receive a snapshot from the first member that has a quorum, over a separate connection. With `allow_stale`, the
+    other members are asked afterwards. Returns the size of the snapshot in bytes.
 
     If the target is a path, a file appears there only after the snapshot is complete. `timeout_s` limits each wait for
     data from the server, not the whole transfer.
 
     Raises:
-        Unavailable: no address can be reached.
+        Unavailable: no member with a quorum can be reached.
         DeadlineExceeded: the server stopped sending.
         DataLoss: the received data is incomplete or altered.
         RequestError: the server rejected the request.
@@ -136,7 +139,9 @@ async def save_snapshot(access: Access, target: Target, timeout_s: float) -> int
     """
     addresses = access.endpoints
     refusals: dict[str, str] = {}
-    for address in addresses:
+    attempts = [(address, False) for address in addresses if not allow_stale or len(addresses) > 1]
+    attempts += [(address, True) for address in addresses if allow_stale]
+    for address, may_be_stale in attempts:
         connection = Connection(address, access)
         connection.is_patient = True
         try:
@@ -150,11 +155,15 @@ async def save_snapshot(access: Access, target: Target, timeout_s: float) -> int
                 continue
             try:
                 async with _opened(target) as file:
-                    return await _receive(connection, SnapshotFile(file), timeout_s)
+                    whole = SnapshotFile(file)
+                    return await _receive(connection, whole, timeout_s, allow_stale=may_be_stale)
             except RequestError as error:
-                if address == addresses[-1] or not isinstance(target, str | PathLike):
-                    raise  # If `target` is an open file, it might already contain a part of the snapshot.
-                refusals[address] = error.message
+                has_left_a_part = not isinstance(target, str | PathLike) and whole.size > 0
+                if (address, may_be_stale) == attempts[-1] or has_left_a_part:
+                    if lacks_quorum(error):
+                        raise Unavailable(NO_QUORUM, outcome=Outcome.NOT_APPLIED) from None
+                    raise
+                refusals[address] = NO_QUORUM if lacks_quorum(error) else error.message
         finally:
             await outwait(asyncio.ensure_future(connection.close()))
     raise Unavailable(cannot_connect(addresses, refusals), outcome=Outcome.NOT_APPLIED)
@@ -192,9 +201,9 @@ def _on_thread(function: Callable[..., object], *arguments: object) -> asyncio.F
     return asyncio.wrap_future(DaemonCall(lambda: function(*arguments), name="raftkv-snapshot").start())
 
 
-async def _receive(connection: Connection, file: SnapshotFile, timeout_s: float) -> int:
+async def _receive(connection: Connection, file: SnapshotFile, timeout_s: float, *, allow_stale: bool) -> int:
     try:
-        call, piece = await _begin(connection, timeout_s)
+        call, piece = await _begin(connection, timeout_s, allow_stale=allow_stale)
         while piece is not None:
             await _on_thread(file.write, rpc_pb2.SnapshotResponse.FromString(piece).blob)
             async with asyncio.timeout(timeout_s):
@@ -208,12 +217,12 @@ async def _receive(connection: Connection, file: SnapshotFile, timeout_s: float)
         raise failure_of(error.end).error_of(Outcome.NOT_APPLIED) from None
 
 
-async def _begin(connection: Connection, timeout_s: float) -> tuple[GrpcCall, bytes | None]:
+async def _begin(connection: Connection, timeout_s: float, *, allow_stale: bool) -> tuple[GrpcCall, bytes | None]:
     """Begin the call, with a new login token if the old one has expired. Returns the call and its first message."""
     for may_log_in_again in (True, False):
         await connection.log_in(timeout_s)
         began = time.monotonic()
-        call = await connection.responses(paths.SNAPSHOT, rpc_pb2.SnapshotRequest().SerializeToString())
+        call = await connection.responses(paths.SNAPSHOT, *snapshot_request(allow_stale=allow_stale))
         try:
             async with asyncio.timeout(timeout_s):
                 return call, await call.read()

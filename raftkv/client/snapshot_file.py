@@ -1,4 +1,4 @@
-"""Writes a received snapshot to a file, which appears only after it is complete."""
+"""Requests a snapshot, and writes it to a file, which appears only after it is complete."""
 
 from __future__ import annotations
 
@@ -12,11 +12,23 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, Final, Protocol
 
-from raftkv.errors import DataLoss
+from raftkv.errors import NO_LEADER, STALE_SNAPSHOT, DataLoss, RequestError
+from raftkv.pb import rpc_pb2
 from raftkv.system.disk import RANDOM_PART, claim, locked_if_free, temporary_name
 
 BLOCK_BYTES: Final = 512
 DIGEST_BYTES: Final = hashlib.sha256().digest_size
+
+
+def snapshot_request(*, allow_stale: bool) -> tuple[bytes, tuple[tuple[str, str], ...]]:
+    """Return the request for a snapshot, and its metadata. etcd and release 0.13 refuse only because of the metadata."""
+    request = rpc_pb2.SnapshotRequest(allowStale=allow_stale).SerializeToString()
+    return request, () if allow_stale else (("hasleader", "true"),)
+
+
+def lacks_quorum(refusal: RequestError) -> bool:
+    """Return whether a member has refused a snapshot because it might be stale."""
+    return refusal.message in (STALE_SNAPSHOT, NO_LEADER)
 
 
 class Writable(Protocol):

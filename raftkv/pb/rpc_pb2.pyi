@@ -271,8 +271,10 @@ class HashResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., hash: _Optional[int] = ...) -> None: ...
 
 class SnapshotRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("allowStale",)
+    ALLOWSTALE_FIELD_NUMBER: _ClassVar[int]
+    allowStale: bool
+    def __init__(self, allowStale: _Optional[bool] = ...) -> None: ...
 
 class SnapshotResponse(_message.Message):
     __slots__ = ("header", "remaining_bytes", "blob", "version")

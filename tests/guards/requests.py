@@ -31,6 +31,7 @@ def harmless_fields(index=0):
         paths.OBSERVE: {"name": b"root"},
         paths.WAIT_FOR_JOBS: {"prefix": b"root/"},
         paths.WAIT_FOR_TURN: {"prefix": b"root/", "lease": 1, "create_revision": 1, "slots": 1},
+        paths.SNAPSHOT: {"allowStale": True},
         paths.BACKUP_READ: {"after": index},
         paths.FLIGHT_RECORD: {"bytes_max": 1000},
         AUTH + "UserGet": {"name": "root"},

@@ -26,7 +26,7 @@ from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import Integer, Settings, flag, settings_of
 from raftkv.cli.progress import Progress
 from raftkv.cli.skip_entry import skip_entry_option
-from raftkv.errors import DataLoss, DeadlineExceeded, RequestError
+from raftkv.errors import STALE_SNAPSHOT, DataLoss, DeadlineExceeded, Outcome, RequestError, Unavailable
 from raftkv.pb import paths
 
 STDOUT = Path("-")
@@ -58,13 +58,14 @@ snapshot = LazyGroup(
     metavar="DIR",
     help="Save a snapshot from DIR, the data directory of a stopped server, instead of a running server.",
 )
+@flag("--allow-stale", help="If no member has a quorum, accept a snapshot that might lack acknowledged writes.")
 @skip_entry_option
-def save(settings: Settings, arguments: tuple[str, ...], data_dir: str, skip_entry: str) -> None:
+def save(settings: Settings, arguments: tuple[str, ...], data_dir: str, allow_stale: bool, skip_entry: str) -> None:
     """Save a snapshot of one server to FILE, and check its digest. An incomplete file is removed. If FILE is -, the
     snapshot is written to stdout, and only the exit code tells whether it is complete.
 
-    Of several endpoints, the first that can send a snapshot is used, and members with a leader come first. With
-    --data-dir, the snapshot has every write that the stopped server has stored, including its log.
+    The snapshot comes from the first member with a quorum, and has every acknowledged write. With --data-dir, it
+    has every write that the stopped server has stored, including its log.
     """
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # SIGTERM must also remove an incomplete file.
     path = Path(arguments[0])
@@ -78,7 +79,7 @@ def save(settings: Settings, arguments: tuple[str, ...], data_dir: str, skip_ent
             progress.show(f"copying the data in {data_dir}")
             _save_stopped(path, Path(data_dir), skip_entry)
         else:
-            version = _save_running(path, settings, progress)
+            version = _save_running(path, settings, progress, allow_stale=allow_stale)
     if path == STDOUT:
         return
     click.echo(f"Snapshot saved at {path}")
@@ -92,7 +93,7 @@ def _destination(path: Path) -> AbstractContextManager[BinaryIO]:
     return nullcontext(sys.stdout.buffer) if path == STDOUT else written_whole(path)
 
 
-def _save_running(path: Path, settings: Settings, progress: Progress) -> str:
+def _save_running(path: Path, settings: Settings, progress: Progress, *, allow_stale: bool) -> str:
     """Like `_download`, from the first endpoint that works. If none can be reached, wait for the dial timeout."""
     from raftkv.net.caller import PAUSE_BETWEEN_ROUNDS_S, NoConnection
 
@@ -102,7 +103,7 @@ def _save_running(path: Path, settings: Settings, progress: Progress) -> str:
         refusals: list[tuple[str, RequestError]] = []
         for server in servers:
             try:
-                return _download(path, server, progress)
+                return _download(path, server, progress, allow_stale=allow_stale)
             except RequestError as error:
                 refusals.append((server.endpoints[0], error))
         if time.monotonic() >= deadline or not all(isinstance(error, NoConnection) for _, error in refusals):
@@ -129,11 +130,11 @@ def _staleness(status: Any) -> tuple[int, int]:
     return (0, 0) if status.leader else (1, -status.raftAppliedIndex)
 
 
-def _download(path: Path, settings: Settings, progress: Progress) -> str:
+def _download(path: Path, settings: Settings, progress: Progress, *, allow_stale: bool) -> str:
     """Save a snapshot from a single endpoint. Returns the server's version, if it sends one."""
-    from raftkv.client.snapshot_file import SnapshotFile
+    from raftkv.client.snapshot_file import SnapshotFile, lacks_quorum
 
-    with _destination(path) as file, closing(_pieces(settings)) as responses:
+    with _destination(path) as file, closing(_pieces(settings, allow_stale=allow_stale)) as responses:
         whole = SnapshotFile(file)
         progress.describe = lambda: f"received {whole.size // 10**6:,} MB" if whole.size else ""
         version = ""
@@ -145,18 +146,24 @@ def _download(path: Path, settings: Settings, progress: Progress) -> str:
         except RequestError as error:
             if path == STDOUT and whole.size:  # Another endpoint cannot continue what was written.
                 raise Failure(f"the snapshot on stdout is incomplete: {error.message}") from None
+            if lacks_quorum(error):
+                raise Unavailable(
+                    f"{STALE_SNAPSHOT}; --allow-stale accepts that", outcome=Outcome.NOT_APPLIED
+                ) from None
             raise
         return version
 
 
-def _pieces(settings: Settings) -> Generator[Any, None, None]:
+def _pieces(settings: Settings, *, allow_stale: bool) -> Generator[Any, None, None]:
     """Yield the snapshot responses of a single endpoint. There is no time limit while the server answers pings."""
+    from raftkv.client.snapshot_file import snapshot_request
     from raftkv.net.caller import NoConnection, summary
     from raftkv.pb.rpc_pb2 import SnapshotResponse
 
+    request, metadata = snapshot_request(allow_stale=allow_stale)
     try:
-        with caller_of(settings) as caller, caller.stream(settings.endpoints[0], paths.SNAPSHOT) as stream:
-            stream.send(b"")
+        with caller_of(settings) as caller, caller.stream(settings.endpoints[0], paths.SNAPSHOT, metadata) as stream:
+            stream.send(request)
             stream.finish()
             while (message := stream.read()) is not None:
                 yield SnapshotResponse.FromString(message)

@@ -31,7 +31,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             check="backup",
             what=f"no backup was saved for {(now - max(since, backup_at)) / DAY_S:.0f} days",
             why="replication does not protect against mistakes: a deleted key is deleted on every member",
-            mend="raftkv snapshot save FILE",
+            mend="raftkv snapshot save FILE" + ("" if cluster.has_quorum else " --allow-stale"),
         )
     if len(cluster.membership.voters) < 3 and not cluster.successors:
         return  # The cluster has no failover to test.

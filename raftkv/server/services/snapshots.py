@@ -16,9 +16,11 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 from raftkv.errors import (
+    STALE_SNAPSHOT,
     TOO_MANY_REQUESTS,
     DeadlineExceeded,
     DiskFullError,
+    FailedPrecondition,
     Outcome,
     ResourceExhausted,
     Unavailable,
@@ -52,12 +54,13 @@ class SnapshotStreams:
         self._streams = 0
         self._numbers = itertools.count(1)
 
-    async def snapshot(self, _request: rpc_pb2.SnapshotRequest) -> AsyncGenerator[rpc_pb2.SnapshotResponse, None]:
-        """Yield the current state in pieces. With a quorum, it contains every write that was acknowledged before this
-        call. `remaining_bytes` is the size of the following pieces, and the last piece is a digest of all others. As in
-        etcd, each piece contains the version of the storage format.
+    async def snapshot(self, request: rpc_pb2.SnapshotRequest) -> AsyncGenerator[rpc_pb2.SnapshotResponse, None]:
+        """Yield the current state in pieces. Unless the request has `allowStale`, it contains every write that was
+        acknowledged before this call. `remaining_bytes` is the size of the following pieces, and the last piece is a
+        digest of all others. As in etcd, each piece contains the version of the storage format.
 
         Raises:
+            FailedPrecondition: the node has no quorum. After Unavailable, etcdctl would repeat the call without end.
             ResourceExhausted: too many snapshots are in progress, or the disk is full.
             Unavailable: the node stops, or is far behind the other members.
             DeadlineExceeded: the state machine does not respond.
@@ -69,7 +72,8 @@ class SnapshotStreams:
         thread = ThreadPoolExecutor(1, thread_name_prefix="raftkv-snapshot")
         opened = ExitStack()
         try:
-            await self._catch_up()
+            if not await self._catch_up() and not request.allowStale:
+                raise FailedPrecondition(STALE_SNAPSHOT)
             prepared, cluster_version, state_bytes = await self._node.read_local(
                 lambda machine: (machine.prepare_snapshot(), machine.records.cluster_version, machine.bytes_in_use),
                 timeout_s=PREPARE_S,
@@ -90,8 +94,8 @@ class SnapshotStreams:
             loop.run_in_executor(thread, opened.close).add_done_callback(self._ended)
             thread.shutdown(wait=False)
 
-    async def _catch_up(self) -> None:
-        """Wait until this node has applied the latest writes. Without a leader, stop waiting after `CATCH_UP_S`.
+    async def _catch_up(self) -> bool:
+        """Wait until this node has applied the latest writes. Without a leader, return False after `CATCH_UP_S`.
 
         Raises:
             Unavailable: this node is far behind the leader. A new member, for example, has no data at first.
@@ -99,12 +103,12 @@ class SnapshotStreams:
         for timeout_s in (CATCH_UP_S, PREPARE_S):
             try:
                 await self._node.read(lambda _: None, timeout_s=timeout_s)
-                return
+                return True
             except Unavailable:
-                return
+                return False
             except DeadlineExceeded:
                 if self._node.raft.leader == NO_NODE:
-                    return
+                    return False
         raise Unavailable(FAR_BEHIND, outcome=Outcome.NOT_APPLIED)
 
     def _ended(self, _closed: asyncio.Future[None]) -> None:

@@ -149,7 +149,7 @@ def test_snapshot_save_writes_only_the_snapshot_to_stdout(etcd, raftkv, tmp_path
 
 
 def test_snapshot_save_appends_no_second_snapshot_to_a_broken_one_on_stdout(etcd, raftkv, monkeypatch):
-    def broken(_):
+    def broken(_, **__):
         yield SnapshotResponse(blob=b"half")
         raise Unavailable("connection lost")
 
@@ -164,10 +164,10 @@ def test_snapshot_save_appends_no_second_snapshot_to_a_broken_one_on_stdout(etcd
 def test_snapshot_save_waits_for_a_server_until_the_dial_timeout(etcd, raftkv, tmp_path, monkeypatch):
     refusals = [NoConnection("connection refused")] * 2
 
-    def starting(settings):
+    def starting(settings, **options):
         if refusals:
             raise refusals.pop()
-        yield from pieces(settings)
+        yield from pieces(settings, **options)
 
     pieces = snapshot._pieces
     monkeypatch.setattr(snapshot, "_pieces", starting)

@@ -289,3 +289,16 @@ def test_a_small_cluster_needs_backups_and_needs_drills_if_it_can_fail_over(
         report.memories.backup_at = report.drill.passed_at = NOW - 40 * DAY_S
 
     assert [one.check for one in examine(cluster_of(reports))] == checks
+
+
+@pytest.mark.parametrize(("lost", "flag"), [((), ""), (("n2",), " --allow-stale")])
+def test_the_advice_for_a_backup_also_works_without_a_quorum(lost, flag):
+    reports = healthy("n1 n2")
+    for report in reports.values():
+        report.memories.backup_at = NOW - 40 * DAY_S
+    for name in lost:
+        without(name, reports)
+
+    found = examine(cluster_of(reports))
+
+    assert [one.mend for one in found if one.check == "backup"] == [f"raftkv snapshot save FILE{flag}"]

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from raftkv.errors import TIMED_OUT, DeadlineExceeded, DiskFullError, ResourceExhausted, Unavailable
+from raftkv.errors import TIMED_OUT, DeadlineExceeded, DiskFullError, FailedPrecondition, ResourceExhausted, Unavailable
 from raftkv.pb import rpc_pb2
 from raftkv.server.services import snapshots
 from raftkv.server.services.snapshots import STREAMS_MAX, SnapshotStreams
@@ -57,10 +57,10 @@ async def node() -> AsyncIterator[Node]:
         made.may_copy.set()
 
 
-async def is_served(streams: SnapshotStreams) -> bool:
+async def is_served(streams: SnapshotStreams, **fields: bool) -> bool:
     """Whether the snapshot was served, and not refused because there are too many."""
     try:
-        async with aclosing(streams.snapshot(rpc_pb2.SnapshotRequest())) as pieces:
+        async with aclosing(streams.snapshot(rpc_pb2.SnapshotRequest(**fields))) as pieces:
             return b"".join([piece.blob async for piece in pieces]).startswith(b"state")
     except ResourceExhausted:
         return False
@@ -140,6 +140,10 @@ async def test_a_member_that_is_far_behind_sends_no_snapshot(tmp_path: Path) -> 
             await anext(SnapshotStreams(one, tmp_path).snapshot(rpc_pb2.SnapshotRequest()))
 
 
-async def test_a_member_without_a_leader_sends_a_snapshot(tmp_path: Path) -> None:
+async def test_a_member_without_a_leader_sends_a_snapshot_only_if_it_may_be_stale(tmp_path: Path) -> None:
     async with member_far_behind(leader=0) as one:
-        assert await is_served(SnapshotStreams(one, tmp_path))
+        streams = SnapshotStreams(one, tmp_path)
+
+        with pytest.raises(FailedPrecondition, match="has no quorum"):
+            await is_served(streams)
+        assert await is_served(streams, allowStale=True)

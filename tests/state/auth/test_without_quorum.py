@@ -60,7 +60,7 @@ def survivor() -> Iterator[Side]:
         ("endpoint hashkv", 0, ""),
         ("member list", 0, "n2"),
         ("get soup --consistency=s", 0, "hot"),
-        ("snapshot save {directory}/soup.db", 0, "Snapshot saved"),
+        ("snapshot save --allow-stale {directory}/soup.db", 0, "Snapshot saved"),
         ("top --once", 0, "no quorum"),
         ("defrag", 0, "Finished"),
     ],
@@ -81,7 +81,7 @@ def test_a_python_client_with_a_login_reads_without_a_quorum(survivor: Side, tmp
     with raftkv.connect(survivor.api.endpoint, **ROOT, timeout=10) as kv:
         assert kv.get("soup", serializable=True).text == "hot"
         assert kv.status()
-        assert kv.snapshot(tmp_path / "soup.db")
+        assert kv.snapshot(tmp_path / "soup.db", allow_stale=True)
 
 
 @pytest.mark.long
