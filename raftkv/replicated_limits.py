@@ -97,3 +97,8 @@ USES_TOLD_IN_A_TTL: Final = 4
 """
 UNKNOWN_MEMBER_ALARMS_MAX: Final = 100
 """Limit for alarms of IDs that belong to no member. As in etcd, clients can raise an alarm for any ID."""
+
+JUMP_BASE: Final = 62_500_000_000_000
+"""The least revision after a jump. It is above the revisions that `backup restore` has chosen before cluster version 13."""
+JUMP_MARGIN: Final = 10**11
+"""A store that is ahead of the clock jumps at least this far. At 40,000 writes per second, that takes a month."""

@@ -50,9 +50,9 @@ MEMBER_COMMANDS: Final = 12
 """From this cluster version on, a command that only members create is refused if its caller is a client."""
 CLOCK_AHEAD: Final = 12
 """From this cluster version on, the replicated clock runs during a backlog, and all members count the renewals in it."""
-TIMELINES: Final = 12
-"""From this cluster version on, a restore or `--force-new-cluster` records where the new history has branched off."""
-CLUSTER_VERSION: Final = 12
+JUMPS: Final = 13
+"""From this cluster version on, the revision can jump ahead without compacting the history."""
+CLUSTER_VERSION: Final = 13
 """The highest *cluster version* that this release supports.
 
 The cluster version is a number in the replicated log. It never falls, and rises only when every member supports the

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from typing import Final
 
 from raftkv.backup.archive import Archive, Progress, Span
 from raftkv.backup.errors import BackupError, Damage
@@ -15,45 +13,11 @@ from raftkv.backup.replay import Target
 from raftkv.config import ServerConfig
 from raftkv.errors import RaftkvError
 from raftkv.offline.restoring import NewDataDir, new_data_dir
-from raftkv.pb.backup_pb2 import Stamp, Timeline
+from raftkv.pb.backup_pb2 import Stamp
+from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import StateMachine
+from raftkv.state.machine.jumps import Fencing, revision_by_clock
 from raftkv.state.machine.skipping import Skips
-
-REVISIONS_PER_S: Final = 10**6
-EPOCH: Final = 1_735_689_600
-"""A restored revision grows with the clock from 2025 on, faster than any cluster. It stays below 2^53 for 285 years."""
-REVISION_MARGIN: Final = 10**11
-"""The old cluster might still be running. At 40,000 writes per second, it needs a month for this many revisions."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class Fencing:
-    """Which protections against the old cluster's clients a restore leaves out. Both are safe only if no write is lost."""
-
-    keeps_revision: bool = False
-    keeps_leases: bool = False
-
-    def bump(self, revision: int, timeline: Timeline, spans: Sequence[Span | Damage], now: float) -> int:
-        """Return what to add to a revision of `timeline`, so that no revision or fencing token is used a second time.
-
-        The archive does not show earlier restores, so the clock must put a later one ahead of them. That holds even if
-        the archive has a restored cluster which is ahead of the clock, because this lead is kept.
-        """
-        readable = [span for span in spans if isinstance(span, Span)]
-        starts = [timeline.stamp, *(span.timeline.stamp for span in readable)]
-        lead = max(0, *(start.revision - _revision_by_clock(start.end) for start in starts))
-        jumped = REVISION_MARGIN + max(
-            _revision_by_clock(now) + lead, revision, *(one.last_revision for one in readable)
-        )
-        return 0 if self.keeps_revision else jumped - revision
-
-    def make_cluster(self, new: NewDataDir, bump: int) -> int:
-        """Turn a state that was replayed and closed into that of a new cluster, and return the cluster's ID."""
-        return new.make_cluster(bump_revision=bump, ends_renewals=not self.keeps_leases, is_checked=True).cluster_id
-
-
-def _revision_by_clock(moment: float) -> int:
-    return max(0, int(moment) - EPOCH) * REVISIONS_PER_S
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -63,7 +27,7 @@ class Restored:
     Attributes:
         timeline: number of the timeline that was restored.
         reached: the state contains every write that was acknowledged before `reached.begin`.
-        revision: the first revision of the new cluster.
+        revision: the new cluster begins at this revision, or at a later one if the revision jumps.
         notes: what the operator should know or do.
     """
 
@@ -86,20 +50,29 @@ def restore(
         StorageError: the data directory is not empty, or the local disk failed.
     """
     with new_data_dir(config) as new:
+        fencing.check_clock()
         plan = plan_for(archive, target, progress, timeline=timeline)
         spans, span = plan.spans, plan.span
         with plan.restored(new.state_path, progress, Skips.parse(config.skip_entry)) as replay:
             reached, notes = replay.reached, notes_on(replay.machine)
-        bump = fencing.bump(reached.revision, span.timeline, spans, time.time())
-        cluster_id = fencing.make_cluster(new, bump)
+        cluster_id, revision = make_cluster(new, fencing, reached.revision, spans)
     if span is not spans[-1] and span.stamp.end < target.time and not (target.revision or timeline):
         notes.append(f"timeline {span.number} ends there, and no later timeline has a base for this restore")
     notes.append(
         f"only if the new cluster replaces the old one, give it {archive}: run raftkv backup new-timeline with its endpoints"
     )
-    return Restored(
-        timeline=span.number, reached=reached, cluster_id=cluster_id, revision=reached.revision + bump, notes=notes
-    )
+    return Restored(timeline=span.number, reached=reached, cluster_id=cluster_id, revision=revision, notes=notes)
+
+
+def make_cluster(new: NewDataDir, fencing: Fencing, revision: int, spans: Sequence[Span | Damage]) -> tuple[int, int]:
+    """Turn a state at `revision`, which was replayed and closed, into that of a new cluster.
+
+    Returns:
+        The cluster's ID, and `Restored.revision`.
+    """
+    known = max([revision, *(span.last_revision for span in spans if isinstance(span, Span))])
+    identity = new.make_cluster(fencing.jump(revision_min=known), is_checked=True)
+    return identity.cluster_id, revision if fencing.keeps_revision else max(known, revision_by_clock(wall_clock_ms()))
 
 
 @contextmanager

@@ -9,7 +9,7 @@ import os
 import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -18,7 +18,7 @@ from raftkv.backup.errors import BackupError, Damage
 from raftkv.backup.ownership import contradicts_spool, succeeds
 from raftkv.backup.plan import span_for
 from raftkv.backup.replay import LATEST, restored
-from raftkv.backup.restore import Fencing, Restored
+from raftkv.backup.restore import Restored, make_cluster
 from raftkv.backup.standby import Standby, note_on
 from raftkv.backup.work_directory import WorkDirectory
 from raftkv.config import ServerConfig
@@ -26,7 +26,7 @@ from raftkv.errors import CorruptionError
 from raftkv.offline.restoring import check_free, new_data_dir
 from raftkv.pb import backup_pb2
 from raftkv.pb.backup_pb2 import Position, Stamp, Timeline
-from raftkv.state.machine import StateMachine
+from raftkv.state.machine.jumps import Fencing
 from raftkv.state.machine.skipping import Skips
 from raftkv.storage.data_dir import FORMAT_FILE
 from raftkv.system.disk import sync_directory
@@ -56,6 +56,7 @@ def take_over(
         BackupError, StorageError
     """
     check_free(config.data_dir)
+    fencing.check_clock()
     skips = Skips.parse(config.skip_entry)
     with _standby_of(work, progress, keeps_damaged=archive is None) as standby:
         if (note := standby.note) is not None and note.taken_to and Path(note.taken_to, FORMAT_FILE).exists():
@@ -71,20 +72,15 @@ def take_over(
             if archive is None or standby.note is None:
                 raise
             raise BackupError(f"{error}; to use only the standby, add --without-archive") from None
-        revision = note.stamp.revision
-        if note.taken_to:  # The interrupted take-over has shared these files, and might have raised the revision.
-            with closing(StateMachine.open(work.standby)) as machine:
-                revision = machine.revision
         confirm(note.stamp)
         note.taken_to = str(config.data_dir.absolute())
         work.write_note(note)
-        bump = fencing.bump(revision, note.timeline, spans, time.time())
         with new_data_dir(config) as new:
             _link_or_copy(work.standby, new.state_path)
-            cluster_id = fencing.make_cluster(new, bump)
+            cluster_id, revision = make_cluster(new, fencing, note.stamp.revision, spans)
         standby.remove()
-    revision, notes = revision + bump, list(note.notes)
-    if why := _begin_timeline(archive, note, cluster_id, revision):
+    notes = list(note.notes)
+    if why := _begin_timeline(archive, note, cluster_id):
         notes.append(f"before the new cluster can use this archive, run raftkv backup new-timeline ({why})")
     notes.append("to back up the new cluster, start raftkv backup run again, with its endpoints")
     return Restored(
@@ -176,7 +172,7 @@ def _link_or_copy(source: Path, target: Path) -> None:
     sync_directory(target)
 
 
-def _begin_timeline(archive: Archive | None, note: backup_pb2.Standby, cluster_id: int, revision: int) -> str:
+def _begin_timeline(archive: Archive | None, note: backup_pb2.Standby, cluster_id: int) -> str:
     """Give the archive to the new cluster, which ends the backups of the old one. Returns why this has failed."""
     if archive is None:
         return "the archive was not used"
@@ -184,7 +180,7 @@ def _begin_timeline(archive: Archive | None, note: backup_pb2.Standby, cluster_i
         cluster_id=cluster_id,
         founder=note.timeline.founder,
         start=Position(index=note.stamp.index),
-        stamp=Stamp(begin=note.stamp.begin, end=time.time(), index=note.stamp.index, revision=revision),
+        stamp=Stamp(begin=note.stamp.begin, end=time.time(), index=note.stamp.index, revision=note.stamp.revision),
         reason="a take-over",
         parent=note.timeline.number,
         parent_revision=note.stamp.revision,

@@ -89,7 +89,6 @@ def put_back(ctx: click.Context, arguments: tuple[str, ...], data_dir: Path) -> 
     """
     settings_of(ctx)
 
-    from raftkv.net.timelines import FORCE
     from raftkv.storage.set_aside import list_set_aside
     from raftkv.storage.set_aside import put_back as move
 
@@ -103,7 +102,7 @@ def put_back(ctx: click.Context, arguments: tuple[str, ...], data_dir: Path) -> 
             raise bad_arguments(f"{what}; allowed: {', '.join(path.name for path in kept)}")
         replaced = move(data_dir, meant[0])
     click.echo(f"put back {meant[0].name}" + (f"; the former data is kept in {replaced}" if replaced else ""))
-    click.echo(f"to continue with this data, stop all members, and start this one with {FORCE}")
+    click.echo("to continue with this data, stop all members, and start this one with --force-new-cluster")
 
 
 @contextmanager

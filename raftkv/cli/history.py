@@ -17,7 +17,7 @@ from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Integer, Settings, flag, wants_json
-from raftkv.cli.skip_entry import skip_entry_option
+from raftkv.cli.restore_options import skip_entry_option
 from raftkv.pb import mvcc_pb2, paths, rpc_pb2
 from raftkv.pb.key_ranges import prefix_end
 

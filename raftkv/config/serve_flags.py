@@ -222,13 +222,22 @@ GENERAL: Final = (
         "value. Give it to all members.",
     ),
     ServeFlag(
+        "--keep-revision",
+        SWITCH,
+        "With --force-new-cluster: do not raise the revision. If writes are lost, fencing tokens then repeat.",
+    ),
+    ServeFlag(
+        "--keep-leases",
+        SWITCH,
+        "With --force-new-cluster: let clients renew their leases. If writes are lost, a lock can then have two holders.",
+    ),
+    ServeFlag(
         "--bump-revision",
         "N",
-        "With --force-new-cluster and --mark-compacted: add this number to the revision, so that no lost revision or "
-        "fencing token is used again.",
+        "With --force-new-cluster: let the revision jump by at least N. It passes all lost revisions without this flag.",
         allowed=Range(0, 10**15, "revisions"),
     ),
-    ServeFlag("--mark-compacted", SWITCH, "With --bump-revision: mark all older revisions as compacted."),
+    ServeFlag("--mark-compacted", SWITCH, "With --force-new-cluster: also compact the history."),
     ServeFlag(
         "--auto-rebuild",
         SWITCH,

@@ -103,8 +103,10 @@ class ServerConfig:
     tie_breaker_key_file: Path | None = None
     tie_breaker_login_file: Path | None = None
     force_new_cluster: bool = False
+    keep_revision: bool = False
+    """It and the next three have no effect without `force_new_cluster`, so that they can stay in a file of flags."""
+    keep_leases: bool = False
     bump_revision: int = 0
-    """It has no effect without `force_new_cluster`, so that it can stay in a file of flags."""
     mark_compacted: bool = False
     skip_entry: str = ""
     auto_rebuild: bool = True
@@ -155,8 +157,6 @@ class ServerConfig:
             raise ConfigError(f"--name: {self.name!r} is not a member's name; {NAMES}")
         if len(self.zone) > ZONE_CHARACTERS_MAX or not self.zone.isprintable():
             raise ConfigError(f"--zone: {self.zone!r}: at most {ZONE_CHARACTERS_MAX} characters, all printable")
-        if self.force_new_cluster and bool(self.bump_revision) != self.mark_compacted:
-            raise ConfigError("--bump-revision, --mark-compacted: only one is given; allowed: both, or neither")
         self._check_numbers()
         self._check_urls()
 

@@ -265,6 +265,7 @@ WITHOUT_KEYS: Final = frozenset(
         *(paths.LEASE_GRANT, paths.LEASE_REVOKE, paths.LEASE_KEEP_ALIVE, paths.LEASE_LEASES),
         *(paths.MEMBER_ADD, paths.MEMBER_REMOVE, paths.MEMBER_UPDATE, paths.MEMBER_LIST, paths.MEMBER_PROMOTE),
         *(paths.COMPACT, paths.ALARM, paths.STATUS, paths.DEFRAGMENT, paths.HASH_KV, paths.SNAPSHOT, paths.MOVE_LEADER),
+        paths.SKIP_REVISIONS,
     }
 )
 """RPCs that mean the same in a namespace."""

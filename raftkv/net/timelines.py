@@ -5,15 +5,20 @@ Each of these begins a new *timeline*, and the store records the *branch*: the l
     timeline A   ──────────────● 100 ─ ─ ─ ─ ─ 400      lost
     timeline B                 └────────────────────── 900
 
-A client that has seen revision 400 of A is told, even if B has passed 400 since. One that has seen only 100 continues.
-Restarts, elections and rebuilt members begin no timeline. The ID of a timeline is that of its cluster, except after a force.
-A backup archive numbers its timelines by itself, because a gap in its log also begins one.
+A client that has seen revision 400 of A is told. One that has seen only 100 continues. Restarts, elections and rebuilt
+members begin no timeline. The ID of a timeline is that of its cluster, except after a force. A backup archive numbers
+its timelines by itself, because a gap in its log also begins one.
 
-Servers name their branches when they accept a watch or renew a lease, so that neither continues unchecked. A watch then
-ends with `Compacted`, and a lease is lost. Mirrors, locks, elections and jobs are built on these two. Other responses
-from which the client can take a revision name their timeline, because a new watch can begin at that revision.
+The store itself refuses lost revisions, and ends leases (`raftkv.state.machine.jumps`). This check of watches covers
+what it cannot see:
 
-etcd and cluster versions below 12 record no branches. There, only another cluster ID with a lower revision shows a loss.
+- A watch that resumes at the one revision after the branch. It might have seen that revision, or might begin there.
+- A restore with `--keep-revision` that has lost writes nevertheless.
+- A cluster that was created again with the same flags. It has the same ID, but another founder (`raftkv.lineage`).
+- A restored etcd, as long as it is behind the client.
+
+Servers name their branches when they accept a watch. Other responses from which the client can take a revision name
+their timeline, because a new watch can begin at that revision.
 
 Source: PostgreSQL's manual, "Timelines".
 """
@@ -24,36 +29,29 @@ from collections.abc import Callable, Sequence
 
 from raftkv.pb import rpc_pb2, store_pb2
 
-BUMP = "--bump-revision 1000000000 --mark-compacted"
-FORCE = f"--force-new-cluster {BUMP}"
-"""The flags for any advice to force a new cluster."""
-WITHOUT_BUMP = (
-    "revisions and fencing tokens are used a second time, and watches of etcd's clients can miss events; "
-    f"{BUMP} prevents this"
-)
-"""The warning of a restore or a force without these flags."""
-
 
 def timeline_of(cluster_id: int, branches: Sequence[store_pb2.Branch]) -> int:
     return branches[-1].timeline if branches else cluster_id
 
 
-def add_branches(header: rpc_pb2.ResponseHeader, branches: Sequence[store_pb2.Branch]) -> rpc_pb2.ResponseHeader:
+def add_branches(
+    header: rpc_pb2.ResponseHeader, branches: Sequence[store_pb2.Branch], founder: int = 0
+) -> rpc_pb2.ResponseHeader:
     """Add fields to a header that etcd's API lacks. Its clients and the JSON gateway ignore them."""
-    if branches:
-        header.MergeFromString(store_pb2.Branches(branches=branches).SerializeToString())
+    if branches or founder:
+        header.MergeFromString(store_pb2.Branches(branches=branches, founder=founder).SerializeToString())
     return header
 
 
-def _branches_in(header: rpc_pb2.ResponseHeader) -> Sequence[store_pb2.Branch]:
-    return store_pb2.Branches.FromString(header.SerializeToString()).branches
+def _branches_in(header: rpc_pb2.ResponseHeader) -> store_pb2.Branches:
+    return store_pb2.Branches.FromString(header.SerializeToString())
 
 
 class SeenHistory:
     """The highest revision that a client has seen of each timeline. Any thread may use it.
 
     Args:
-        on_loss: called with the reason, once for each timeline that the client has seen beyond its branch.
+        on_loss: called with the reason, once for each timeline that a watch has seen beyond its branch.
 
     Attributes:
         timeline: that of the last response; 0: unknown.
@@ -64,10 +62,6 @@ class SeenHistory:
         self._on_loss = on_loss
         self._revisions: dict[int, int] = {}
         self._reported: set[int] = set()
-
-    @property
-    def first_timeline(self) -> int:
-        return next(iter(self._revisions), 0)
 
     def revision_in(self, timeline: int) -> int:
         return self._revisions.get(timeline, 0)
@@ -80,27 +74,50 @@ class SeenHistory:
 
     def note_header(self, header: rpc_pb2.ResponseHeader) -> None:
         """Record a response outside a batch, if it names its timeline."""
-        if branches := _branches_in(header):
+        if branches := _branches_in(header).branches:
             self.note(branches[-1].timeline, header.revision)
 
-    def check(self, header: rpc_pb2.ResponseHeader, timeline: int, revision: int) -> tuple[int, str]:
-        """Record the header of an accepted watch or a renewal, and look for a position that was seen earlier.
-
-        Returns:
-            The server's timeline; and why its history lacks `revision` of `timeline`, or an empty string.
-        """
-        branches = _branches_in(header)
-        present = timeline_of(header.cluster_id, branches)
-        self.note(present, header.revision)
-        if not (present and timeline) or present == timeline:
-            return present or timeline, ""
-        shared = next((one.revision for one in branches if one.parent == timeline), 0) if branches else header.revision
-        if revision <= shared:
-            return present, ""
-        point = f"revision {shared}" if shared and branches else "an earlier state"
-        seen = max(revision, self.revision_in(timeline))
-        why = f"the store has gone back to {point}, as after a restore, but this client has seen revision {seen}"
+    def report_loss(self, timeline: int, why: str) -> None:
         if timeline not in self._reported:
             self._reported.add(timeline)
             self._on_loss(why)
-        return present, why
+
+
+class WatchTimeline:
+    """The timeline of one watch. Its start revision is taken to be from the timeline that the client has last seen."""
+
+    def __init__(self, history: SeenHistory) -> None:
+        self._history = history
+        self._timeline = history.timeline
+        self._founder = 0
+
+    def begin_now(self) -> None:
+        """Record that the watch begins at the revision of the client's last response."""
+        self._timeline = self._history.timeline
+
+    def check(self, header: rpc_pb2.ResponseHeader, *, start_revision: int, received_revision: int) -> str:
+        """Record that a server has accepted the watch. Returns why it lacks what the watch has seen, or an empty string."""
+        history, named, timeline = self._history, _branches_in(header), self._timeline
+        # The start revision can be in the future.
+        seen = received_revision or min(start_revision - 1, history.revision_in(timeline))
+        present = timeline_of(header.cluster_id, named.branches)
+        history.note(present, header.revision)
+        if self._founder and named.founder not in (0, self._founder):
+            why = "the store has gone back, because its cluster was created again or replaced"
+        elif present and timeline not in (0, present) and seen > (shared := _shared(header, named.branches, timeline)):
+            seen = max(seen, history.revision_in(timeline))
+            why = f"the store has gone back to revision {shared}, as after a restore, but this client has seen revision {seen}"
+        else:
+            self._timeline, self._founder = present or timeline, named.founder or self._founder
+            return ""
+        history.report_loss(timeline, why)
+        return why
+
+
+def _shared(header: rpc_pb2.ResponseHeader, branches: Sequence[store_pb2.Branch], timeline: int) -> int:
+    """Return the last revision that the server can share with another timeline.
+
+    One that it does not know is that of etcd, or of an earlier restore, whose own revisions the server has skipped.
+    """
+    last = branches[-1].revision if branches else header.revision
+    return next((one.revision for one in branches if one.parent == timeline), last)

@@ -26,9 +26,11 @@ from pathlib import Path
 from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError, CorruptionError, DataDirError
 from raftkv.node import unapplied_entries
+from raftkv.pb import store_pb2
 from raftkv.raft.types import Entry
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.state.machine.export import exported
+from raftkv.state.machine.jumps import Fencing
 from raftkv.state.machine.replay import replay_entries
 from raftkv.state.machine.restoring import copy_state, make_new_cluster
 from raftkv.state.machine.skipping import FLAG, NO_SKIPS, Skips
@@ -52,7 +54,7 @@ def restore(
     *,
     skip_hash_check: bool = False,
     without_log: bool = False,
-    bump_revision: int = 0,
+    fencing: Fencing | None = None,
     progress: Callable[[str], object] = str,
 ) -> Identity:
     """Create the data directory `config.data_dir` from the database in `path`. To use the new data directory, start the
@@ -63,23 +65,24 @@ def restore(
         config: flags of the new member. Its `skip_entry` applies to the log of the stopped member.
         skip_hash_check: accept a file without a digest at its end.
         without_log: accept a data file whose log is lost or damaged. Without its log, a data file lacks the last writes.
-        bump_revision: number that is added to the revision, and must be the same for every member (`make_new_cluster`).
+        fencing: must be the same for every member. By default, all clients are protected.
         progress: receives a line that describes the current step.
 
     Raises:
         DataDirError: the data directory is not empty or cannot be created, another restore is filling it, or the member
             that has the file `path` is running.
         CorruptionError: the file or its log is damaged, or was not written by raftkv.
-        ConfigError: the log that belongs to the data file is missing.
+        ConfigError: the log that belongs to the data file is missing, or the clock is wrong.
         StorageError: the disk failed.
     """
-    skips = Skips.parse(config.skip_entry)
+    skips, fencing = Skips.parse(config.skip_entry), fencing or Fencing()
     with new_data_dir(config) as new:
+        fencing.check_clock(path)
         _copy_with_log(
             path, new.state_path, skips, skip_hash_check=skip_hash_check, without_log=without_log, progress=progress
         )
         progress("checking the restored data")
-        return new.make_cluster(bump_revision=bump_revision)
+        return new.make_cluster(fencing.jump())
 
 
 class NewDataDir:
@@ -90,15 +93,13 @@ class NewDataDir:
         self._config = config
         self.state_path = data_dir.state_path
 
-    def make_cluster(self, *, bump_revision: int, ends_renewals: bool = False, is_checked: bool = False) -> Identity:
+    def make_cluster(self, jump: store_pb2.Jump, *, is_checked: bool = False) -> Identity:
         """See `make_new_cluster`."""
         config = self._config
         bootstrap = Bootstrap(
             cluster_id=config.cluster_id, members=config.initial_members(), membership=config.initial_membership()
         )
-        cluster_id = make_new_cluster(
-            self.state_path, bootstrap, bump_revision=bump_revision, ends_renewals=ends_renewals, is_checked=is_checked
-        )
+        cluster_id = make_new_cluster(self.state_path, bootstrap, jump, is_checked=is_checked)
         identity = Identity(cluster_id, config.member_id, config.name)
         self._data_dir.change_owner(identity)
         return identity

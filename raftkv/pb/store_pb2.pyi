@@ -12,7 +12,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Command(_message.Message):
-    __slots__ = ("put", "delete_range", "txn", "compaction", "publish", "range", "member_update", "lease_grant", "lease_revoke", "lease_renew", "clock_advance", "open_session", "alarm", "raise_version", "auth", "sign_in", "tokens_used", "settings", "increment", "lock", "claim", "session", "sequence", "settled_below")
+    __slots__ = ("put", "delete_range", "txn", "compaction", "publish", "range", "member_update", "lease_grant", "lease_revoke", "lease_renew", "clock_advance", "open_session", "alarm", "raise_version", "auth", "sign_in", "tokens_used", "settings", "increment", "lock", "claim", "jump", "session", "sequence", "settled_below")
     PUT_FIELD_NUMBER: _ClassVar[int]
     DELETE_RANGE_FIELD_NUMBER: _ClassVar[int]
     TXN_FIELD_NUMBER: _ClassVar[int]
@@ -34,6 +34,7 @@ class Command(_message.Message):
     INCREMENT_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
     CLAIM_FIELD_NUMBER: _ClassVar[int]
+    JUMP_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     SETTLED_BELOW_FIELD_NUMBER: _ClassVar[int]
@@ -58,10 +59,11 @@ class Command(_message.Message):
     increment: IncrementRequest
     lock: LockRequest
     claim: ClaimRequest
+    jump: Jump
     session: int
     sequence: int
     settled_below: int
-    def __init__(self, put: _Optional[_Union[_rpc_pb2.PutRequest, _Mapping]] = ..., delete_range: _Optional[_Union[_rpc_pb2.DeleteRangeRequest, _Mapping]] = ..., txn: _Optional[_Union[_rpc_pb2.TxnRequest, _Mapping]] = ..., compaction: _Optional[_Union[_rpc_pb2.CompactionRequest, _Mapping]] = ..., publish: _Optional[_Union[_rpc_pb2.Member, _Mapping]] = ..., range: _Optional[_Union[_rpc_pb2.RangeRequest, _Mapping]] = ..., member_update: _Optional[_Union[_rpc_pb2.MemberUpdateRequest, _Mapping]] = ..., lease_grant: _Optional[_Union[_rpc_pb2.LeaseGrantRequest, _Mapping]] = ..., lease_revoke: _Optional[_Union[_rpc_pb2.LeaseRevokeRequest, _Mapping]] = ..., lease_renew: _Optional[_Union[_rpc_pb2.LeaseKeepAliveRequest, _Mapping]] = ..., clock_advance: _Optional[_Union[ClockAdvance, _Mapping]] = ..., open_session: _Optional[_Union[OpenSessionRequest, _Mapping]] = ..., alarm: _Optional[_Union[AlarmChange, _Mapping]] = ..., raise_version: _Optional[int] = ..., auth: _Optional[_Union[AuthChange, _Mapping]] = ..., sign_in: _Optional[_Union[SignIn, _Mapping]] = ..., tokens_used: _Optional[_Union[TokensUsed, _Mapping]] = ..., settings: _Optional[_Union[_settings_pb2.SettingsChange, _Mapping]] = ..., increment: _Optional[_Union[IncrementRequest, _Mapping]] = ..., lock: _Optional[_Union[LockRequest, _Mapping]] = ..., claim: _Optional[_Union[ClaimRequest, _Mapping]] = ..., session: _Optional[int] = ..., sequence: _Optional[int] = ..., settled_below: _Optional[int] = ...) -> None: ...
+    def __init__(self, put: _Optional[_Union[_rpc_pb2.PutRequest, _Mapping]] = ..., delete_range: _Optional[_Union[_rpc_pb2.DeleteRangeRequest, _Mapping]] = ..., txn: _Optional[_Union[_rpc_pb2.TxnRequest, _Mapping]] = ..., compaction: _Optional[_Union[_rpc_pb2.CompactionRequest, _Mapping]] = ..., publish: _Optional[_Union[_rpc_pb2.Member, _Mapping]] = ..., range: _Optional[_Union[_rpc_pb2.RangeRequest, _Mapping]] = ..., member_update: _Optional[_Union[_rpc_pb2.MemberUpdateRequest, _Mapping]] = ..., lease_grant: _Optional[_Union[_rpc_pb2.LeaseGrantRequest, _Mapping]] = ..., lease_revoke: _Optional[_Union[_rpc_pb2.LeaseRevokeRequest, _Mapping]] = ..., lease_renew: _Optional[_Union[_rpc_pb2.LeaseKeepAliveRequest, _Mapping]] = ..., clock_advance: _Optional[_Union[ClockAdvance, _Mapping]] = ..., open_session: _Optional[_Union[OpenSessionRequest, _Mapping]] = ..., alarm: _Optional[_Union[AlarmChange, _Mapping]] = ..., raise_version: _Optional[int] = ..., auth: _Optional[_Union[AuthChange, _Mapping]] = ..., sign_in: _Optional[_Union[SignIn, _Mapping]] = ..., tokens_used: _Optional[_Union[TokensUsed, _Mapping]] = ..., settings: _Optional[_Union[_settings_pb2.SettingsChange, _Mapping]] = ..., increment: _Optional[_Union[IncrementRequest, _Mapping]] = ..., lock: _Optional[_Union[LockRequest, _Mapping]] = ..., claim: _Optional[_Union[ClaimRequest, _Mapping]] = ..., jump: _Optional[_Union[Jump, _Mapping]] = ..., session: _Optional[int] = ..., sequence: _Optional[int] = ..., settled_below: _Optional[int] = ...) -> None: ...
 
 class IncrementRequest(_message.Message):
     __slots__ = ("key", "by", "least", "most", "lease", "creates", "lease_if_new", "head_min", "head_max", "tail")
@@ -413,11 +415,41 @@ class Branch(_message.Message):
     bump: int
     def __init__(self, parent: _Optional[int] = ..., revision: _Optional[int] = ..., timeline: _Optional[int] = ..., bump: _Optional[int] = ...) -> None: ...
 
+class Jump(_message.Message):
+    __slots__ = ("revision_by_clock", "revision_min", "bump", "compacts", "keeps_revision", "keeps_leases", "is_pending", "parent", "timeline")
+    REVISION_BY_CLOCK_FIELD_NUMBER: _ClassVar[int]
+    REVISION_MIN_FIELD_NUMBER: _ClassVar[int]
+    BUMP_FIELD_NUMBER: _ClassVar[int]
+    COMPACTS_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_REVISION_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_LEASES_FIELD_NUMBER: _ClassVar[int]
+    IS_PENDING_FIELD_NUMBER: _ClassVar[int]
+    PARENT_FIELD_NUMBER: _ClassVar[int]
+    TIMELINE_FIELD_NUMBER: _ClassVar[int]
+    revision_by_clock: int
+    revision_min: int
+    bump: int
+    compacts: bool
+    keeps_revision: bool
+    keeps_leases: bool
+    is_pending: bool
+    parent: int
+    timeline: int
+    def __init__(self, revision_by_clock: _Optional[int] = ..., revision_min: _Optional[int] = ..., bump: _Optional[int] = ..., compacts: _Optional[bool] = ..., keeps_revision: _Optional[bool] = ..., keeps_leases: _Optional[bool] = ..., is_pending: _Optional[bool] = ..., parent: _Optional[int] = ..., timeline: _Optional[int] = ...) -> None: ...
+
+class SkipRevisionsRequest(_message.Message):
+    __slots__ = ("revision_min",)
+    REVISION_MIN_FIELD_NUMBER: _ClassVar[int]
+    revision_min: int
+    def __init__(self, revision_min: _Optional[int] = ...) -> None: ...
+
 class Branches(_message.Message):
-    __slots__ = ("branches",)
+    __slots__ = ("branches", "founder")
     BRANCHES_FIELD_NUMBER: _ClassVar[int]
+    FOUNDER_FIELD_NUMBER: _ClassVar[int]
     branches: _containers.RepeatedCompositeFieldContainer[Branch]
-    def __init__(self, branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ...) -> None: ...
+    founder: int
+    def __init__(self, branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ..., founder: _Optional[int] = ...) -> None: ...
 
 class Rebuild(_message.Message):
     __slots__ = ("lost", "new")
@@ -436,16 +468,18 @@ class TieBreaker(_message.Message):
     def __init__(self, address: _Optional[str] = ..., id: _Optional[int] = ...) -> None: ...
 
 class MemberTable(_message.Message):
-    __slots__ = ("members", "removed", "tie_breaker", "branches")
+    __slots__ = ("members", "removed", "tie_breaker", "branches", "pending_jump")
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     TIE_BREAKER_FIELD_NUMBER: _ClassVar[int]
     BRANCHES_FIELD_NUMBER: _ClassVar[int]
+    PENDING_JUMP_FIELD_NUMBER: _ClassVar[int]
     members: _containers.RepeatedCompositeFieldContainer[_rpc_pb2.Member]
     removed: _containers.RepeatedScalarFieldContainer[int]
     tie_breaker: TieBreaker
     branches: _containers.RepeatedCompositeFieldContainer[Branch]
-    def __init__(self, members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., removed: _Optional[_Iterable[int]] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ...) -> None: ...
+    pending_jump: Jump
+    def __init__(self, members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., removed: _Optional[_Iterable[int]] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ..., pending_jump: _Optional[_Union[Jump, _Mapping]] = ...) -> None: ...
 
 class CommandBatch(_message.Message):
     __slots__ = ("origin", "incarnation", "sequence", "settled_below", "callers", "commands")

@@ -221,6 +221,7 @@ class Server:
             members=self._machine.members,
             removed=self._machine.records.table.removed,
             branches=self._machine.records.table.branches,
+            pending_jump=self._machine.records.table.pending_jump,
             flight=self._open_flight_record(data_dir),
             monitor=self._open_monitor(data_dir, lambda: self._log_writer.in_flight_since()),
             tie_breaker=self._tie_breaker.port,

@@ -10,7 +10,6 @@ from typing import Final
 
 from raftkv.config import ServerConfig, member_id
 from raftkv.errors import ConfigError, DataDirError, DataLostError, PeerError, RaftkvError
-from raftkv.net.timelines import FORCE
 from raftkv.pb import peer_pb2, rpc_pb2
 from raftkv.server.lineage_guard import LOST_DATA
 from raftkv.startup.bootstrap import (
@@ -335,7 +334,7 @@ def _waits_for_quorum(config: ServerConfig, roster: peer_pb2.Roster, member: rpc
     return (
         f"waits for a quorum: {config.data_dir} has no data, and {sender} has the cluster {roster.cluster_id:x}, but no "
         f"leader. Start the other members, and check that all volumes are mounted. {IF_ALL_ARE_EMPTY}. If only a majority "
-        f"has lost its data for good, restart the member with the last write, which raftkv doctor names, with {FORCE}. "
+        f"has lost its data for good, restart the member with the last write, which raftkv doctor names, with --force-new-cluster. "
         f"Then add this node: {_add_command(config.name, member.peerURLs)}"
     )
 

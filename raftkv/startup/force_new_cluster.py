@@ -2,14 +2,14 @@
 
 The survivor begins a new term, as if a quorum had elected it, and appends entries that remove all other members. All
 older entries in its log count as committed. It then starts as usual, and new members can join. The cluster keeps its
-ID, its sessions and its leases. A removed member that starts again is told of its removal, and stops.
+ID and its sessions. A removed member that starts again is told of its removal, and stops.
 If the removed members still serve as a cluster, `raftkv.server.meeting` decides which side stops.
 
 The new term has a mark of its own (`raftkv.lineage`), and is higher than the term in the tie-breaker's record. If
 another member has continued alone, it therefore stops when it finds the new term in the record.
 
-A last entry begins a new timeline (`raftkv.net.timelines`), and can bump the revision. All entries are applied here,
-because no client may find the member on the old timeline.
+The last entry is a jump (`raftkv.state.machine.jumps`), because the others might have had later writes. All entries are
+applied here, because no client may find the member before the jump.
 
 Source: etcd, `createConfChangeEnts` in server/etcdserver/raft.go.
 """
@@ -20,16 +20,13 @@ import asyncio
 import logging
 import random
 import secrets
-from collections.abc import Sequence
-from contextlib import closing, suppress
-
-from google.protobuf.message import DecodeError
+from contextlib import closing
 
 from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError, PeerError, Unavailable
 from raftkv.lineage import mark_data
 from raftkv.net.addresses import address_of
-from raftkv.net.timelines import WITHOUT_BUMP
+from raftkv.net.timelines import timeline_of
 from raftkv.node import recover_raft, unapplied_entries
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RaftConfig
@@ -38,15 +35,19 @@ from raftkv.raft.types import Entry, EntryKind, HardState, Membership, NodeId, S
 from raftkv.server.membership import dial_overrides
 from raftkv.server.tie_breakers import Credentials, open_record
 from raftkv.startup.bootstrap import ask_members, dial_address_of
+from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import MemberTable, StateMachine
+from raftkv.state.machine.application import own_batch
+from raftkv.state.machine.jumps import Fencing, revision_by_clock
 from raftkv.state.machine.members import after_entries
 from raftkv.state.machine.replay import replay_entries
 from raftkv.state.machine.skipping import Skips
+from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.storage import DataDir, Wal
 from raftkv.storage.refusal import end_refusal
 from raftkv.system.disk import disk_errors, sync_directory
 from raftkv.transport.dialing import ClientContext
-from raftkv.version import TIMELINES
+from raftkv.version import CLUSTER_VERSION
 
 DONE_FILE = "force-new-cluster.done"
 """Keeps a restart from repeating `--force-new-cluster`, which would remove new members that have not started yet.
@@ -64,7 +65,7 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
     The log and the state must not be open yet. `tls` is for checking that no other member still runs.
 
     Raises:
-        ConfigError: another member still answers, or this member was removed from the cluster.
+        ConfigError: another member still answers, this member was removed from the cluster, or the clock is wrong.
         StorageError: the data cannot be read or written.
     """
     done = data_dir.path / DONE_FILE
@@ -73,18 +74,19 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
             "--force-new-cluster is ignored: it was carried out before. Leave it out, or remove %s to repeat it", done
         )
         return
+    fencing = Fencing(
+        keeps_revision=config.keep_revision,
+        keeps_leases=config.keep_leases,
+        bump_revision=config.bump_revision,
+        marks_compacted=config.mark_compacted,
+    )
+    fencing.check_clock(data_dir.state_path / DATA_FILE)
     member = data_dir.identity.member_id
     wal, found = Wal.open(data_dir.wal_path)
     with closing(wal), closing(StateMachine.open(data_dir.state_path)) as machine:
         skips = Skips.parse(config.skip_entry).for_state(machine.applied_index, machine.records.skipped)
         unapplied = skips.emptied(unapplied_entries(machine, found.base, found.entries) or ())
         table = after_entries(machine.records.table, unapplied)
-        has_timelines = _cluster_version(machine, unapplied) >= TIMELINES
-        if config.bump_revision and not has_timelines:
-            raise ConfigError(
-                f"--bump-revision: this data is from a cluster version below {TIMELINES}; allowed: --force-new-cluster "
-                "alone, or raftkv snapshot save --data-dir, and then raftkv snapshot restore with this flag"
-            )
         others = [one for one in table.members if member != one.ID]
         await _check_gone(others, config, tls)
         raft = recover_raft(RaftConfig(node_id=member), wal, found, machine, random.Random())
@@ -96,13 +98,10 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
             )
         term = max(raft.term, record_term) + 1
         noop = Entry(wal.last_index + 1, term, EntryKind.NOOP, mark_data(data_dir.mark.run_id))
-        entries = (noop, *_membership_entries(noop, member, _changes(table, member)))
+        entries: tuple[Entry, ...] = (noop, *_membership_entries(noop, member, _changes(table, member)))
+        entries += (_jump_entry(entries[-1], fencing, table, machine.records.cluster_id),)
         _commit(wal, member, entries)
-        if has_timelines:
-            replay_entries(machine, (*unapplied, *entries))
-            _begin_timeline(wal, machine, member, entries[-1], config.bump_revision)
-        if not config.bump_revision:
-            log.warning("--force-new-cluster: if writes were lost, %s", WITHOUT_BUMP)
+        replay_entries(machine, (*unapplied, *entries))
         if others:
             log.warning("--force-new-cluster: removed %s", ", ".join(map(_name_of, others)))
     end_refusal(data_dir.path)
@@ -111,20 +110,14 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
         sync_directory(data_dir.path)
 
 
-def _cluster_version(machine: StateMachine, unapplied: Sequence[Entry]) -> int:
-    versions = {machine.records.cluster_version}
-    for entry in unapplied:
-        if entry.kind is EntryKind.COMMANDS:
-            with suppress(DecodeError):  # Applying the entry reports this.
-                versions.update(one.raise_version for one in store_pb2.CommandBatch.FromString(entry.data).commands)
-    return max(versions)
-
-
-def _begin_timeline(wal: Wal, machine: StateMachine, member: NodeId, last: Entry, bump: int) -> None:
-    branch = machine.records.next_branch(machine.revision, timeline=secrets.randbits(64) or 1, bump=bump)
-    entries = _membership_entries(last, member, [store_pb2.MemberChange(branch=branch).SerializeToString()])
-    _commit(wal, member, entries)
-    replay_entries(machine, entries)
+def _jump_entry(after: Entry, fencing: Fencing, table: MemberTable, cluster_id: int) -> Entry:
+    """No older member is left, so the entry can raise the cluster version, which a jump needs."""
+    jump = fencing.jump(revision_min=table.pending_jump.revision_min if table.pending_jump else 0)
+    jump.revision_by_clock = revision_by_clock(wall_clock_ms())
+    jump.parent = timeline_of(cluster_id, table.branches)
+    jump.timeline = secrets.randbits(64) or 1
+    data = own_batch(store_pb2.Command(raise_version=CLUSTER_VERSION), store_pb2.Command(jump=jump))
+    return Entry(after.index + 1, after.term, EntryKind.COMMANDS, data)
 
 
 def allow_next_force(data_dir: DataDir) -> None:

@@ -42,7 +42,6 @@ from raftkv.errors import (
 )
 from raftkv.lineage import Claim, conflict, contains_writes
 from raftkv.net.addresses import address_of, are_urls, dial_address
-from raftkv.net.timelines import FORCE
 from raftkv.node.health.watchdogs import free_bytes
 from raftkv.node.membership.members import STILL_RUNS
 from raftkv.offline.stored_data import StoredData, read_stored_data
@@ -79,7 +78,7 @@ AUTO_REBUILD_OFF = "--auto-rebuild is off"
 OTHER_HISTORY = "they might lack writes of this member, whose data stays as it is"
 START_OTHERS = (
     "start them first, and check that all volumes are mounted. If they are lost for good or refused, too, use "
-    f"{FORCE} on the member with the last write, which raftkv data status shows"
+    "--force-new-cluster on the member with the last write, which raftkv data status shows"
 )
 JOIN_AGAIN = "raftkv data set-aside --data-dir {data_dir} if it has data, and start it with --join"
 REMOVE_AND_JOIN = "run raftkv member remove {name}, then " + JOIN_AGAIN
@@ -92,7 +91,7 @@ ADVICE = {
     OTHER_HISTORY: (
         "if their volumes were not mounted, mount them and restart these members. To continue with their data, run "
         "raftkv data set-aside --data-dir {data_dir}. To continue with this data, stop them, and start this "
-        f"member with {FORCE}"
+        "member with --force-new-cluster"
     ),
 }
 

@@ -10,18 +10,17 @@ from typing import NoReturn
 import pytest
 
 from raftkv.backup import bases, retention, source, take_over, verifying
-from raftkv.backup.archive import Archive, Span, base_name, copy_of, expired_name, no_progress, part_name, timeline_name
+from raftkv.backup.archive import Archive, base_name, copy_of, expired_name, no_progress, part_name, timeline_name
 from raftkv.backup.board import Board, Contact, Options
 from raftkv.backup.errors import BackupError
 from raftkv.backup.places import Directory
 from raftkv.backup.replay import LATEST, restored
-from raftkv.backup.restore import EPOCH, Fencing
 from raftkv.backup.shipping import Shipper
 from raftkv.backup.standby import Standby, StandbyKeeper, note_on
 from raftkv.backup.work_directory import Spool, WorkDirectory
 from raftkv.errors import Unavailable
 from raftkv.net.caller import Caller
-from raftkv.pb.backup_pb2 import Position, ReadResponse, Segment, Stamp, Status, Timeline
+from raftkv.pb.backup_pb2 import Position, ReadResponse, Segment, Stamp, Timeline
 from tests.backup.make_archive import KEY
 from tests.backup.world import Result, caller_at, keys_at, raftkv
 
@@ -154,18 +153,6 @@ def test_a_restore_does_not_need_the_object_of_the_timeline(own: Archive, tmp_pa
 
     assert keys_at(own, tmp_path / "state").header.revision == 25
     assert bool(own.span(1).damage) == (fate != "retired key")
-
-
-@pytest.mark.parametrize("first", [1, 10**15], ids=["new cluster", "ahead of the clock"])
-def test_a_second_restore_begins_above_what_the_first_can_have_reached(first: int) -> None:
-    now = EPOCH + 10**8
-    timeline = Timeline(stamp=Stamp(end=now, revision=first))
-    spans = [Span(timeline=timeline, end=Position(), stamp=timeline.stamp, status=Status())]
-
-    one, two = (Fencing().bump(first, timeline, spans, now + later_s) for later_s in (60, 3660))
-
-    assert one >= 10**11
-    assert two > one + 3600 * 100_000
 
 
 @pytest.mark.parametrize(("is_writable", "downloads"), [(True, 1), (False, 0)])

@@ -45,6 +45,7 @@ def harmful_fields(site):
     return harmless_fields(site.index_before_secrets) | {
         paths.DELETE_RANGE: {"key": KEY},
         paths.COMPACT: {"revision": 3},
+        paths.SKIP_REVISIONS: {"revision_min": 1000},
         paths.BATCHES: numbered({"range": {"key": KEY, "serializable": True}}, {"put": {"key": KEY, "prev_kv": True}}),
         paths.LEASE_REVOKE: {"ID": LEASE},
         paths.UNLOCK: {"key": KEY},

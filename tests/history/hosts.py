@@ -87,6 +87,12 @@ class Hosts:
         if copy is not None:
             copy_data_dir(copy, self.disk(number))
 
+    def restore(self, number: int, snapshot: Path) -> None:
+        """Replace a disk by that of a member of three, restored from a snapshot."""
+        self.replace_disk(number)
+        member = ("--name", f"n{number}", "--initial-advertise-peer-urls", self.peer_urls[number])
+        self.cli("snapshot", "restore", snapshot, "--data-dir", self.disk(number), *member, *self.three)
+
     # Clients
 
     def put(self, number: int, key: str, value: str) -> None:

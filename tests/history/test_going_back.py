@@ -17,7 +17,7 @@ from raftkv.backup.archive import Archive
 from raftkv.client.coordination.leasing_sync import Lease
 from raftkv.errors import Compacted, DeadlineExceeded, LeaseLost
 from raftkv.pb import paths
-from raftkv.version import TIMELINES
+from raftkv.version import CLUSTER_VERSION
 from tests.backup.world import backing_up, caller_at, wait_restored
 from tests.backup.world import raftkv as command
 from tests.server.process import READY, WAIT_S, servers_in
@@ -26,7 +26,7 @@ from tests.support import wait_for
 pytestmark = pytest.mark.long
 
 WAYS = ("snapshot", "backup", "force")
-BUMP = ("--bump-revision", "1000000", "--mark-compacted")
+PLANNED = ("--keep-revision", "--keep-leases")
 LOST_COUNT = 30
 
 
@@ -39,7 +39,7 @@ class Store:
         self.node = None
         self.start()
         with caller_at([self.first]) as caller:
-            wait_for(lambda: caller.call(paths.STATUS).clusterVersion >= TIMELINES)
+            wait_for(lambda: caller.call(paths.STATUS).clusterVersion == CLUSTER_VERSION)
 
     def start(self, *flags, has_second=True):
         if self.node is not None:
@@ -69,6 +69,8 @@ class Store:
 
     def save(self, way):
         saved = self.directory / "saved"
+        if saved.is_dir():
+            shutil.rmtree(saved)
         if way == "snapshot":
             self.client().maintenance.snapshot(saved)
         elif way == "backup":
@@ -86,12 +88,11 @@ class Store:
         self.node.kill()
         shutil.rmtree(data_dir)
         if way == "force":
-            saved.rename(data_dir)
+            subprocess.run(["cp", "-a", saved, data_dir], check=True)
             self.start("--force-new-cluster", *flags, has_second=has_second)
             return "\n".join(self.node.lines)
-        unprotected = ("--keep-revision", "--keep-leases") if way == "backup" else ()
         member = ("--name", "n1", "--data-dir", data_dir, "--initial-advertise-peer-urls", self.peer)
-        done = command(way, "restore", saved, *member, *unprotected, *flags)
+        done = command(way, "restore", saved, *member, *flags)
         assert done.code == 0, done
         self.start(has_second=has_second)
         return done.err
@@ -182,19 +183,36 @@ def test_clients_find_out_that_the_store_has_gone_back(store, way, caplog):
     other.delete(active.key)
     assert standby.wait(WAIT_S) == 0
     wait_for(lambda: len(runs) > run_count)
-    assert sum("watches and leases that depend" in line for line in caplog.messages) == 2
+    assert sum("watches that depend" in line for line in caplog.messages) == 2
 
 
-@pytest.mark.parametrize("way", ["restart", *WAYS])
-def test_clients_continue_if_nothing_that_they_have_seen_is_lost(store, way, caplog):
+@pytest.mark.parametrize("way", WAYS)
+def test_if_nothing_is_lost_watches_continue_and_holders_find_out(store, way, caplog):
     application = Application(store.client(), "a")
     application.lock.acquire()
     application.see("kept")
     store.save(way)
 
-    store.start() if way == "restart" else store.go_back(way)
+    store.go_back(way)
 
     store.client().put("a/key", "new")
+    application.receive("new")
+    assert application.lease.lost.wait(WAIT_S)
+    assert "gone back" not in caplog.text
+
+
+@pytest.mark.parametrize("way", ["restart", *WAYS])
+def test_clients_of_a_planned_move_keep_their_leases_and_revisions(store, way, caplog):
+    application = Application(store.client(), "a")
+    application.lock.acquire()
+    application.see("kept")
+    store.save(way)
+
+    revision = application.kv.status().revision
+
+    store.start() if way == "restart" else store.go_back(way, *PLANNED)
+
+    assert store.client().put("a/key", "new").revision <= revision + 2  # The holder might sign its key.
     application.receive("new")
     began = time.monotonic()
     wait_for(
@@ -202,6 +220,35 @@ def test_clients_continue_if_nothing_that_they_have_seen_is_lost(store, way, cap
     )  # Renewed.
     application.lock.require()
     assert "gone back" not in caplog.text
+
+
+@pytest.mark.parametrize("flags", [(), ("--keep-revision",)], ids=["one lost revision", "no jump"])
+@pytest.mark.parametrize("way", ["snapshot", "force"])
+def test_a_watch_finds_a_loss_that_the_store_cannot_see(store, way, flags):
+    kv = store.client()
+    store.save(way)
+    with kv.watch("k") as watch:
+        kv.put("k", "lost")
+        watch.next(timeout=WAIT_S)
+
+        store.go_back(way, *flags)
+
+        with pytest.raises(Compacted, match="the store has gone back"):
+            watch.next(timeout=WAIT_S)
+
+
+def test_a_watch_finds_out_that_its_node_has_started_empty(store):
+    kv = store.client()
+    with kv.watch("k") as watch:
+        kv.put("k", "lost")
+        watch.next(timeout=WAIT_S)
+        store.node.kill()
+        shutil.rmtree(store.node.data_dir)
+
+        store.start()
+
+        with pytest.raises(Compacted, match="its cluster was created again"):
+            watch.next(timeout=WAIT_S)
 
 
 @pytest.mark.parametrize("way", ["snapshot", "force"])
@@ -241,7 +288,7 @@ def test_a_new_watch_belongs_to_the_timeline_of_the_last_read(store, way):
 
 
 @pytest.mark.parametrize("way", ["snapshot", "force"])
-def test_the_command_stops_renewing_a_lease_only_if_it_has_seen_a_lost_write(store, way):
+def test_the_command_stops_renewing_a_lease_unless_the_move_was_planned(store, way):
     kv = store.client()
     lease = lasting_lease(kv).__enter__()
     often = (
@@ -255,15 +302,11 @@ def test_the_command_stops_renewing_a_lease_only_if_it_has_seen_a_lost_write(sto
 
     wait_for_renewals()
     store.save(way)
-    store.go_back(way)
-    wait_for_renewals()
-    store.start()
-    store.save(way)
-    store.write(1)
+    store.go_back(way, *PLANNED)
     wait_for_renewals()
     store.go_back(way)
 
-    assert (renewing.wait(WAIT_S), "the store has gone back" in output.read_text()) == (1, True)
+    assert (renewing.wait(WAIT_S), "expired or revoked" in output.read_text()) == (0, True)
 
 
 def test_clients_of_three_members_find_out_that_the_forced_survivor_was_behind(hosts):
@@ -342,12 +385,12 @@ async def test_a_holder_finds_out_if_the_store_goes_back_before_it_watches_its_k
 
 
 @pytest.mark.parametrize("way", ["snapshot", "force"])
-def test_a_bump_repeats_no_revision_and_a_member_that_joins_later_agrees(store, way):
-    store.write(3)
+def test_no_revision_repeats_and_a_member_that_joins_later_agrees(store, way):
+    saved_revision = store.write(3)
     store.save(way)
     last_revision = store.write(LOST_COUNT)
 
-    assert "--bump-revision" not in store.go_back(way, *BUMP)
+    assert "warning" not in store.go_back(way)
 
     client, peer = (f"http://127.0.0.1:{port}" for port in store.servers.ports(2))
     kv = store.client(f"{store.first},{client}")
@@ -357,7 +400,8 @@ def test_a_bump_repeats_no_revision_and_a_member_that_joins_later_agrees(store, 
     urls = ("--listen-client-urls", client, "--listen-peer-urls", peer)
     store.servers.run("--name", "n2", "--data-dir", "n2", "--join", store.first, *urls).wait_for(READY)
     revision = store.client(client).put("a/key", "new").revision
-    assert revision > 1_000_000
+    assert revision > last_revision
+    assert store.client(client).get("other", revision=saved_revision - 1).text == "1"
     assert store.client(client).get("a/key").mod_revision == kv.get("a/key").mod_revision == revision
     application.receive("new")
     store.start()  # The client moves to the other member, which has the same timeline.
@@ -366,7 +410,52 @@ def test_a_bump_repeats_no_revision_and_a_member_that_joins_later_agrees(store, 
 
 
 @pytest.mark.parametrize("way", ["snapshot", "force"])
-def test_without_a_bump_the_operator_is_told_the_risk(store, way):
+def test_etcds_flags_raise_the_revision_further_and_compact_the_history(store, way):
+    saved_revision = store.write(3)
     store.save(way)
 
-    assert "fencing tokens are used a second time" in store.go_back(way)
+    store.go_back(way, "--bump-revision", str(10**15), "--mark-compacted")
+
+    assert store.write(1) > 10**15
+    with pytest.raises(Compacted):
+        store.client().get("other", revision=saved_revision)
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_history_and_revert_reach_back_across_the_jump(store, way):
+    kv = store.client()
+    first = kv.put("app/k", "first").revision
+    kv.put("app/k", "second")
+    store.save(way)
+    store.go_back(way)
+    kv.put("app/k", "third")
+
+    history = command("--endpoints", store.first, "history", "app/k")
+    reverted = command("--endpoints", store.first, "revert", "app/k", first)
+
+    assert [word in history.out for word in ("first", "second", "third")] == [True] * 3, history
+    assert (reverted.code, kv.get("app/k").text) == (0, "first")
+
+
+def test_members_that_are_restored_apart_serve_nothing_before_the_jump(hosts, tmp_path):
+    """A key whose TTL has passed must not be deleted at a lost revision."""
+    hosts.up((1, 2, 3), *hosts.three)
+    urls = [hosts.client_urls[number] for number in (1, 2, 3)]
+    with raftkv.connect(urls, timeout=WAIT_S) as kv:
+        saved_revision = kv.put("brief", "1", ttl=2).revision
+        kv.maintenance.snapshot(tmp_path / "saved.db")
+        wait_for(lambda: kv.get("brief") is None)
+        tokens = [kv.put("k", "lost").revision]
+
+        for _ in range(2):
+            hosts.crash(1, 2, 3)
+            for number in (1, 2, 3):
+                hosts.restore(number, tmp_path / "saved.db")
+            hosts.up((1, 2), *hosts.three)
+            tokens.append(kv.put("k", "new").revision)
+            hosts.up(3, *hosts.three)
+
+            with raftkv.connect(urls[2], timeout=WAIT_S) as late, late.watch("brief", revision=saved_revision) as watch:
+                created, deleted = (watch.next(timeout=WAIT_S).revision for _ in range(2))
+            assert created == saved_revision
+            assert min(deleted, tokens[-1]) > tokens[-2]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftkv.net.timelines import SeenHistory, add_branches
+from raftkv.net.timelines import SeenHistory, WatchTimeline, add_branches
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.server.gateway.messages import to_json
 from raftkv.state.machine.members import BRANCHES_MAX, MemberTable
@@ -11,8 +11,12 @@ A, B, C, STRANGER = 1, 2, 3, 4
 TWICE = (store_pb2.Branch(parent=A, revision=100, timeline=B), store_pb2.Branch(parent=B, revision=200, timeline=C))
 
 
-def header(cluster_id, revision, branches=()):
-    return add_branches(rpc_pb2.ResponseHeader(cluster_id=cluster_id, revision=revision), branches)
+def header(cluster_id, revision, branches=(), founder=0):
+    return add_branches(rpc_pb2.ResponseHeader(cluster_id=cluster_id, revision=revision), branches, founder)
+
+
+def why_gone(watch, answer, revision):
+    return watch.check(answer, start_revision=0, received_revision=revision)
 
 
 CASES = {
@@ -22,7 +26,8 @@ CASES = {
     "beyond the branch": (header(A, 900, TWICE), A, 101, True),
     "up to the second branch": (header(A, 900, TWICE), B, 200, False),
     "beyond the second branch": (header(A, 900, TWICE), B, 201, True),
-    "a timeline that began after the snapshot": (header(A, 900, TWICE), STRANGER, 50, True),
+    "a timeline that began after the snapshot": (header(A, 900, TWICE), STRANGER, 201, True),
+    "an earlier restore that was only watched": (header(A, 900, TWICE), STRANGER, 200, False),
     "nothing was seen": (header(A, 900, TWICE), 0, 400, False),
     "etcd is behind after a restore": (header(B, 399), A, 400, True),
     "etcd is not behind": (header(B, 400), A, 400, False),
@@ -32,7 +37,18 @@ CASES = {
 
 @pytest.mark.parametrize(("answer", "timeline", "revision", "is_gone"), CASES.values(), ids=CASES)
 def test_a_position_is_gone_only_beyond_its_branch(answer, timeline, revision, is_gone):
-    assert bool(SeenHistory().check(answer, timeline, revision)[1]) is is_gone
+    history = SeenHistory()
+    history.note(timeline, revision)
+
+    assert bool(why_gone(WatchTimeline(history), answer, revision)) is is_gone
+
+
+@pytest.mark.parametrize(("founder", "is_gone"), [(7, False), (0, False), (8, True)])
+def test_a_cluster_with_the_same_id_and_another_founder_has_another_history(founder, is_gone):
+    watch = WatchTimeline(SeenHistory())
+    why_gone(watch, header(A, 5, founder=7), 0)
+
+    assert bool(why_gone(watch, header(A, 900, founder=founder), 400)) is is_gone
 
 
 def test_a_loss_is_reported_once():
@@ -40,8 +56,8 @@ def test_a_loss_is_reported_once():
     history = SeenHistory(lines.append)
     history.note(A, 400)
 
-    for revision in (150, 400):
-        history.check(header(A, 900, TWICE), A, revision)
+    for watch, revision in [(WatchTimeline(history), revision) for revision in (150, 400)]:
+        why_gone(watch, header(A, 900, TWICE), revision)
 
     assert lines == [
         "the store has gone back to revision 100, as after a restore, but this client has seen revision 400"

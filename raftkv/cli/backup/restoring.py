@@ -25,13 +25,14 @@ from raftkv.cli.clients import await_names, caller_of
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import ENVIRONMENT_PREFIXES, Integer, Settings, flag, given, wants_json
-from raftkv.cli.skip_entry import skip_entry_option
+from raftkv.cli.restore_options import keep_leases_option, keep_revision_option, skip_entry_option
 
 if TYPE_CHECKING:
     from raftkv.backup.lost import LostWrite
-    from raftkv.backup.restore import Fencing, Restored
+    from raftkv.backup.restore import Restored
     from raftkv.config import ServerConfig
     from raftkv.pb.backup_pb2 import Stamp
+    from raftkv.state.machine.jumps import Fencing
 
 OLD_CLUSTER_S = 1.5
 """Time in which a member of the old cluster must answer a read to prevent a take-over."""
@@ -70,7 +71,7 @@ class _NewMember:
         )
 
     def fencing(self) -> Fencing:
-        from raftkv.backup.restore import Fencing
+        from raftkv.state.machine.jumps import Fencing
 
         return Fencing(keeps_revision=self.keep_revision, keeps_leases=self.keep_leases)
 
@@ -93,8 +94,8 @@ def _new_member_options(function: Callable[..., None]) -> Callable[..., None]:
             metavar="URLS",
             help="Peer URLs of this member to advertise.  [default: the default of `raftkv serve`]",
         ),
-        flag("--keep-revision", help="Do not raise the revision. Revisions and fencing tokens can then repeat."),
-        flag("--keep-leases", help="Let clients renew their leases, even those of locks that were released later."),
+        keep_revision_option,
+        keep_leases_option,
         skip_entry_option,
     )
     return functools.reduce(lambda inner, option: option(inner), reversed(options), collected)
@@ -257,7 +258,7 @@ def _show(result: Restored, config: ServerConfig, is_json: bool, serve_flags: Se
     click.echo(
         f"restored revision {reached.revision} to {config.data_dir}, with every write from before {shown(reached.begin)}"
     )
-    click.echo(f"the new cluster {result.cluster_id:x} begins at revision {result.revision}")
+    click.echo(f"the new cluster {result.cluster_id:x} begins at revision {result.revision} or later")
     if config.data_dir.name == "node" and config.name.endswith("@local"):
         home = config.data_dir.absolute().parent
         click.echo(f"to run it: raftkv.member({str(home)!r}), whose endpoint is unix://{home / 'kv.sock'}")

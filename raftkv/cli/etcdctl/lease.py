@@ -92,20 +92,16 @@ def lease_timetolive(settings: Settings, arguments: tuple[str, ...], keys: bool)
 @flag("--once", help="Renew the lease once, and exit.")
 def lease_keep_alive(settings: Settings, arguments: tuple[str, ...], once: bool) -> None:
     """Renew a lease three times per TTL until the lease expires or is revoked. If no server answers, the renewal is
-    repeated until the TTL has passed. The command fails if a restore has taken back writes that it has seen.
+    repeated until the TTL has passed.
     """
     lease_id = _lease_id(arguments)
 
     from raftkv.cli.printers import printer
-    from raftkv.net.timelines import SeenHistory
 
     show = printer(settings, "lease_keep_alive")
-    expires_at, history = 0.0, SeenHistory()
+    expires_at = 0.0
     with lasting_caller_of(settings) as caller:
         while (answer := renewed(caller, lease_id, expires_at)).TTL > 0:
-            _, why_gone = history.check(answer.header, history.timeline, history.revision_in(history.timeline))
-            if why_gone:  # The lost writes might have released a lock with this lease.
-                raise Failure(f"lease {lease_id:016x} is no longer renewed: {why_gone}")
             expires_at = time.monotonic() + answer.TTL
             show(answer)
             if once:

@@ -25,7 +25,7 @@ from raftkv.cli.exits import Exit, Failure, bad_arguments
 from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import Integer, Settings, flag, settings_of
 from raftkv.cli.progress import Progress
-from raftkv.cli.skip_entry import skip_entry_option
+from raftkv.cli.restore_options import keep_leases_option, keep_revision_option, skip_entry_option
 from raftkv.errors import STALE_SNAPSHOT, DataLoss, DeadlineExceeded, Outcome, RequestError, Unavailable
 from raftkv.pb import paths
 
@@ -234,14 +234,16 @@ def _file_errors(path: Path) -> Iterator[None]:
     help="Accept a data.mdb whose log is missing or damaged, and lose the writes of about the last second.",
 )
 @skip_entry_option
+@keep_revision_option
+@keep_leases_option
 @click.option(
     "--bump-revision",
     type=Integer(),
     default=0,
     metavar="N",
-    help="Number by which the revision of the restored data is increased.  [default: 0]",
+    help="Let the revision jump by at least N. It passes all lost revisions without this flag.",
 )
-@flag("--mark-compacted", help="With --bump-revision: mark all older revisions as compacted.")
+@flag("--mark-compacted", help="Also compact the history of the snapshot.")
 # etcdctl's flag `--wal-dir` has no effect, because the log is always in the data directory. `--initial-memory-map-size`
 # is a setting of etcd's database.
 @click.option("--wal-dir", hidden=True, expose_value=False)
@@ -257,33 +259,35 @@ def restore(
     skip_hash_check: bool,
     without_log: bool,
     skip_entry: str,
+    keep_revision: bool,
+    keep_leases: bool,
     bump_revision: int,
     mark_compacted: bool,
 ) -> None:
     """Restore FILE, a snapshot of raftkv or etcd, into the data directory of one member of a new cluster.
 
     Run this once for each member, with the same FILE and --initial-cluster, and start each with the flags of its
-    restore. Keys, history and revision come from the snapshot; members, alarms and cluster ID are new.
+    restore. Keys and history come from the snapshot; members, alarms and cluster ID are new.
 
-    Clients that store revisions, such as Kubernetes, may have seen later ones than the snapshot has. To make them read
-    all keys again, give all members --mark-compacted and a --bump-revision above the number of revisions since the
-    snapshot.
+    Clients can keep running. The revision jumps ahead, so that Kubernetes reads all keys again, and new fencing tokens
+    are larger than all earlier ones. Leases run for one more TTL, and cannot be renewed.
     """
     settings_of(ctx)
-    if bool(bump_revision) != mark_compacted:
-        given, missing = (
-            ("--mark-compacted", "--bump-revision") if mark_compacted else ("--bump-revision", "--mark-compacted")
-        )
-        raise bad_arguments(f"{given} is given without {missing}; allowed: both, or neither")
     if bump_revision > REVISIONS_MAX:
         raise bad_arguments(f"--bump-revision: {bump_revision}; allowed: up to {REVISIONS_MAX}")
     path = _existing(arguments[0], "open")
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # SIGTERM must also remove an incomplete copy.
 
     from raftkv.config import DEFAULT_PEER_URL, DEFAULT_TOKEN, ServerConfig, parse_initial_cluster, parse_urls
-    from raftkv.net.timelines import WITHOUT_BUMP
     from raftkv.offline.restoring import restore as make_data_dir
+    from raftkv.state.machine.jumps import Fencing
 
+    fencing = Fencing(
+        keeps_revision=keep_revision,
+        keeps_leases=keep_leases,
+        bump_revision=bump_revision,
+        marks_compacted=mark_compacted,
+    )
     peer_urls = parse_urls(initial_advertise_peer_urls or DEFAULT_PEER_URL, flag="--initial-advertise-peer-urls")
     config = ServerConfig(
         name=name,
@@ -301,11 +305,9 @@ def restore(
             config,
             skip_hash_check=skip_hash_check,
             without_log=without_log,
-            bump_revision=bump_revision,
+            fencing=fencing,
             progress=progress.show,
         )
-    if not bump_revision:  # Scripts read the cluster's ID from the last line.
-        click.echo(f"warning: if the store had later writes than this snapshot, {WITHOUT_BUMP}", err=True)
     click.echo(
         f"restored {path} to {config.data_dir}: member {identity.member_id:x} ({name}) of cluster {identity.cluster_id:x}",
         err=True,

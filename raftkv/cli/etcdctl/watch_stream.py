@@ -14,7 +14,7 @@ from contextlib import suppress
 from raftkv.errors import Cancelled, DeadlineExceeded, PermissionDenied, RequestError, Unavailable
 from raftkv.net.blocking_channel import Call
 from raftkv.net.caller import PAUSE_BETWEEN_ROUNDS_S, Caller, summary
-from raftkv.net.timelines import SeenHistory
+from raftkv.net.timelines import SeenHistory, WatchTimeline
 from raftkv.pb import paths, rpc_pb2
 
 _PROGRESS = rpc_pb2.WatchRequest(progress_request=rpc_pb2.WatchProgressRequest()).SerializeToString()
@@ -37,8 +37,7 @@ class Following:
         """
         self._last_revision = 0
         """The revision up to which all events were yielded, or 0 if it is unknown."""
-        self._history = SeenHistory()
-        self._timeline = 0
+        self._timeline = WatchTimeline(SeenHistory())
         self._progress_wanted, self._progress_button = socket.socketpair()
 
     def request_progress(self) -> None:
@@ -156,8 +155,9 @@ class Following:
 
     def _cancel_if_gone(self, response: rpc_pb2.WatchResponse) -> None:
         """Turn the acceptance of the watch into its end, if the store has gone back before its position."""
-        seen = self._last_revision or min(self._request.start_revision - 1, self._history.revision_in(self._timeline))
-        self._timeline, why_gone = self._history.check(response.header, self._timeline, seen)
+        why_gone = self._timeline.check(
+            response.header, start_revision=self._request.start_revision, received_revision=self._last_revision
+        )
         if why_gone:
             response.canceled, response.cancel_reason = True, why_gone
             response.compact_revision = response.header.revision

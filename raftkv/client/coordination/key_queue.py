@@ -242,12 +242,9 @@ class KeyQueue:
         """Return whether a client that enters the queue now would have to wait for the lock or election."""
         return (await self.owner())[1] is not None
 
-    async def deleted(self, place: QueueEntry, *, is_outdated: bool = False) -> None:
-        """Wait until the member's key is deleted or detached from its lease. This might have happened already.
-
-        `is_outdated`: the revisions of `place` are from an earlier timeline, so no watch can begin there.
-        """
-        seen = await self._look(place) if is_outdated else place
+    async def deleted(self, place: QueueEntry) -> None:
+        """Wait until the member's key is deleted or detached from its lease. This might have happened already."""
+        seen: QueueEntry | None = place
         while seen is not None and not await self._has_left(seen):
             seen = await self._look(seen)
 

@@ -116,10 +116,6 @@ class AsyncLease:
         """Whether this is a child process after a fork, and the lease belongs to the parent process."""
         self._is_to_be_revoked = False
         self._presumed_at: float | None = None
-        self._timeline = 0
-        """In which the lease was last known to be valid (`raftkv.net.timelines`); 0: the first that the client sees."""
-        self._seen_before = (0, 0)
-        """The client's timeline and revision at the grant. A grant names no timeline, so it might be from a later one."""
         self._renews = renew
         self._renewals_per_ttl = renewals_per_ttl
         self._ttl = checked_ttl(ttl)
@@ -331,9 +327,6 @@ class AsyncLease:
         if self._is_to_be_revoked:
             engine.spawn(self._revoke_quietly())
         elif not self.is_presumed:  # Most locks end before their first renewal, and need no task.
-            if not self._timeline:
-                self._timeline = engine.history.timeline
-                self._seen_before = (self._timeline, engine.history.revision_in(self._timeline))
             engine.expect_renewals(self.validity)
             due_s = self.validity.renew_in(self._renewals_per_ttl)
             self._keeper = asyncio.get_running_loop().call_later(due_s, self._begin_keeping, engine)
@@ -399,16 +392,7 @@ class AsyncLease:
         except RequestError:  # The caller tries again until the lease has expired.
             await asyncio.sleep(min(PAUSE_S, validity.remaining()))
             return True
-        # The lost history might have taken or released a lock with this lease, or have finished a job.
-        history = engine.history
-        timeline = self._timeline or history.first_timeline
-        seen = history.revision_in(timeline)
-        if (timeline, seen) == self._seen_before:  # Since the grant, the client has changed nothing in that timeline.
-            seen = 0
-        self._timeline, why_gone = history.check(renewal.header, timeline, seen)
-        if why_gone:
-            validity.end(why_gone, is_lost=True)
-        elif renewal.TTL > 0:
+        if renewal.TTL > 0:
             validity.renewed(renewal.TTL, sent_at=sent_at)
             engine.expect_renewals(validity)  # The connection or the login might be a new one.
         return renewal.TTL > 0

@@ -45,8 +45,6 @@ class Ownership:
         self._lease = lease
         self._on_lost = on_lost
         self._watch_at = time.monotonic() + WATCH_AFTER_S
-        self._timeline = 0
-        """In which the key was written (`raftkv.net.timelines`). The store can go back before the watch begins."""
         self._end: str | None = None
         """Why the ownership has ended; None while it lasts, or if only the end of the lease has ended it."""
         self._listeners: set[Callable[[], None]] = set()
@@ -115,7 +113,6 @@ class Ownership:
 
     def use(self, engine: Engine) -> None:
         """Start a task on `engine` that watches for the deletion of the key."""
-        self._timeline = self._timeline or engine.history.timeline
         delay_s = self._watch_at - time.monotonic()
         self._watching = asyncio.get_running_loop().call_later(delay_s, self._begin_watch, engine)
 
@@ -135,7 +132,7 @@ class Ownership:
 
     async def _watch(self, engine: Engine) -> None:
         try:
-            await self._queue.deleted(self.place, is_outdated=engine.history.timeline != self._timeline)
+            await self._queue.deleted(self.place)
         except RequestError:
             return  # The user has no permission to watch the key, or the client is closed.
         self._watching = None

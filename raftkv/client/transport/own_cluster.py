@@ -81,7 +81,7 @@ class OwnCluster:
 
 
 def _warn_of_loss(why: str) -> None:
-    log.warning("%s; watches and leases that depend on the lost part end", why, extra={_MARK: True})
+    log.warning("%s; watches that depend on the lost part end", why, extra={_MARK: True})
 
 
 def is_about_another_cluster(record: logging.LogRecord) -> bool:

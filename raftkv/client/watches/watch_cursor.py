@@ -28,7 +28,7 @@ from raftkv.errors import (
     ResourceExhausted,
     Unauthenticated,
 )
-from raftkv.net.timelines import SeenHistory
+from raftkv.net.timelines import SeenHistory, WatchTimeline
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.pb.key_ranges import WHOLE_END
 
@@ -164,10 +164,9 @@ class WatchCursor:
         history: SeenHistory | None = None,
     ) -> None:
         """`request` comes from `watch_request`. With `progress`, reports of progress become empty batches.
-        `history` is that of the client. A start revision is taken to be from the timeline that it has last seen.
+        `history` is that of the client.
         """
-        self._history = history or SeenHistory()
-        self._timeline = self._history.timeline
+        self._timeline = WatchTimeline(history or SeenHistory())
         self._request = request
         self._first = request.start_revision
         """First revision that the caller has requested. Events of earlier revisions are dropped."""
@@ -209,7 +208,7 @@ class WatchCursor:
         """Begin the watch after `revision`, unless its beginning is already known."""
         if not self.knows_beginning:
             self.revision = revision
-            self._timeline = self._history.timeline
+            self._timeline.begin_now()
 
     def request(self) -> bytes:
         """Return the request that continues the watch at the next server."""
@@ -237,11 +236,7 @@ class WatchCursor:
         return [] if response.fragment else self._batches()
 
     def _check_timeline(self, header: rpc_pb2.ResponseHeader) -> None:
-        history = self._history
-        position = self.revision or min(
-            self._first - 1, history.revision_in(self._timeline)
-        )  # It can be in the future.
-        self._timeline, why_gone = history.check(header, self._timeline, position)
+        why_gone = self._timeline.check(header, start_revision=self._first, received_revision=self.revision)
         if why_gone:
             self.is_created = True  # As after a compaction, the caller gets the error when it asks for events.
             raise Compacted(f"{COMPACTED}: {why_gone}", compact_revision=header.revision)

@@ -10,7 +10,6 @@ from shlex import quote
 from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.finding import Finding, Level
 from raftkv.diagnosis.doctor.split_brain import SplitBrain
-from raftkv.net.timelines import FORCE
 from raftkv.pb import rpc_pb2
 from raftkv.pb.report_pb2 import NodeReport, Refusal
 from raftkv.raft.quorum import has_quorum
@@ -129,7 +128,7 @@ def _mend(cluster: Cluster, report: NodeReport, refusal: Refusal) -> str:
         return (
             f"first check that the volumes of all members are mounted, and that the address of {name} does not lead to another installation. Then stop {name}, and look at its data: raftkv data status --data-dir DIR; to continue with the data of {other}: "
             f"raftkv data set-aside --data-dir DIR, and start {name}; to continue with the data of {name}: stop all "
-            f"members, and start {name} with {FORCE}"
+            f"members, and start {name} with --force-new-cluster"
         )
     if _is_overruled(cluster, report):
         return (
@@ -140,9 +139,9 @@ def _mend(cluster: Cluster, report: NodeReport, refusal: Refusal) -> str:
         return f"start {name} again if it is down: it copies the data from the others, or its log says why it cannot"
     return (
         f"start the missing members. If the volume of {name} or {other} was not mounted, mount it. Otherwise, stop all members, compare "
-        f"them with raftkv data status --data-dir DIR, and start the one with the right data with {FORCE}"
+        f"them with raftkv data status --data-dir DIR, and start the one with the right data with --force-new-cluster"
     )
 
 
 def _held_mend(report: NodeReport) -> str:
-    return f"start the other members; if they are lost for good, restart {quote(report.name)} with {FORCE}"
+    return f"start the other members; if they are lost for good, restart {quote(report.name)} with --force-new-cluster"

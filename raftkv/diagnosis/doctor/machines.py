@@ -143,7 +143,8 @@ def _history(report: NodeReport) -> Iterator[Finding]:
 
 
 def _retention(report: NodeReport) -> Iterator[Finding]:
-    storage, revisions = report.storage, report.header.revision - report.load.compact_revision
+    storage = report.storage
+    revisions = report.header.revision - report.load.compact_revision - report.load.skipped_revisions
     history_bytes = storage.history_share * storage.database_bytes_in_use
     if revisions <= 0 or not 0 < FORECAST_FROM * storage.quota_bytes <= history_bytes:
         return

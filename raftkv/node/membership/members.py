@@ -350,7 +350,7 @@ def well_formed(change: Change) -> Change:
                 raise InvalidArgument(BAD_MEMBER_URLS)
             if new != rpc_pb2.Member(ID=new.ID, peerURLs=new.peerURLs, isLearner=new.isLearner) or not new.ID:
                 raise InvalidArgument(NOT_NEW)
-        case None | "branch":  # Only `--force-new-cluster` begins a timeline.
+        case None | "branch":  # Only old log entries have a branch.
             raise Unimplemented(UNKNOWN_CHANGE)
     return change
 

@@ -105,6 +105,7 @@ _ROWS: Final[Mapping[str, Mapping[str, Access]]] = {
         "WaitForJobs": _KEYS,
         "WaitForTurn": _KEYS,
         "Identify": Access.ANYBODY,
+        "SkipRevisions": _ROOT,
     },
     "raftkv.flight.Flight": {"Record": Access.MONITOR},
     "raftkv.report.Report": {"Node": Access.MONITOR},
@@ -162,7 +163,7 @@ _AT_EXECUTION: Final = {
     ),
     "v3lockpb.Lock": "Lock Unlock",
     "v3electionpb.Election": "Campaign Proclaim Leader Observe Resign",
-    "raftkv.store.Store": "Batches OpenSession WaitForJobs WaitForTurn",
+    "raftkv.store.Store": "Batches OpenSession WaitForJobs WaitForTurn SkipRevisions",
     "raftkv.settings.Settings": "Change",
     "raftkv.drill.Drill": "Break",
 }

@@ -12,6 +12,8 @@ compactions. A new leader reads from the store which revision was compacted last
 its list of past revisions when it restarts. If all nodes restart, a compaction can therefore be late by up to one
 retention time.
 
+Plans count writes, so their revisions are positions without the jumps (`raftkv.state.mvcc.gaps`).
+
 After a compaction, `raftkv.state.mvcc.compaction` removes the compacted records from disk.
 
 Source: etcd's server/etcdserver/api/v3compactor.
@@ -25,6 +27,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from math import inf
 from typing import Protocol
@@ -38,6 +41,7 @@ from raftkv.server.calls.responses import submit_command
 from raftkv.server.profiles import Profiles
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import StateMachine
+from raftkv.state.mvcc.gaps import Gaps
 
 log = logging.getLogger("raftkv.server")
 
@@ -173,21 +177,26 @@ class Growth:
         return retention.revisions + rate * BY_REVISION_S if retention.revisions < inf else 0.0
 
 
+def positions_of(machine: StateMachine) -> tuple[int, int]:
+    """Return the positions of the current and the last compacted revision."""
+    return machine.gaps.position_of(machine.revision), machine.gaps.position_of(machine.compact_revision)
+
+
 async def keep_compacting(node: Node, machine: StateMachine, profiles: Profiles, growth: Growth) -> None:
     """Follow the plans of the cluster's retention until the node stops. They begin again if the retention changes."""
     retention = Retention()
     due_at: dict[AutoCompaction, float] = {}
 
-    def revisions() -> tuple[int, int]:
-        return machine.revision, machine.compact_revision
+    def follow(plan: Plan) -> AutoCompaction:
+        revisions = partial(positions_of, machine)
+        return AutoCompaction(node, plan, revisions=revisions, clock=time.monotonic, gaps=lambda: machine.gaps)
 
     while not node.stopped.done():
         if (agreed := Retention.of(profiles)) != retention:
             retention = agreed
-            plans = retention.plans()
-            due_at = {AutoCompaction(node, plan, revisions=revisions, clock=time.monotonic): -inf for plan in plans}
+            due_at = {follow(plan): -inf for plan in retention.plans()}
         now_s = time.monotonic()
-        growth.record(now_s, machine.revision)
+        growth.record(now_s, positions_of(machine)[0])
         for compaction, at_s in due_at.items():
             if at_s <= now_s + EARLY_S:
                 await compaction.look()
@@ -202,8 +211,15 @@ class AutoCompaction:
     """
 
     def __init__(
-        self, node: Node, plan: Plan, *, revisions: Callable[[], tuple[int, int]], clock: Callable[[], float]
+        self,
+        node: Node,
+        plan: Plan,
+        *,
+        revisions: Callable[[], tuple[int, int]],
+        clock: Callable[[], float],
+        gaps: Callable[[], Gaps] = Gaps,
     ) -> None:
+        self._gaps = gaps
         self._node = node
         self._plan = plan
         self._revisions = revisions
@@ -216,6 +232,7 @@ class AutoCompaction:
         target = self._plan.due(self._clock(), *self._revisions(), leads=leads)
         if not target or not leads:
             return
+        target = self._gaps().revision_at(target)
         try:
             await compact(self._node, target)
         except Compacted:

@@ -15,7 +15,6 @@ from collections.abc import Callable
 from typing import Final
 
 from raftkv.errors import Unavailable
-from raftkv.net.timelines import FORCE
 from raftkv.node import Node
 from raftkv.node.tie_breaker import TieBreakerPort, TieBreakerRecord
 from raftkv.pb import store_pb2
@@ -29,7 +28,7 @@ OTHERS_S: Final = 1.5
 CALL_S: Final = 2.0
 POLL_INTERVAL_S: Final = 0.02
 ASK_AGAIN_S: Final = 1.0
-ADVICE: Final = f"start the other members. If they are lost for good, restart this member with {FORCE}"
+ADVICE: Final = "start the other members. If they are lost for good, restart this member with --force-new-cluster"
 
 
 def must_wait(raft: Raft, named: store_pb2.TieBreaker | None) -> bool:

@@ -116,6 +116,7 @@ JUDGES: Final[Mapping[str, Judge | None]] = MappingProxyType(
         "member_update": lambda rights, _, __: require_root(rights),
         "alarm": lambda rights, _, __: require_root(rights),
         "settings": lambda rights, _, __: require_root(rights),
+        "jump": lambda rights, _, __: require_root(rights),
         "auth": lambda rights, _, __: require_root(rights),
         "lease_grant": lambda _, __, ___: None,
         "open_session": lambda _, __, ___: None,

@@ -45,6 +45,8 @@ class MemberTable:
     """The cluster's tie-breaker; None if none was ever set. An empty address means that it was removed."""
     branches: tuple[store_pb2.Branch, ...] = ()
     """See `raftkv.net.timelines`. They are here so that a joining member has them before it has caught up."""
+    pending_jump: store_pb2.Jump | None = None
+    """See `raftkv.state.machine.jumps`."""
 
     def member(self, node: NodeId) -> rpc_pb2.Member | None:
         return next((member for member in self.members if node == member.ID), None)
@@ -64,6 +66,13 @@ class MemberTable:
             return self
         return replace(self, branches=(*self.branches, branch)[-BRANCHES_MAX:])
 
+    def after_jump(self, jump: store_pb2.Jump, revision: int = 0) -> MemberTable:
+        """`revision` is the store's before the jump."""
+        table = replace(self, pending_jump=None)
+        if not jump.timeline:
+            return table
+        return table.with_branch(store_pb2.Branch(parent=jump.parent, revision=revision, timeline=jump.timeline))
+
     def without(self, node: NodeId) -> MemberTable:
         return replace(
             self, members=tuple(one for one in self.members if node != one.ID), removed=self.removed | {node}
@@ -71,7 +80,11 @@ class MemberTable:
 
     def message(self) -> store_pb2.MemberTable:
         return store_pb2.MemberTable(
-            members=self.members, removed=sorted(self.removed), tie_breaker=self.tie_breaker, branches=self.branches
+            members=self.members,
+            removed=sorted(self.removed),
+            tie_breaker=self.tie_breaker,
+            branches=self.branches,
+            pending_jump=self.pending_jump,
         )
 
     def encode(self) -> bytes:
@@ -80,7 +93,10 @@ class MemberTable:
     @staticmethod
     def of(message: store_pb2.MemberTable) -> MemberTable:
         tie_breaker = message.tie_breaker if message.HasField("tie_breaker") else None
-        return MemberTable(tuple(message.members), frozenset(message.removed), tie_breaker, tuple(message.branches))
+        jump = message.pending_jump if message.HasField("pending_jump") else None
+        return MemberTable(
+            tuple(message.members), frozenset(message.removed), tie_breaker, tuple(message.branches), jump
+        )
 
     @staticmethod
     def decode(data: bytes) -> MemberTable:
@@ -178,6 +194,8 @@ def _after_entry(table: MemberTable, entry: Entry) -> MemberTable:
             if command.HasField("member_update"):
                 after = updated(table, command.member_update)
                 table = after if isinstance(after, MemberTable) else table
+            elif command.HasField("jump"):
+                table = table.after_jump(command.jump)
     return table
 
 

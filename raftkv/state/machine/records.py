@@ -28,8 +28,6 @@ from pathlib import Path
 
 from raftkv.errors import CorruptionError, DataDirError
 from raftkv.lineage import Lineage
-from raftkv.net.timelines import timeline_of
-from raftkv.pb import store_pb2
 from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft.types import Membership, SnapshotMeta
 from raftkv.state.auth.tokens import Tokens
@@ -98,11 +96,6 @@ class Records:
     """
     skipped: tuple[EntryName, ...] = ()
     """The entries that were treated as empty."""
-
-    def next_branch(self, revision: int, *, timeline: int, bump: int) -> store_pb2.Branch:
-        """Return the branch of a new timeline that continues this state, which has `revision`."""
-        parent = timeline_of(self.cluster_id, self.table.branches)
-        return store_pb2.Branch(parent=parent, revision=revision, timeline=timeline, bump=bump)
 
     def clock_view(self, leases: Leases) -> ClockView:
         """Return the replicated clock, and whether leases, sessions or tokens need it to advance."""
@@ -216,32 +209,24 @@ def write_new(store: Store, records: Records) -> None:
     write_changed(store, records)
 
 
-def write_new_identity(store: Store, cluster_id: int, table: MemberTable, membership: Membership) -> SnapshotMeta:
+def write_new_identity(
+    store: Store, found: Records, cluster_id: int, table: MemberTable, membership: Membership
+) -> None:
     """Turn a copied state into the state of a new cluster. The cluster settings and all records about the old members
-    are deleted, but users and roles are kept.
+    are deleted, but users and roles are kept. The new cluster has no older member, so it gets the highest version.
 
-    The log of every new member begins at the returned index, where the log of the old cluster ended.
-
-    Raises:
-        DataDirError: the directory contains no state, or a state in another format.
-        CorruptionError
+    `found` has the records of the copy. The log of every new member begins where that of the old cluster ended.
     """
-    found = load(store)
-    if found is None:
-        raise DataDirError(f"{store.environment.path} holds no state")
     for prefix in (_ORIGIN_PREFIX, _SESSION_PREFIX):
         for key, _ in meta.committed(store, prefix):
             meta.delete(store, key)
     delete_tokens(store)
     settings.delete(store)
     applied = SnapshotMeta(found.applied.index, found.applied.term, membership)
-    records = Records(
-        cluster_id, applied, table, Origins(), Sessions(cluster_id), cluster_version=found.cluster_version
-    )
+    records = Records(cluster_id, applied, table, Origins(), Sessions(cluster_id), cluster_version=CLUSTER_VERSION)
     records.lineage, records.write_index = found.lineage, found.write_index
     write_new(store, records)
     alarms.write(store, ())
-    return applied
 
 
 def write_changed(store: Store, records: Records) -> None:

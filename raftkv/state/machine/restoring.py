@@ -7,11 +7,12 @@ import os
 import secrets
 import tempfile
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
-from raftkv.errors import CorruptionError
-from raftkv.state.lease.commands import end_renewals
+from raftkv.errors import CorruptionError, DataDirError
+from raftkv.net.timelines import timeline_of
+from raftkv.pb import store_pb2
 from raftkv.state.machine import records
 from raftkv.state.machine.config import Bootstrap, StoreLimits
 from raftkv.state.machine.etcd_snapshot import convert_etcd_snapshot
@@ -25,7 +26,7 @@ from raftkv.state.mvcc.lmdb_file import PageFile
 from raftkv.state.mvcc.offline_summary import Summary, summarize
 from raftkv.state.mvcc.store import Store
 from raftkv.system.disk import disk_errors, sync_directory
-from raftkv.version import TIMELINES, etcd_storage_version
+from raftkv.version import etcd_storage_version
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,15 +98,10 @@ def copy_state(path: Path, state: Path, *, skip_hash_check: bool, progress: Call
     return export.is_sealed
 
 
-def make_new_cluster(
-    state: Path, bootstrap: Bootstrap, *, bump_revision: int = 0, ends_renewals: bool = False, is_checked: bool = False
-) -> int:
+def make_new_cluster(state: Path, bootstrap: Bootstrap, jump: store_pb2.Jump, *, is_checked: bool = False) -> int:
     """Turn the state in a directory into the state of a new cluster, and sync it. Returns the ID of the new cluster.
 
-    `bump_revision` is added to the store's revision, and everything before the new revision is compacted. If a client
-    of the old cluster asks for a revision that it has seen there, it gets an error that the revision was compacted.
-    With `ends_renewals`, the leases cannot be renewed (`end_renewals`). `is_checked` saves the check of a state that
-    a state machine has just closed.
+    Its first leader completes `jump`. `is_checked` saves the check of a state that a state machine has just closed.
 
     Raises:
         CorruptionError, DataDirError, DiskFullError, StorageError
@@ -114,16 +110,13 @@ def make_new_cluster(
     store = Store(state, map_bytes=StoreLimits().map_bytes, without_keys=is_checked and len(bootstrap.members) == 1)
     try:
         old = records.load(store)
-        cluster_id = _new_cluster_id(store, old, bootstrap, bump_revision)
-        table = MemberTable(tuple(bootstrap.members), bootstrap.removed)
-        if old is not None and old.cluster_version >= TIMELINES:
-            branch = old.next_branch(store.revision, timeline=cluster_id, bump=bump_revision)
-            table = replace(table, branches=old.table.branches).with_branch(branch)
-        records.write_new_identity(store, cluster_id, table, bootstrap.membership)
-        if ends_renewals:
-            end_renewals(store)
-        if bump_revision:
-            store.skip_to(store.revision + bump_revision)
+        if old is None:
+            raise DataDirError(f"{state} holds no state")
+        cluster_id = _new_cluster_id(store, old, bootstrap, jump)
+        parent = timeline_of(old.cluster_id, old.table.branches)
+        branch = store_pb2.Branch(parent=parent, revision=store.revision, timeline=cluster_id)
+        table = MemberTable(tuple(bootstrap.members), bootstrap.removed, branches=old.table.branches, pending_jump=jump)
+        records.write_new_identity(store, old, cluster_id, table.with_branch(branch), bootstrap.membership)
         store.commit()
     finally:
         store.close()
@@ -132,17 +125,17 @@ def make_new_cluster(
     return cluster_id
 
 
-def _new_cluster_id(store: Store, old: records.Records | None, bootstrap: Bootstrap, bump_revision: int) -> int:
+def _new_cluster_id(store: Store, old: records.Records, bootstrap: Bootstrap, jump: store_pb2.Jump) -> int:
     """Return a cluster ID that is the same only for members with the same initial state.
 
     The members of a cluster are restored by separate commands, so the cluster ID is computed from the flags and from
     the content of the snapshot. A cluster with only one member gets a random ID.
     """
-    if old is None or len(bootstrap.members) == 1:
+    if len(bootstrap.members) == 1:
         return secrets.randbits(64) or 1
     applied, mark = old.applied, old.lineage.term_at(old.applied.index).mark
     content = hash_now(store, 0).hash
-    first = (bootstrap.cluster_id, old.cluster_id, applied.index, applied.term, mark, content, bump_revision)
+    first = (bootstrap.cluster_id, old.cluster_id, applied.index, applied.term, mark, content, jump.SerializeToString())
     return int.from_bytes(hashlib.sha256(repr(first).encode()).digest()[:8], "big") or 1
 
 

@@ -74,7 +74,7 @@ def resolve_hash_revision(store: Store, revision: int) -> int:
         Compacted: the revision is lower than the compact revision.
         FutureRevision
     """
-    if 0 < revision < store.compact_revision:
+    if revision > 0 and store.is_compacted(revision):
         raise Compacted(COMPACTED)
     if revision > store.revision:
         raise FutureRevision(FUTURE_REVISION)

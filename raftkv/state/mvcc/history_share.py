@@ -21,6 +21,7 @@ def prepare_history_share(store: Store) -> Callable[[], float]:
         ResourceExhausted: too many snapshots or hashes of the state are in progress.
     """
     store.commit_index()
+    gaps = store.gaps
     revisions, versions, reader = store.environment.revisions, store.environment.index.short_keys, store.reader()
 
     def run() -> float:
@@ -36,8 +37,9 @@ def prepare_history_share(store: Store) -> Callable[[], float]:
             values.last()
             last = REVISION.unpack(values.key())[0]
             sizes, choose = {True: 0, False: 0}, random.Random(last)
+            positions = gaps.position_of(first), gaps.position_of(last)
             for _ in range(SAMPLES):
-                values.set_range(REVISION.pack(choose.randint(first, last), 0))
+                values.set_range(REVISION.pack(gaps.revision_at(choose.randint(*positions)), 0))
                 stored = values.value()
                 key = user_key_of(stored)
                 # Skip keys that are too long for LMDB, because they are in another index.

@@ -46,6 +46,7 @@ hash of all leases. Each of the two hashes is a set hash: the sum of the checksu
 hash is updated with every change of an entry, and shows whether an entry is missing, changed or duplicated.
 """
 COUNTERS_KEY = b"mvcc"
+GAPS_KEY = b"mvcc-gaps"
 SWEPT_KEY = b"mvcc-swept"
 """This record exists if the index is not in the data file. It has the `REVISION` at which the last round of compaction
 ended. The set hash of the index then leaves out the database `long_order`, so that it depends only on the values.

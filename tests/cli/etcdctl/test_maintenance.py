@@ -114,10 +114,10 @@ def test_refused_snapshots_print_the_same_as_with_etcdctl(etcd: Etcd, raftkv: Co
     assert ours.code == theirs.code == 1
     assert ours.err.startswith(f'Error: data-dir "{used}" exists'.encode()), "the place is looked at before the file"
     assert ours.err.endswith(b" and holds member; allowed: a new directory, or an empty one\n")
-    bump = raftkv("snapshot", "restore", saved, "--bump-revision", "5")
+    bump = raftkv("snapshot", "restore", saved, "--bump-revision", "5", "--keep-revision")
     assert (bump.code, bump.err) == (
         128,
-        b"Error: --bump-revision is given without --mark-compacted; allowed: both, or neither\n",
+        b"Error: --keep-revision is given with --bump-revision or --mark-compacted; allowed: one of them\n",
     )
     assert raftkv("snapshot", "restore", saved, "--data-dir", str(tmp_path / "of etcd")).code == 0
     assert not (tmp_path / "new").exists()

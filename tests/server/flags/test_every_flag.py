@@ -103,7 +103,8 @@ TRIED: dict[str, dict[str, str]] = {
         "test_too_many_watches_of_one_connection_are_refused_with_the_limit": "--max-watches-per-connection",
     },
     "history/test_going_back.py": {
-        "test_a_bump_repeats_no_revision_and_a_member_that_joins_later_agrees": "--bump-revision --mark-compacted",
+        "test_etcds_flags_raise_the_revision_further_and_compact_the_history": "--bump-revision --mark-compacted",
+        "test_clients_of_a_planned_move_keep_their_leases_and_revisions": "--keep-revision --keep-leases",
     },
     "server/startup/test_force_new_cluster.py": {
         "test_after_force_new_cluster_returning_old_members_stop": "--force-new-cluster",

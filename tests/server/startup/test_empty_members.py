@@ -146,7 +146,7 @@ def test_the_advice_for_an_empty_majority_works(hosts):
     hosts.create("n1 n2 n3")
     hosts.empty("n2", "n3")
     line = hosts.start("n2", "n1 n2 n3").wait_for("waits for a quorum")
-    force = re.search(r"--force-new-cluster --bump-revision \d+ --mark-compacted", line)[0]
+    force = re.search(r"--force-new-cluster", line)[0]
 
     hosts.nodes["n1"].stop()
     hosts.start("n1", "n1 n2 n3", *force.split())

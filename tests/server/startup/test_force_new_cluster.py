@@ -14,12 +14,12 @@ from raftkv.errors import ConfigError
 from raftkv.node import recover_raft
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RaftConfig
-from raftkv.raft.ready import Save
-from raftkv.raft.types import Entry, EntryKind, Membership, SavedMark
-from raftkv.startup.force_new_cluster import DONE_FILE, allow_next_force, force_new_cluster
+from raftkv.raft.types import Entry, EntryKind, Membership
+from raftkv.replicated_limits import JUMP_BASE
+from raftkv.startup.force_new_cluster import DONE_FILE, force_new_cluster
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.storage import DataDir, Identity, Wal
-from raftkv.version import TIMELINES
+from raftkv.version import CLUSTER_VERSION
 from tests.server.process import READY, Servers, Serving
 from tests.support import free_port
 
@@ -86,9 +86,7 @@ async def test_force_new_cluster_takes_effect_only_once(tmp_path: Path) -> None:
 
     machine = StateMachine.open(data_dir.state_path)
     both, last = Membership(voters=frozenset({1, 2})), found.entries[-1]
-    machine.apply(
-        [*found.entries, Entry(last.index + 1, last.term, EntryKind.MEMBERSHIP, add.SerializeToString(), both)]
-    )
+    machine.apply([Entry(last.index + 1, last.term, EntryKind.MEMBERSHIP, add.SerializeToString(), both)])
     machine.close()
     await force_new_cluster(ServerConfig(), data_dir, None)
 
@@ -99,35 +97,26 @@ async def test_force_new_cluster_takes_effect_only_once(tmp_path: Path) -> None:
     assert restarted(data_dir)[0].voters == {1}
 
 
-def branches_of(data_dir: DataDir) -> tuple[store_pb2.Branch, ...]:
-    with closing(StateMachine.open(data_dir.state_path)) as machine:
-        return machine.records.table.branches
-
-
-async def test_a_force_records_a_branch_and_takes_a_bump_only_after_the_upgrade(tmp_path: Path) -> None:
-    """Members of 0.12 could not apply the entry."""
+async def test_a_force_of_old_data_raises_the_version_and_jumps(tmp_path: Path) -> None:
     data_dir = data_of(tmp_path / "data", [member(1)], Membership(voters=frozenset({1})))
-    bumping = ServerConfig(bump_revision=1000, mark_compacted=True)
-    with pytest.raises(ConfigError, match=r"cluster version below 12; allowed: .* raftkv snapshot save"):
-        await force_new_cluster(bumping, data_dir, None)
+
     await force_new_cluster(ServerConfig(), data_dir, None)
-    assert branches_of(data_dir) == ()
 
-    upgrade = store_pb2.CommandBatch(commands=[store_pb2.Command(raise_version=TIMELINES)]).SerializeToString()
-    wal, found = Wal.open(data_dir.wal_path)
-    with closing(wal):
-        entry = Entry(wal.last_index + 1, found.hard_state.term, EntryKind.COMMANDS, upgrade)
-        wal.append([Save(SavedMark(0, entry.index, entry.term, found.hard_state), (entry,), found.hard_state)])
-        wal.sync()
-    allow_next_force(data_dir)
-    await force_new_cluster(bumping, data_dir, None)
-
-    assert [(one.parent, one.revision, one.bump) for one in branches_of(data_dir)] == [(CLUSTER, 1, 1000)]
+    with closing(StateMachine.open(data_dir.state_path)) as machine:
+        assert machine.records.cluster_version == CLUSTER_VERSION
+        assert machine.revision > JUMP_BASE
+        assert [(one.parent, one.revision) for one in machine.records.table.branches] == [(CLUSTER, 1)]
 
 
-def test_a_force_needs_both_flags_for_a_bump() -> None:
-    with pytest.raises(ConfigError, match="allowed: both, or neither"):
-        ServerConfig(force_new_cluster=True, bump_revision=5)
+async def test_a_force_with_a_wrong_clock_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    voters = Membership(voters=frozenset({1, 2}))
+    data_dir = data_of(tmp_path / "data", [member(1), member(2)], voters)
+    monkeypatch.setattr("time.time", lambda: 0.0)
+
+    with pytest.raises(ConfigError, match="set the clock"):
+        await force_new_cluster(ServerConfig(), data_dir, None)
+
+    assert restarted(data_dir)[0] == voters
 
 
 def test_force_new_cluster_refuses_a_directory_without_data(tmp_path: Path) -> None:

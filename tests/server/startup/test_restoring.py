@@ -426,10 +426,11 @@ def test_a_restored_cluster_can_continue_at_a_later_revision(small: Path, server
 
     assert restored.returncode == 0, restored
     api = Api(servers.start("--initial-cluster-token", "after").ready().endpoint)
-    assert api.get(b"k1").header.revision == revision + 1000
+    first = api.get(b"k1").header.revision
+    assert first >= revision + 1000
     older = api.kv(rpc_pb2.RangeRequest(key=b"k1", revision=revision + 999))
     assert older == Failed("OUT_OF_RANGE", "etcdserver: mvcc: required revision has been compacted")
-    assert api.put(b"k1", b"new").header.revision == revision + 1001
+    assert api.put(b"k1", b"new").header.revision == first + 1
     api.close()
 
 

@@ -54,7 +54,7 @@ THRESHOLDS = {
 KEY_WEIGHTS = {"put": 16, "delete_range": 8, "txn": 80, "compaction": 1, "range": 1}
 OTHER_WEIGHTS = {
     **dict.fromkeys(
-        ["publish", "member_update", "open_session", "alarm", "raise_version", "settings", "lease_revoke"], 1
+        ["publish", "member_update", "open_session", "alarm", "raise_version", "settings", "lease_revoke", "jump"], 1
     ),
     **dict.fromkeys(["lease_renew", "tokens_used", "sign_in", "auth"], 3),
     **dict.fromkeys(["lease_grant", "clock_advance", "increment", "lock", "claim"], 8),
@@ -65,6 +65,7 @@ FIRST_VERSIONS = {
     "increment": version.COMPOUND_COMMANDS,
     "lock": version.COMPOUND_COMMANDS,
     "claim": version.JOB_CLAIMS,
+    "jump": 13,
 }
 TARGETS = ("version", "create_revision", "mod_revision", "value", "lease")
 FILTERS = ("min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision")
@@ -246,6 +247,10 @@ class Requests:
 
     def raise_version(self):
         return self.rng.randint(1, self.machine.records.cluster_version)
+
+    def jump(self):
+        options = self.some(0.2, bump=50, compacts=True, keeps_revision=True, is_pending=True)
+        return {"revision_by_clock": 7 * 10**13 + self.clock_ms, **self.some(0.9, keeps_leases=True), **options}
 
     def settings(self):
         fields = self.some(0.5, voters=self.rng.randrange(6), replace_after_ms=self.rng.randrange(3))

@@ -1,0 +1,49 @@
+"""Lets the first leader after a restore propose the jump (`raftkv.state.machine.jumps`).
+
+Until a member has applied the jump, it proposes nothing else, and starts no linearizable read. No write can therefore
+get a revision that the lost history has used. Each new leader proposes the jump again, and only the first one counts.
+"""
+
+from __future__ import annotations
+
+import logging
+import statistics
+from collections.abc import Iterable
+
+from raftkv.pb import store_pb2
+from raftkv.raft import ProposalDropped, Raft, RoleName
+from raftkv.raft.types import Proposal
+from raftkv.state.machine.application import own_batch
+from raftkv.state.machine.jumps import WRONG_CLOCK, revision_by_clock
+
+log = logging.getLogger("raftkv.node")
+
+
+class PendingJump:
+    """A jump that a restore has stored, and that this member has not applied yet."""
+
+    def __init__(self, raft: Raft, jump: store_pb2.Jump) -> None:
+        self._raft = raft
+        self._jump = jump
+        self._proposed_term = 0
+        self._has_complained = False
+
+    def propose(self, wall_clocks_ms: Iterable[int]) -> None:
+        """Propose the jump once in each term of this leader. It takes the median of the members' clocks."""
+        raft = self._raft
+        if raft.role is not RoleName.LEADER or self._proposed_term == raft.term:
+            return
+        revisions = [revision for revision in map(revision_by_clock, wall_clocks_ms) if revision]
+        if not revisions and not self._jump.keeps_revision:
+            if not self._has_complained:
+                log.error("this restored cluster serves nothing until the clock is set: %s", WRONG_CLOCK)
+            self._has_complained = True
+            return
+        command = store_pb2.Command(jump=self._jump)
+        command.jump.is_pending = True
+        command.jump.revision_by_clock = statistics.median_high(revisions or [0])
+        try:
+            raft.propose([Proposal(own_batch(command))])
+        except ProposalDropped:
+            return  # The next tick tries again.
+        self._proposed_term = raft.term

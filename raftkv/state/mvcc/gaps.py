@@ -1,0 +1,71 @@
+"""The revisions that jumps have skipped (`raftkv.state.machine.jumps`). No I/O.
+
+    … 99  100 │ 101 …                    … 64,999 │ 65,000  65,001 …
+       before │ skipped: they count as compacted  │ after
+
+No change has a skipped revision, and the state at `after` equals that at `before`.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+_GAP: Final = struct.Struct(">qqq")
+
+
+class Gap(NamedTuple):
+    """The revisions between `before` and `after`. `lead` is how far `after` was ahead of the clock."""
+
+    before: int
+    after: int
+    lead: int = 0
+
+
+class Gaps:
+    """All gaps of a store, in ascending order. The object is never modified.
+
+    Attributes:
+        skipped_count: the number of revisions that no write has created.
+    """
+
+    def __init__(self, gaps: Iterable[Gap] = ()) -> None:
+        self.all = tuple(gaps)
+        self.skipped_count = sum(gap.after - gap.before for gap in self.all)
+
+    def end_of(self, revision: int) -> int:
+        """Return the first revision after the gap that contains `revision`; 0 if it was not skipped."""
+        for before, after, _ in self.all:
+            if before < revision < after:
+                return after
+        return 0
+
+    def end_for_watch(self, start_revision: int) -> int:
+        """Like `end_of`, for a watch. One that starts directly after `before` has seen nothing that is lost."""
+        return self.end_of(start_revision) if self.end_of(start_revision - 1) else 0
+
+    def position_of(self, revision: int) -> int:
+        """Return the number that a revision would have without the jumps. Differences of positions count writes."""
+        return revision - sum(min(revision, after) - before for before, after, _ in self.all if before < revision)
+
+    def skipped_after(self, revision: int) -> int:
+        return self.skipped_count - (revision - self.position_of(revision))
+
+    def revision_at(self, position: int) -> int:
+        """Return the lowest revision with this position."""
+        revision = position
+        for before, after, _ in self.all:
+            if before < revision:
+                revision += after - before
+        return revision
+
+    def encode(self) -> bytes:
+        return b"".join(_GAP.pack(*gap) for gap in self.all)
+
+    @staticmethod
+    def decode(data: bytes) -> Gaps:
+        return Gaps(map(Gap._make, _GAP.iter_unpack(data)))
+
+
+NO_GAPS: Final = Gaps()
