@@ -11,8 +11,21 @@ import raftkv
 from raftkv.config import ServerConfig
 from raftkv.errors import Compacted
 from raftkv.lab.cluster import LocalCluster
-from raftkv.server.background.compaction import AutoCompaction, ByRevision, Growth, Periodic, Plan, Retention
+from raftkv.pb import store_pb2
+from raftkv.replicated_limits import JUMP_BASE
+from raftkv.server.background.compaction import (
+    AutoCompaction,
+    ByRevision,
+    Growth,
+    Periodic,
+    Plan,
+    Retention,
+    positions_of,
+)
+from raftkv.server.calls.context import Context
+from raftkv.server.calls.responses import submit_command
 from raftkv.server.profiles import profile_of
+from raftkv.state.auth import THE_NODE
 from tests.node.support import member
 from tests.server.profiles import profiles_of
 from tests.support import wait_for
@@ -110,6 +123,21 @@ def test_a_quorum_overrules_the_compaction_flags_of_the_leader(
     voters = (None if one is None else profile_of(ServerConfig(data_dir=tmp_path, **one)) for one in flags)
 
     assert Retention.of(profiles_of(*voters)) == expected
+
+
+async def test_a_retention_in_revisions_does_not_count_those_that_a_jump_has_skipped(tmp_path: Path) -> None:
+    async with member(tmp_path, node=3, voters=(3,)) as leader:
+        await leader.leads()
+        puts = [store_pb2.Command(put={"key": b"k"})] * 10
+        for command in (*puts, store_pb2.Command(jump={"revision_by_clock": JUMP_BASE}), *puts[:2]):
+            await submit_command(leader.node, command, Context(THE_NODE, 30))
+        machine = leader.machine
+
+        await AutoCompaction(
+            leader.node, ByRevision(5), revisions=lambda: positions_of(machine), clock=float, gaps=lambda: machine.gaps
+        ).look()
+
+        assert machine.compact_revision == 8
 
 
 async def test_only_the_leader_runs_automatic_compaction(tmp_path: Path) -> None:
