@@ -3,7 +3,7 @@
 | marker | for | CI runs |
 |---|---|---|
 | none | all other tests | every case |
-| `rotated` | seeds, old releases, planted bugs and other slow variations | a sixth of each function's cases, or the marker's `share` |
+| `rotated` | seeds, planted bugs and other slow variations | a sixth of each function's cases |
 | `before_release` | soaks, and tests that download other systems | nothing |
 
 The commit chooses the rotated cases, and the others get the marker `before_release`. The variable ROTATION replaces
@@ -17,7 +17,7 @@ import os
 import shutil
 import subprocess
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from fractions import Fraction
 from pathlib import Path
 
@@ -28,19 +28,17 @@ NEW_SEEDS = range(100_000, 990_000)
 """Above the fixed seeds, and far enough below a million for a series that begins there."""
 
 
-def chosen(
-    cases: Iterable[str], commit: str, fixed: Iterable[str] = (), shares: Mapping[str, Fraction] | None = None
-) -> set[str]:
+def chosen(cases: Iterable[str], commit: str, fixed: Iterable[str] = ()) -> set[str]:
     """Return the IDs of the cases that CI runs for a commit: a share of each function's, rounded at random.
 
-    A function gets at least one, unless it has a case in `fixed`, which always run. `shares` replaces `SHARE` for some cases.
+    A function gets at least one, unless it has a case in `fixed`, which always run.
     """
     functions, covered = defaultdict(list), set(map(_function_of, fixed))
     for case in sorted(cases, key=lambda case: _draw(commit, case)):
         functions[_function_of(case)].append(case)
     found = set()
     for name, own in functions.items():
-        expected_count = sum((shares or {}).get(case, SHARE) for case in own)
+        expected_count = SHARE * len(own)
         found.update(own[: max(0 if name in covered else 1, int(expected_count + _draw(commit, name)))])
     return found
 
@@ -67,9 +65,7 @@ def _commit_of(root: Path) -> str:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line(
-        "markers", "rotated(share): CI runs a share of these cases, chosen by the commit; implies `long`"
-    )
+    config.addinivalue_line("markers", "rotated: CI runs a share of these cases, chosen by the commit; implies `long`")
     config.addinivalue_line("markers", "before_release: left to `make test-release`; implies `long`")
     # The workers of a parallel run inherit the variable, so they agree even if HEAD moves.
     os.environ["ROTATION"] = os.environ.get("ROTATION", "")[:12] or _commit_of(config.rootpath)
@@ -89,9 +85,5 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     in_ci = [item for item in items if not item.get_closest_marker("before_release")]
     rotated = {item.nodeid: item for item in in_ci if item.get_closest_marker("rotated")}
     fixed = (item.nodeid for item in in_ci if item.nodeid not in rotated)
-    shares = {
-        case: min(marker.kwargs.get("share", SHARE) for marker in item.iter_markers("rotated"))
-        for case, item in rotated.items()
-    }
-    for case in rotated.keys() - chosen(rotated, os.environ["ROTATION"], fixed, shares):
+    for case in rotated.keys() - chosen(rotated, os.environ["ROTATION"], fixed):
         rotated[case].add_marker(pytest.mark.before_release)

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from tests.rotation import NEW_SEEDS, chosen, new_seed
-from tests.versions.releases import RELEASES, matrix
 
 SEEDS = [f"test_a.py::test_seeds[{seed}]" for seed in range(18)]
 FEW = ["test_a.py::test_single", "test_a.py::test_pair[0]", "test_a.py::test_pair[1]"]
@@ -40,15 +39,6 @@ def test_beside_a_case_that_always_runs_a_rotated_one_runs_for_a_sixth_of_the_co
     runs = [chosen(["test_a.py::test_b[old]"], str(commit), ["test_a.py::test_b[new]"]) for commit in range(600)]
 
     assert 70 < sum(map(len, runs)) < 130
-
-
-def test_a_test_of_all_releases_runs_the_newest_and_one_other():
-    *older, newest = matrix(RELEASES)
-    shares = {f"test_a.py::test_b[{one.values[0]}]": one.marks[0].kwargs["share"] for one in older}
-
-    runs = [chosen(shares, str(commit), [f"test_a.py::test_b[{newest}]"], shares) for commit in range(200)]
-
-    assert (newest, set(map(len, runs)), set().union(*runs)) == (RELEASES[-1], {1}, set(shares))
 
 
 def test_new_seeds_differ_between_commits_and_the_variable_repeats_them(monkeypatch):

@@ -14,17 +14,15 @@ from typing import Final
 import click
 import pytest
 
-from tests.versions.releases import RELEASES, ROOT, Version, unpack
+from tests.versions.releases import LAST_RELEASE, ROOT, Version, unpack
 
-LAST_RELEASE: Final = [release for release in RELEASES if not release.is_interim][-1]
 _GENERATOR: Final = "raftkv/lab/bench"
 """It belongs to the benchmarks, so both sides get today's."""
 
 
 def name_of(commit: str) -> str:
-    """Return a name such as "raftkv 0.6" for the short hash of a release."""
-    commits = [str(release) for release in RELEASES if not release.is_interim]
-    return f"raftkv 0.{commits.index(commit) + 1}" if commit in commits else f"raftkv at {commit}"
+    """Return a name such as "raftkv 0.13" for the short hash of the last release."""
+    return f"raftkv {LAST_RELEASE.number}" if commit == str(LAST_RELEASE) else f"raftkv at {commit}"
 
 
 @contextmanager

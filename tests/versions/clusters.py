@@ -61,8 +61,8 @@ def is_ready(cluster: LocalCluster, name: str) -> bool:
 
 
 def cluster_versions(endpoints: Iterable[str]) -> set[int]:
-    """The cluster versions that these nodes report. The first release reports none."""
-    return {status_of(endpoint).clusterVersion or 1 for endpoint in endpoints}
+    """The cluster versions that these nodes report."""
+    return {status_of(endpoint).clusterVersion for endpoint in endpoints}
 
 
 def wait_for_cluster_version(endpoints: Iterable[str], version: int) -> None:

@@ -1,10 +1,9 @@
-"""The current code, the code of each release, and clusters of either."""
+"""The current code, the code of the last release, and clusters of either."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from functools import cache
 from pathlib import Path
 
 import pytest
@@ -12,26 +11,14 @@ import pytest
 from raftkv.lab.cluster import LocalCluster
 from raftkv.version import CLUSTER_VERSION
 from tests.versions.clusters import wait_for_cluster_version
-from tests.versions.releases import RELEASES, ROOT, Release, Version, matrix, unpack
+from tests.versions.releases import LAST_RELEASE, ROOT, Version, unpack
 
 StartCluster = Callable[..., LocalCluster]
 
 
-@pytest.fixture(params=matrix(RELEASES), ids=str)
-def release(request: pytest.FixtureRequest) -> Release:
-    """Each release in turn. `since` and `before` choose fewer."""
-    chosen: Release = request.param
-    return chosen
-
-
 @pytest.fixture(scope="session")
-def code_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[Release], Version]:
-    return cache(lambda release: unpack(release, tmp_path_factory.mktemp(f"release-{release}-")))
-
-
-@pytest.fixture
-def released(release: Release, code_of: Callable[[Release], Version]) -> Version:
-    return code_of(release)
+def released(tmp_path_factory: pytest.TempPathFactory) -> Version:
+    return unpack(LAST_RELEASE, tmp_path_factory.mktemp("release"))
 
 
 @pytest.fixture(scope="session")

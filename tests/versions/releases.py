@@ -1,4 +1,4 @@
-"""The releases of raftkv, and their code from the history of this repository."""
+"""The last release of raftkv, and its code from the history of this repository."""
 
 from __future__ import annotations
 
@@ -7,14 +7,10 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from fractions import Fraction
 from pathlib import Path
 from typing import Final
 
-import pytest
-
 from tests.needs import missing
-from tests.rotation import SHARE
 
 ROOT: Final = Path(__file__).parents[2]
 PROGRAMS: Final = Path(__file__).with_name("programs")
@@ -22,67 +18,17 @@ PROGRAMS: Final = Path(__file__).with_name("programs")
 
 @dataclass(frozen=True)
 class Release:
-    """A released commit, and the highest cluster version that it supports.
+    """A released commit, and the highest cluster version that it supports."""
 
-    An interim build stands for a cluster version that no release has as its highest. It takes part in the tests of
-    upgrades, data and protocols, but not in those of single features (`since`).
-    """
-
+    number: str
     commit: str
     cluster_version: int
-    is_interim: bool = False
 
     def __str__(self) -> str:
         return self.commit[:7]
 
 
-RELEASES: Final = (
-    Release("15439ec90da1714a03a89eb170bd6960e55f184f", cluster_version=1),
-    Release("efda7436c3ad92bbd8af8768611e31e44be4c0a9", cluster_version=4),
-    Release("55c204a5bf6c3350aa5b1de561181624b0580cd3", cluster_version=6),
-    Release("0084042de66f8a28dd6f31dc1494429989e9987a", cluster_version=7, is_interim=True),
-    Release("d7366b5ea0dc0259e437c1c78224662182fb03fb", cluster_version=8),
-    Release("54958688306a3f96b61778c2abbccdca0f02c2c4", cluster_version=9),
-    Release("1c5800b35dec9364649252281511200d6af65c01", cluster_version=10),
-    Release("66b62488ba4b028bfb8d9a71681970d7a33b4cd6", cluster_version=10),
-    Release("99ab184a1efbbcb561f54c5e5e36abc8f36a2b2c", cluster_version=10),
-    Release("63fb11deb81f81386decb16f3c0c36469c346214", cluster_version=10),
-    Release("b317cf680e37c706dbbc82fbfb4f01307a684f4e", cluster_version=10),
-    Release("f1a54a225d4d960ee7d4a2db96150927ea147b0e", cluster_version=11),
-    Release("7182cf2db29282fcaefbefecff74ff97cde4cdfd", cluster_version=11),
-    Release("559f399adebfcc0dc43016eac520e1655e3a5620", cluster_version=12),
-)
-"""Oldest first. To test a new release, add a line."""
-
-
-def since(first: str) -> pytest.MarkDecorator:
-    """Run a test only with the release that has introduced a feature, and with all later releases."""
-    return _each(tuple(release for release in RELEASES[_position(first) :] if not release.is_interim))
-
-
-def before(first: str) -> pytest.MarkDecorator:
-    """Run a test only with the releases that are older than this one."""
-    return _each(RELEASES[: _position(first)])
-
-
-def only(name: str) -> pytest.MarkDecorator:
-    """Run a test with this release alone."""
-    return _each((RELEASES[_position(name)],))
-
-
-def _position(name: str) -> int:
-    return [str(release) for release in RELEASES].index(name)
-
-
-def _each(releases: tuple[Release, ...]) -> pytest.MarkDecorator:
-    return pytest.mark.parametrize("release", matrix(releases), ids=str)
-
-
-def matrix(releases: tuple[Release, ...]) -> list[object]:
-    """CI always tests the newest of these releases, and at most one other, so that a new release adds no time."""
-    *older, newest = releases
-    rotated = pytest.mark.rotated(share=min(SHARE, Fraction(1, len(older) or 1)))
-    return [*(pytest.param(one, marks=rotated) for one in older), newest]
+LAST_RELEASE: Final = Release("0.13", "559f399adebfcc0dc43016eac520e1655e3a5620", cluster_version=12)
 
 
 @dataclass(frozen=True)

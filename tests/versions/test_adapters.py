@@ -10,9 +10,9 @@ import pytest
 
 from tests.versions.clusters import endpoints_of, kill_and_start_with, wait_for_cluster_version
 from tests.versions.conftest import StartCluster
-from tests.versions.releases import Version, since, wait_until_ready
+from tests.versions.releases import Version, wait_until_ready
 
-pytestmark = [pytest.mark.long, since("d7366b5")]
+pytestmark = pytest.mark.long
 
 
 def test_cache_sessions_tasks_and_rate_limits_of_a_release_are_in_force_after_the_upgrade(

@@ -9,7 +9,6 @@ import pytest
 import raftkv
 from tests.server.process import READY, WAIT_S, Servers, Serving
 from tests.support import wait_for
-from tests.versions.releases import only
 
 pytestmark = pytest.mark.before_release
 NAMES = ("n1", "n2", "n3")
@@ -60,7 +59,6 @@ def installation(tmp_path, today):
         yield Installation(tmp_path, stack, today)
 
 
-@only("f1a54a2")
 def test_a_released_cluster_keeps_its_id_with_auto_and_fills_an_empty_disk(installation, released, today, tmp_path):
     for node in [installation.start(released, name, "new") for name in NAMES]:
         node.wait_for(READY)

@@ -17,9 +17,9 @@ from tests.support import wait_for
 from tests.versions.clusters import connect, endpoints_of, kill_and_start_with
 from tests.versions.conftest import StartCluster
 from tests.versions.contents import Contents, contents_of, write_keys
-from tests.versions.releases import Version, since
+from tests.versions.releases import Version
 
-pytestmark = [pytest.mark.long, since("d7366b5")]
+pytestmark = pytest.mark.long
 
 
 @dataclass(frozen=True)

@@ -5,10 +5,9 @@ from __future__ import annotations
 import pytest
 
 import raftkv
-from raftkv.version import COMPOUND_COMMANDS
 from tests.versions.clusters import DEADLINE_S, endpoints_of, settle, wait_for_cluster_version
 from tests.versions.conftest import StartCluster
-from tests.versions.releases import Version, since, wait_until_ready
+from tests.versions.releases import Version, wait_until_ready
 
 pytestmark = pytest.mark.long
 
@@ -28,7 +27,6 @@ def test_watches_and_locks_work_between_clients_and_nodes_of_two_versions(
     assert (program.returncode, output) == (0, "done\n")
 
 
-@since("d7366b5")
 def test_one_client_counts_and_locks_at_every_step_of_an_upgrade(
     released: Version, today: Version, start_cluster: StartCluster
 ) -> None:
@@ -41,7 +39,7 @@ def test_one_client_counts_and_locks_at_every_step_of_an_upgrade(
             for _ in range(20):
                 with kv.lock("turn", ttl=600):
                     numbers.append(kv.increment("n"))
-            assert kv.sender.has_compound_commands() == (name is None or released.cluster_version >= COMPOUND_COMMANDS)
+            assert kv.sender.has_compound_commands()
             if name is not None:
                 cluster.use_command(name, today.serve)
                 cluster.restart(name)

@@ -23,7 +23,7 @@ from tests.versions.clusters import (
 )
 from tests.versions.conftest import StartCluster
 from tests.versions.contents import Contents, contents_of, write_keys
-from tests.versions.releases import Version, since
+from tests.versions.releases import Version
 
 pytestmark = pytest.mark.long
 
@@ -73,7 +73,6 @@ def test_keys_history_and_leases_of_a_release_are_complete_after_the_upgrade_and
     assert all_contents(cluster) == extended
 
 
-@since("efda743")
 def test_users_roles_and_passwords_of_a_release_are_in_force_after_the_upgrade(
     released: Version, today: Version, start_cluster: StartCluster
 ) -> None:

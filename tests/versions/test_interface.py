@@ -15,7 +15,7 @@ from raftkv.cli.main import COMMANDS
 from tests.versions.outputs import REPORTED, metric_parts, outputs_of
 from tests.versions.programs.interface import call_facts, command_parts
 from tests.versions.promise import INTENDED_CHANGES, Interface, breaks, json_parts, unintended
-from tests.versions.releases import RELEASES, ROOT, Version, unpack
+from tests.versions.releases import LAST_RELEASE, ROOT, Version, unpack
 
 FOLDERS = ("raftkv", "docs", "cluster")
 WITHOUT_OWN_JSON = """
@@ -41,7 +41,7 @@ def interface_of(version: Version, directory: Path) -> tuple[Interface, list[str
 @pytest.fixture(scope="module")
 def interfaces(tmp_path_factory: pytest.TempPathFactory, today: Version) -> tuple[Interface, Interface]:
     """Those of the last release and of today."""
-    last = unpack(RELEASES[-1], tmp_path_factory.mktemp("interface"), folders=FOLDERS)
+    last = unpack(LAST_RELEASE, tmp_path_factory.mktemp("interface"), folders=FOLDERS)
     directories = [tmp_path_factory.mktemp(name) for name in ("last", "today")]
     with ThreadPoolExecutor() as pool:
         (old, surprises), (new, _) = pool.map(interface_of, (last, today), directories)

@@ -17,9 +17,9 @@ from tests.embedded.conftest import member_of
 from tests.support import free_port, wait_for
 from tests.versions.clusters import DEADLINE_S, wait_for_cluster_version
 from tests.versions.contents import Contents, contents_of, write_keys
-from tests.versions.releases import Version, since, wait_until_ready
+from tests.versions.releases import Version, wait_until_ready
 
-pytestmark = [pytest.mark.long, since("55c204a")]
+pytestmark = pytest.mark.long
 
 
 @contextmanager

@@ -6,12 +6,11 @@ import pytest
 
 import raftkv
 from tests.versions.clusters import DEADLINE_S, endpoints_of
-from tests.versions.releases import since, wait_until_ready
+from tests.versions.releases import wait_until_ready
 
 pytestmark = pytest.mark.long
 
 
-@since("55c204a")
 def test_a_release_shares_the_lock_and_the_queues_of_a_namespace(released, start_cluster):
     endpoints = endpoints_of(start_cluster(released, nodes=1))
     with (

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from tests.versions.releases import Version, since
+from tests.versions.releases import Version
 
 pytestmark = [pytest.mark.long, pytest.mark.parametrize("is_upgrade", [True, False], ids=["upgrade", "rollback"])]
 
@@ -34,7 +34,6 @@ def output_of(version, program, *arguments, cwd=None):
     return subprocess.check_output(command, cwd=cwd, text=True, timeout=60).strip()
 
 
-@since("f1a54a2")
 def test_a_wrapper_of_a_service_works_with_the_guard_of_the_files_that_replace_its_own(
     released, today, is_upgrade, tmp_path
 ):
@@ -45,7 +44,6 @@ def test_a_wrapper_of_a_service_works_with_the_guard_of_the_files_that_replace_i
     assert output_of(Version(installed.parent, first.cluster_version), WRAPPER, installed, cwd=tmp_path) == "3"
 
 
-@since("f1a54a2")
 def test_a_worker_loads_a_client_with_a_user_that_another_release_has_pickled(released, today, is_upgrade):
     first, second = (released, today) if is_upgrade else (today, released)
 

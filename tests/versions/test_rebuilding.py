@@ -9,12 +9,11 @@ import pytest
 from tests.support import wait_for
 from tests.versions.clusters import assert_same_data, connect, identities, restart_with, voters, wait_for_log
 from tests.versions.conftest import StartCluster
-from tests.versions.releases import Version, since
+from tests.versions.releases import Version
 
 pytestmark = pytest.mark.long
 
 
-@since("55c204a")
 @pytest.mark.parametrize("newer", ["emptied", "others"])
 def test_a_member_with_an_emptied_disk_is_rebuilt_by_members_of_another_version(
     newer: str, released: Version, today: Version, start_cluster: StartCluster

@@ -10,7 +10,6 @@ from raftkv.pb.store_pb2 import Command
 from raftkv.state.mvcc.read_txns import TOO_LARGE
 from raftkv.version import EQUAL_WORK, EXISTING_KEYS, JOB_CLAIMS
 from tests.versions.programs import random_log
-from tests.versions.releases import since
 
 KINDS = {field.name for field in Command.DESCRIPTOR.oneofs_by_name["operation"].fields}
 RESPONSE = re.compile(r"write (\w+) [0-9a-f]*\n")
@@ -59,14 +58,12 @@ def assert_same_results(released, today, tmp_path, seed, cluster_version):
 
 
 @pytest.mark.long
-@since("99ab184")
 @pytest.mark.parametrize(("seed", "cluster_version"), [(0, 1), (1, EQUAL_WORK), (2, JOB_CLAIMS), (3, JOB_CLAIMS)])
 def test_a_random_log_has_the_same_results_as_in_the_release(released, today, tmp_path, seed, cluster_version):
     assert_same_results(released, today, tmp_path, seed, cluster_version)
 
 
 @pytest.mark.long
-@since("f1a54a2")
 @pytest.mark.parametrize("seed", [4, 5])
 def test_the_results_are_also_the_same_where_only_existing_keys_count(released, today, tmp_path, seed):
     assert_same_results(released, today, tmp_path, seed, EXISTING_KEYS)

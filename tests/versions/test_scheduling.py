@@ -12,12 +12,11 @@ import raftkv
 from tests.support import wait_for
 from tests.versions.clusters import DEADLINE_S, connect, endpoints_of, kill_and_start_with
 from tests.versions.conftest import StartCluster
-from tests.versions.releases import Version, since, wait_until_ready
+from tests.versions.releases import Version, wait_until_ready
 
 pytestmark = pytest.mark.long
 
 
-@since("55c204a")
 def test_waiting_claimed_and_failed_jobs_of_a_release_are_done_exactly_once(
     released: Version, today: Version, start_cluster: StartCluster
 ) -> None:
@@ -42,7 +41,6 @@ def test_waiting_claimed_and_failed_jobs_of_a_release_are_done_exactly_once(
         assert kv.count(prefix="mails/") == 0
 
 
-@since("55c204a")
 def test_workers_of_a_release_and_of_today_share_a_queue(
     released: Version, today: Version, start_cluster: StartCluster
 ) -> None:
@@ -71,7 +69,6 @@ def test_workers_of_a_release_and_of_today_share_a_queue(
         assert kv.require("sent/failed once").text == "2"
 
 
-@since("1c5800b")
 def test_workers_of_a_release_and_of_today_share_postponed_jobs(released, today, start_cluster):
     cluster = start_cluster(today, nodes=1)
     with connect(cluster) as kv:
@@ -92,7 +89,6 @@ def test_workers_of_a_release_and_of_today_share_postponed_jobs(released, today,
         assert {item.version for item in sent} == {1}
 
 
-@since("55c204a")
 def test_a_schedule_of_a_release_continues_with_its_interrupted_run_and_does_every_period_once(
     released: Version, today: Version, start_cluster: StartCluster
 ) -> None:
@@ -115,7 +111,6 @@ def test_a_schedule_of_a_release_continues_with_its_interrupted_run_and_does_eve
     assert int(runs[2].text) > 1, "the interrupted run is repeated"
 
 
-@since("d7366b5")
 def test_delayed_jobs_of_a_release_keep_their_times_and_their_ids(
     released: Version, today: Version, start_cluster: StartCluster
 ) -> None:

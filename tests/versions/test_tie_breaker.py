@@ -18,9 +18,9 @@ from tests.versions.clusters import (
     wait_for_cluster_version,
 )
 from tests.versions.conftest import StartCluster
-from tests.versions.releases import Version, since
+from tests.versions.releases import Version
 
-pytestmark = [pytest.mark.long, since("55c204a")]
+pytestmark = pytest.mark.long
 
 
 def wait_until_redundant(pair: LocalCluster) -> None:

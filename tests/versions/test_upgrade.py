@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import subprocess
-
 import pytest
 
 from raftkv.lab.drill.rolling import upgrade
 from raftkv.lab.errors import LabError
 from raftkv.version import CLUSTER_VERSION
-from tests.support import wait_for
 from tests.versions.clusters import (
     assert_same_data,
     cluster_versions,
@@ -19,7 +16,7 @@ from tests.versions.clusters import (
     wait_for_cluster_version,
 )
 from tests.versions.conftest import StartCluster
-from tests.versions.releases import Version, before
+from tests.versions.releases import Version
 
 pytestmark = pytest.mark.long
 
@@ -57,27 +54,10 @@ async def test_after_a_complete_upgrade_an_old_node_is_refused_if_the_cluster_ve
     wait_for_cluster_version(cluster.endpoints.values(), CLUSTER_VERSION)
     assert identities(cluster) == ids
     if released.cluster_version < CLUSTER_VERSION:
-        with pytest.raises(LabError, match=r"(?s)n3 exited with status.* raftkv (knows|supports only|reads up to) \d"):
+        with pytest.raises(LabError, match=r"(?s)n3 exited with status.* raftkv supports only \d"):
             restart_with(cluster, released, "n3")
         restart_with(cluster, today, "n3")
     else:
         restart_with(cluster, released, "n3")
     assert_same_data(cluster)
     assert identities(cluster) == ids
-
-
-@before("efda743")
-def test_users_cannot_be_added_before_all_members_support_them(
-    released: Version, today: Version, start_cluster: StartCluster
-) -> None:
-    cluster = start_cluster(released)
-    restart_with(cluster, today, "n1", "n2")
-    command = [*today.raftkv, "--endpoints", cluster.endpoint("n1"), "user", "add", "root:secret"]
-
-    def is_refused_because_of_n3() -> bool:
-        """The two new nodes might not be connected to each other yet."""
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        assert done.returncode != 0
-        return done.stderr.rstrip().endswith("too old or unreachable: n3")
-
-    wait_for(is_refused_because_of_n3, "refusal that names n3")
