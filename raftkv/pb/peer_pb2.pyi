@@ -16,7 +16,14 @@ class TieBreakerTrial(_message.Message):
     def __init__(self, trouble: _Optional[str] = ...) -> None: ...
 
 class Roster(_message.Message):
-    __slots__ = ("cluster_id", "index", "table", "claim", "sender", "run_id", "to_clone")
+    __slots__ = ("cluster_id", "index", "table", "claim", "sender", "run_id", "to_clone", "list_ids")
+    class ListIdsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     TABLE_FIELD_NUMBER: _ClassVar[int]
@@ -24,6 +31,7 @@ class Roster(_message.Message):
     SENDER_FIELD_NUMBER: _ClassVar[int]
     RUN_ID_FIELD_NUMBER: _ClassVar[int]
     TO_CLONE_FIELD_NUMBER: _ClassVar[int]
+    LIST_IDS_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     index: int
     table: _store_pb2.MemberTable
@@ -31,7 +39,8 @@ class Roster(_message.Message):
     sender: int
     run_id: int
     to_clone: bool
-    def __init__(self, cluster_id: _Optional[int] = ..., index: _Optional[int] = ..., table: _Optional[_Union[_store_pb2.MemberTable, _Mapping]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., sender: _Optional[int] = ..., run_id: _Optional[int] = ..., to_clone: _Optional[bool] = ...) -> None: ...
+    list_ids: _containers.ScalarMap[int, int]
+    def __init__(self, cluster_id: _Optional[int] = ..., index: _Optional[int] = ..., table: _Optional[_Union[_store_pb2.MemberTable, _Mapping]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., sender: _Optional[int] = ..., run_id: _Optional[int] = ..., to_clone: _Optional[bool] = ..., list_ids: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class Claim(_message.Message):
     __slots__ = ("lineage", "term", "last_index", "commit_index", "commit_checksum", "write_index", "write_index_max", "is_leader", "is_serving", "voters", "has_writes", "can_yield")
@@ -200,7 +209,7 @@ class Load(_message.Message):
     def __init__(self, backlog_ms: _Optional[int] = ..., strain_percent: _Optional[int] = ..., member: _Optional[int] = ..., applying_ms: _Optional[int] = ..., is_handing_over: _Optional[bool] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("protocol_version", "cluster_id", "sender", "receiver", "data_id", "incarnation", "run_id", "protocol_lowest", "protocol_highest", "cluster_version_highest", "json_urls", "zone", "earlier_run_ids", "claim", "receiver_data", "place")
+    __slots__ = ("protocol_version", "cluster_id", "sender", "receiver", "data_id", "incarnation", "run_id", "protocol_lowest", "protocol_highest", "cluster_version_highest", "json_urls", "zone", "earlier_run_ids", "claim", "receiver_data", "place", "list_id")
     PROTOCOL_VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     SENDER_FIELD_NUMBER: _ClassVar[int]
@@ -217,6 +226,7 @@ class Hello(_message.Message):
     CLAIM_FIELD_NUMBER: _ClassVar[int]
     RECEIVER_DATA_FIELD_NUMBER: _ClassVar[int]
     PLACE_FIELD_NUMBER: _ClassVar[int]
+    LIST_ID_FIELD_NUMBER: _ClassVar[int]
     protocol_version: int
     cluster_id: int
     sender: int
@@ -233,7 +243,8 @@ class Hello(_message.Message):
     claim: Claim
     receiver_data: DataMark
     place: Place
-    def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[int] = ..., sender: _Optional[int] = ..., receiver: _Optional[int] = ..., data_id: _Optional[int] = ..., incarnation: _Optional[int] = ..., run_id: _Optional[int] = ..., protocol_lowest: _Optional[int] = ..., protocol_highest: _Optional[int] = ..., cluster_version_highest: _Optional[int] = ..., json_urls: _Optional[_Iterable[str]] = ..., zone: _Optional[str] = ..., earlier_run_ids: _Optional[_Iterable[int]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., receiver_data: _Optional[_Union[DataMark, _Mapping]] = ..., place: _Optional[_Union[Place, _Mapping]] = ...) -> None: ...
+    list_id: int
+    def __init__(self, protocol_version: _Optional[int] = ..., cluster_id: _Optional[int] = ..., sender: _Optional[int] = ..., receiver: _Optional[int] = ..., data_id: _Optional[int] = ..., incarnation: _Optional[int] = ..., run_id: _Optional[int] = ..., protocol_lowest: _Optional[int] = ..., protocol_highest: _Optional[int] = ..., cluster_version_highest: _Optional[int] = ..., json_urls: _Optional[_Iterable[str]] = ..., zone: _Optional[str] = ..., earlier_run_ids: _Optional[_Iterable[int]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., receiver_data: _Optional[_Union[DataMark, _Mapping]] = ..., place: _Optional[_Union[Place, _Mapping]] = ..., list_id: _Optional[int] = ...) -> None: ...
 
 class Place(_message.Message):
     __slots__ = ("peer_urls",)

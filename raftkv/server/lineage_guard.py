@@ -131,7 +131,7 @@ class LineageGuard:
     def record_identity(self, hello: peer_pb2.Hello) -> None:
         """Record the data of a peer. Raises PeerDataError if the peer has lost data. Runs on another thread."""
         try:
-            self._records.record_identity(hello.sender, _mark_of(hello), hello.earlier_run_ids)
+            self._records.record_identity(hello.sender, _mark_of(hello), hello.earlier_run_ids, list_id=hello.list_id)
             self._records.record_urls(self._peer_urls())
         except StorageError as error:
             self._node.inbox.post(Failed(error))

@@ -241,11 +241,12 @@ class Server:
         config, node_id = self._config, self.node.raft.node_id
         snapshot_dir = empty_directory(data_dir.path / "snapshots")
         self.members = members_of(self.node, lambda: self._transport, is_strict=config.strict_reconfig_check)
+        peer_records = PeerRecords(data_dir.path, files=data_dir.files)
         guard = LineageGuard(
             self.node,
             self._machine,
             data_dir,
-            PeerRecords(data_dir.path, files=data_dir.files),
+            peer_records,
             peer_urls=lambda: peer_urls_of(self.node.members, config.peer_urls),
             is_new=start.is_new,
             listened_urls=start.listened_urls,
@@ -267,7 +268,7 @@ class Server:
             own_hello=_own_hello(data_dir, config, start),
             identities=guard,
             histories=guard,
-            roster=lambda: roster_of(self.node),
+            roster=lambda: roster_of(self.node, peer_records.list_ids),
             lead=self._lead,
             rpcs=[
                 hash_rpc("HashKV", partial(self._ask_service, paths.HASH_KV)),
@@ -580,6 +581,7 @@ def _own_hello(data_dir: DataDir, config: ServerConfig, start: Start) -> peer_pb
         earlier_run_ids=data_dir.earlier_run_ids,
         json_urls=config.json_urls,
         zone=config.zone,
+        list_id=config.list_id,
         place=peer_pb2.Place(peer_urls=start.listened_urls),
     )
 

@@ -71,6 +71,19 @@ def is_own_cluster(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
     return roster.cluster_id == config.cluster_id or MemberTable.of(roster.table).has_had(config.member_id)
 
 
+def may_take_place(config: ServerConfig, roster: peer_pb2.Roster, member: rpc_pb2.Member) -> bool:
+    """Return whether the flags show that this empty node is `member`, and not another cluster's node at its address.
+
+    They must list the cluster's first members, or the same members as in the last run of `member`, or the sender of
+    `roster`. Another listed member proves nothing, because it might be dead, and its address reused, too.
+    """
+    if roster.cluster_id in (config.cluster_id, config.cluster_id_of_urls):
+        return True
+    listed_urls = {url for _, url in listed_peers(config)}
+    sender_urls = {url for one in roster.table.members if roster.sender == one.ID for url in one.peerURLs}
+    return roster.list_ids.get(member.ID) == config.list_id or not listed_urls.isdisjoint(sender_urls)
+
+
 def member_at_own_address(
     config: ServerConfig, members: Sequence[rpc_pb2.Member], listened: Collection[str]
 ) -> rpc_pb2.Member | None:

@@ -20,6 +20,7 @@ from raftkv.startup.bootstrap import (
     has_run,
     is_own_cluster,
     listed_peers,
+    may_take_place,
     member_at_own_address,
     peer_addresses,
     replace_command,
@@ -164,6 +165,8 @@ def _with_existing_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.
 
 def _with_new_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.Roster | None) -> Step:
     if facts.caller is not None and len(config.members_by_name) == 1:
+        if (taken := _foreign_member(config, facts, facts.caller)) is not None:
+            return Wait(_address_is_taken(config, facts.caller, taken))
         return _repair(facts, _lost_data(config, facts.caller))
     other = next((one for one in facts.answers if serves_another_cluster(config, one)), None)
     if isinstance(other, peer_pb2.Roster) and not (roster is not None and has_run(roster)):
@@ -184,9 +187,11 @@ def _with_all_members(config: ServerConfig, facts: Facts, rosters: Sequence[peer
     if caller is not None and (_expects_this_node(config, facts, caller) or not (used or missing)):
         used.append(caller)
     ours = [one for one in used if is_own_cluster(config, one) or _expects_this_node(config, facts, one)]
-    ours = [one for one in ours if not _has_reused_address(config, one)]
-    if ours:
-        return _with_used_cluster(config, facts, max(ours, key=freshness))
+    proven = [one for one in ours if _foreign_member(config, facts, one) is None]
+    if proven:
+        return _with_used_cluster(config, facts, max(proven, key=freshness))
+    if ours and (taken := _foreign_member(config, facts, ours[0])) is not None:
+        return Wait(_address_is_taken(config, ours[0], taken))
     if used:
         return Wait(_exists_already(config, used[0]))
     if missing:
@@ -201,8 +206,9 @@ def is_relevant_call(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
     if not config.asks_all_members:
         return is_own_cluster(config, roster)
     member = _own_member(config, roster) or _namesake(config, roster)
-    is_listed = member is not None and not _has_other_name(config, member)
-    return _is_used(roster) and (is_listed or is_own_cluster(config, roster))
+    if member is None:  # A cluster still calls a member that it has removed. Its address is free for other clusters.
+        return _is_used(roster) and roster.cluster_id == config.cluster_id
+    return _is_used(roster) and (not _has_other_name(config, member) or is_own_cluster(config, roster))
 
 
 def _with_used_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.Roster) -> Step:
@@ -245,10 +251,14 @@ def _expects_this_node(config: ServerConfig, facts: Facts, roster: peer_pb2.Rost
     return not member.name or has_same_urls or (_has_started(member) and is_own_cluster(config, roster))
 
 
-def _has_reused_address(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
-    """Whether this node only has the address of another cluster's member. With equal tokens, it also has its ID."""
-    member = _own_member(config, roster)
-    return member is not None and _has_other_name(config, member) and roster.cluster_id != config.cluster_id
+def _foreign_member(config: ServerConfig, facts: Facts, roster: peer_pb2.Roster) -> rpc_pb2.Member | None:
+    """Return another cluster's member of which this node only has the address. With equal tokens, it also has its ID."""
+    member = _own_member(config, roster, facts.listened_urls)
+    if member is None or not member.name or roster.cluster_id == config.cluster_id:
+        return None
+    is_at_listed_address = roster in facts.answers
+    is_own = is_at_listed_address or may_take_place(config, roster, member)
+    return None if is_own and not _has_other_name(config, member) else member
 
 
 def _has_other_name(config: ServerConfig, member: rpc_pb2.Member) -> bool:
@@ -343,6 +353,17 @@ def _waits_to_be_added(config: ServerConfig, roster: peer_pb2.Roster) -> str:
     return (
         f"waits to be added: {config.data_dir} has no data, and the cluster {roster.cluster_id:x} has no member with its "
         f"peer URLs. To become one, {_how_to_enter(config, roster)}"
+    )
+
+
+def _address_is_taken(config: ServerConfig, roster: peer_pb2.Roster, member: rpc_pb2.Member) -> str:
+    name, urls = quote(member.name), ",".join(config.peer_urls)
+    others = [one for one in roster.table.members if one.ID != member.ID]
+    endpoints = ",".join(url for one in others for url in one.clientURLs[:1])
+    return (
+        f"{config.data_dir} has no data, and the cluster {roster.cluster_id:x} has its member {name} at {urls}, but these "
+        f"flags describe another cluster. To return as that member, start this node with --join {endpoints}. To create "
+        f"a new cluster, run raftkv member remove {name} --endpoints {endpoints}, and start this node again"
     )
 
 

@@ -90,6 +90,7 @@ async def run(
         waits_for: called with the reason if the node waits for other members before it starts.
     """
     check_start(config, is_joining=bool(join))
+    config = replace(config, list_id=config.cluster_id_of_urls)
     log.info("raftkv %s (etcd API %s)", __version__, ETCD_API_VERSION)
     systemd = Systemd.from_environment(os.environ, pid=os.getpid())
     loop, signalled = asyncio.get_running_loop(), asyncio.Event()

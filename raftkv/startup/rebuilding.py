@@ -48,7 +48,14 @@ from raftkv.offline.stored_data import StoredData, read_stored_data
 from raftkv.pb import peer_pb2, rpc_pb2
 from raftkv.server.certificates import open_peer_tls
 from raftkv.server.membership import dial_overrides
-from raftkv.startup.bootstrap import ask_members, dial_address_of, freshness, member_at_own_address, peer_addresses
+from raftkv.startup.bootstrap import (
+    ask_members,
+    dial_address_of,
+    freshness,
+    may_take_place,
+    member_at_own_address,
+    peer_addresses,
+)
 from raftkv.startup.own_address import moved_urls, runs_at
 from raftkv.state.machine import MemberTable
 from raftkv.state.machine.members import OLD_MEMBERS
@@ -76,6 +83,7 @@ NO_LEADER = "they have no quorum"
 REMOVED = "it was removed from their cluster"
 AUTO_REBUILD_OFF = "--auto-rebuild is off"
 OTHER_HISTORY = "they might lack writes of this member, whose data stays as it is"
+OTHER_FLAGS = "they only have a member at its address, and its flags describe another cluster"
 START_OTHERS = (
     "start them first, and check that all volumes are mounted. If they are lost for good or refused, too, use "
     "--force-new-cluster on the member with the last write, which raftkv data status shows"
@@ -87,6 +95,10 @@ ADVICE = {
     NO_LEADER: START_OTHERS,
     REMOVED: f"run {JOIN_AGAIN}",
     OLD_MEMBERS: f"start all other members, so that the cluster learns their versions. If that does not help, {REMOVE_AND_JOIN}",
+    OTHER_FLAGS: (
+        "to return as that member, start this node with --join. To create a new cluster, run raftkv member remove for "
+        "that member, and start this node with an empty --data-dir"
+    ),
     STILL_RUNS: "allowed: a --name and peer URLs that no other node uses",
     OTHER_HISTORY: (
         "if their volumes were not mounted, mount them and restart these members. To continue with their data, run "
@@ -176,6 +188,8 @@ class _Replacement:
                 member = self._member_in(roster)
                 if member is not None and await runs_at(member.peerURLs, roster.cluster_id, member.ID, self._tls):
                     raise _with_advice(damage, STILL_RUNS, self._config)
+                if member is not None and self._has_only_address(member, heirs.values()):
+                    raise _with_advice(damage, OTHER_FLAGS, self._config)
                 if member is not None and self._is_new(member):
                     return member, roster
                 reason = REMOVED if member is None else await self._replace(member, roster.cluster_id, heirs)
@@ -241,6 +255,13 @@ class _Replacement:
         if self._known is not None:
             return current_member(table, self._known.member_id)
         return member_at_own_address(self._config, table.members, self._moved_urls)
+
+    def _has_only_address(self, member: rpc_pb2.Member, rosters: Collection[peer_pb2.Roster]) -> bool:
+        """Whether this node has created a cluster of its own, and nothing in its flags shows that it is `member`."""
+        if self._known is None or not member.name:
+            return False
+        own_id = self._known.cluster_id
+        return not any(one.cluster_id == own_id or may_take_place(self._config, one, member) for one in rosters)
 
     def _is_new(self, member: rpc_pb2.Member) -> bool:
         """Return whether `member` is a replacement that has never started."""

@@ -12,7 +12,7 @@ the ids of its earlier runs, too. A comparison with the stored values shows what
     another run at the same incarnation   an older copy was put back, and was perhaps started several times since
 
 The file also has the peer URLs of the other members. A member whose state is damaged uses these URLs to find the other
-members.
+members. And it has a hash of each peer's first members, by which a peer with an empty disk recognizes its own flags.
 
 These records cannot detect a restored copy that was taken during the peer's last recorded run.
 `raftkv.server.lineage_guard` detects that case by comparing the logs.
@@ -62,6 +62,7 @@ class PeerRecords:
 
     Attributes:
         urls: the peer URLs of the other members.
+        list_ids: the hash of the `--initial-cluster` with which each peer was last accepted.
     """
 
     def __init__(self, directory: Path, *, files: FileSystem = OS_FILES) -> None:
@@ -71,15 +72,18 @@ class PeerRecords:
         self._lock = threading.Lock()
         self._marks: dict[NodeId, DataMark] = {}
         self.urls: PeerUrls = {}
+        self.list_ids: Mapping[NodeId, int] = {}
         with disk_errors(directory):
             if PEERS_FILE in files.listdir(directory):
-                self._marks, self.urls = self._read()
+                self._marks, self.urls, self.list_ids = self._read()
 
     def mark_of(self, member: NodeId) -> DataMark | None:
         """Return the mark with which the member was last accepted; None if it was never accepted."""
         return self._marks.get(member)
 
-    def record_identity(self, member: NodeId, mark: DataMark, earlier_run_ids: Sequence[int] = ()) -> None:
+    def record_identity(
+        self, member: NodeId, mark: DataMark, earlier_run_ids: Sequence[int] = (), *, list_id: int = 0
+    ) -> None:
         """Compare the identifier of a peer's data with the recorded identifier, and durably record the new one.
 
         Raises:
@@ -92,13 +96,13 @@ class PeerRecords:
                 return
             if known is not None and (why := why_outdated(known, mark, earlier_run_ids)):
                 raise PeerDataError(why)
-            self._save(self._marks | {member: mark}, self.urls)
+            self._save(self._marks | {member: mark}, self.urls, {**self.list_ids, member: list_id})
 
     def record_urls(self, urls: PeerUrls) -> None:
         """Durably record the peer URLs of the other members. Raises StorageError if the disk fails."""
         with self._lock:
             if urls != self.urls:
-                self._save(self._marks, urls)
+                self._save(self._marks, urls, self.list_ids)
 
     def forget(self, members: Iterable[NodeId]) -> None:
         """Durably delete the records of removed members, whose IDs never return. Raises StorageError if that fails."""
@@ -106,14 +110,15 @@ class PeerRecords:
         with self._lock:
             marks = {member: mark for member, mark in self._marks.items() if member not in gone}
             if len(marks) < len(self._marks):
-                self._save(marks, self.urls)
+                self._save(marks, self.urls, self.list_ids)
 
-    def _save(self, marks: dict[NodeId, DataMark], urls: PeerUrls) -> None:
+    def _save(self, marks: dict[NodeId, DataMark], urls: PeerUrls, list_ids: Mapping[NodeId, int]) -> None:
+        list_ids = {member: list_ids[member] for member in marks if list_ids.get(member)}
         with disk_errors(self._directory):
-            replace_file(self._files, self._directory, PEERS_TEMPORARY, PEERS_FILE, _encode(marks, urls))
-        self._marks, self.urls = marks, urls
+            replace_file(self._files, self._directory, PEERS_TEMPORARY, PEERS_FILE, _encode(marks, urls, list_ids))
+        self._marks, self.urls, self.list_ids = marks, urls, list_ids
 
-    def _read(self) -> tuple[dict[NodeId, DataMark], PeerUrls]:
+    def _read(self) -> tuple[dict[NodeId, DataMark], PeerUrls, dict[NodeId, int]]:
         file = self._directory / PEERS_FILE
         data = read_file(self._files, file)
         try:
@@ -123,7 +128,9 @@ class PeerRecords:
                 raise ValueError("the checksum does not match")
             # Files of releases before 0.3 contain no URLs.
             urls = {str(name): [str(url) for url in known] for name, known in fields.get("urls", {}).items()}
-            return {int(member, 16): DataMark(**mark) for member, mark in peers.items()}, urls
+            marks = {int(member, 16): DataMark(**mark) for member, mark in peers.items()}
+            lists = fields.get("lists", {})  # Missing up to release 0.13.
+            return marks, urls, {int(member, 16): int(list_id, 16) for member, list_id in lists.items()}
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
             raise CorruptionError(f"{file} is damaged: {error}") from error
 
@@ -146,9 +153,11 @@ def why_outdated(known: DataMark, mark: DataMark, earlier_run_ids: Sequence[int]
     return ""
 
 
-def _encode(marks: dict[NodeId, DataMark], urls: PeerUrls) -> bytes:
+def _encode(marks: dict[NodeId, DataMark], urls: PeerUrls, list_ids: Mapping[NodeId, int]) -> bytes:
     peers = {f"{member:x}": asdict(mark) for member, mark in sorted(marks.items())}
     fields: dict[str, Any] = {"peers": peers, "checksum": checksum(peers), "urls": urls}
+    if list_ids:
+        fields["lists"] = {f"{member:x}": f"{list_id:x}" for member, list_id in sorted(list_ids.items())}
     return json.dumps(fields, indent=2).encode() + b"\n"
 
 

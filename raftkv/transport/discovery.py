@@ -259,6 +259,7 @@ class Discovery:
             cluster_id=own.cluster_id,
             index=own.index,
             table=own.table,
+            list_ids=own.list_ids,
             claim=self._histories.claim(),
             sender=self._node_id,
             run_id=self._run_id,

@@ -13,7 +13,7 @@ from raftkv.startup.decision import Add, Create, Facts, Join, Rebuild, Refuse, R
 from raftkv.storage import Identity
 
 URLS = {f"n{number}": (f"http://10.0.0.{number}:2380",) for number in (1, 2, 3)}
-ALONE = ServerConfig(name="n1", listen_peer_urls=URLS["n1"])
+ALONE = ServerConfig(name="n1", listen_peer_urls=URLS["n1"], list_id=1)
 NEW = replace(ALONE, initial_cluster=URLS)
 EXISTING = replace(NEW, initial_cluster_state="existing")
 OWNER = Identity(NEW.cluster_id, NEW.member_id, "n1")
@@ -24,12 +24,13 @@ def roster(*, index: int = 1, cluster_id: int = NEW.cluster_id, serves: bool = T
     members = [rpc_pb2.Member(ID=2, name="n2", peerURLs=URLS["n2"])]
     members += [rpc_pb2.Member(peerURLs=URLS["n1"], **own)] if own else []
     table, claim = store_pb2.MemberTable(members=members), peer_pb2.Claim(is_serving=serves)
-    return peer_pb2.Roster(cluster_id=cluster_id, index=index, table=table, claim=claim)
+    return peer_pb2.Roster(cluster_id=cluster_id, index=index, table=table, claim=claim, sender=2)
 
 
 SILENT = PeerError("connection refused")
 UNSTARTED = roster(ID=NEW.member_id, name="n1")
 STARTED = roster(ID=NEW.member_id, name="n1", clientURLs=["http://10.0.0.1:2379"])
+GROWN = roster(cluster_id=ALONE.cluster_id, ID=NEW.member_id, name="n1", clientURLs=["http://10.0.0.1:2379"])
 ADDED = roster(ID=77, index=2)
 RESTORED = roster(cluster_id=5)
 RESTORED_STARTS = peer_pb2.Roster(cluster_id=5, claim=peer_pb2.Claim(has_writes=True))
@@ -61,7 +62,8 @@ CASES = {
     "record": (NEW, Facts(record="it exists", answers=[SILENT]), Wait, "it exists"),
     "record, never started": (NEW, Facts(record="it exists", answers=[UNSTARTED]), Create, ""),
     "record, empty disk": (NEW, Facts(record="it exists", answers=[STARTED]), Rebuild, "has run before"),
-    "record, a member calls": (ALONE, Facts(record="it exists", caller=STARTED), Rebuild, "has lost its data"),
+    "record, a member calls": (ALONE, Facts(record="it exists", caller=GROWN), Rebuild, "has lost its data"),
+    "record, another cluster calls": (ALONE, Facts(record="it exists", caller=STARTED), Wait, "member remove n1"),
     "added": (EXISTING, Facts(answers=[ADDED]), Join, "member_id=77"),
     "added, another member's directory": (EXISTING, Facts(owner=OWNER, answers=[ADDED]), Rebuild, ""),
     "added, empty disk": (EXISTING, Facts(answers=[STARTED]), Rebuild, "has run before"),
@@ -131,11 +133,38 @@ def test_the_facts_decide_how_a_node_starts(config: ServerConfig, facts: Facts, 
     assert text in repr(step)
 
 
+@pytest.mark.parametrize("token", [AUTO.initial_cluster_token, "another"])
+@pytest.mark.parametrize(
+    ("other", "last_list_id", "kind"),
+    [("n4", 0, Wait), ("n4", 9, Wait), ("n3", 9, Wait), ("n4", AUTO.list_id, Rebuild), ("n2", 9, Rebuild)],
+    ids=["release 0.13", "another list", "a dead member", "the last list", "the caller"],
+)
+def test_an_empty_node_takes_the_place_at_its_address_only_if_its_list_fits(token, other, last_list_id, kind):
+    listed = {"n1": URLS["n1"], other: (f"http://10.0.0.{other[1]}:2380",)}
+    caller = roster(ID=NEW.member_id, name="n1", clientURLs=AUTO.client_urls)
+    caller.table.members.add(ID=3, name="n3", peerURLs=URLS["n3"])
+    caller.list_ids.update({NEW.member_id: last_list_id} if last_list_id else {})
+
+    step = decide(
+        replace(AUTO, initial_cluster=listed, initial_cluster_token=token), Facts(answers=[SILENT], caller=caller)
+    )
+
+    assert isinstance(step, kind)
+
+
 def test_a_first_member_takes_the_id_of_a_restored_cluster_that_has_replaced_a_member():
     restored = roster(cluster_id=5, ID=NEW.member_id, name="n1")
     restored.table.removed.extend(one.ID for one in NEW.initial_members() if one.name != "n1")
 
     assert decide(NEW, Facts(answers=[restored])).origin.identity.cluster_id == 5
+
+
+@pytest.mark.parametrize(("cluster_id", "counts"), [(AUTO.cluster_id, True), (5, False)])
+def test_a_call_for_a_removed_member_counts_only_from_the_cluster_that_the_flags_describe(cluster_id, counts):
+    caller = roster(cluster_id=cluster_id)
+    caller.table.removed.append(AUTO.member_id)
+
+    assert is_relevant_call(AUTO, caller) is counts
 
 
 @pytest.mark.parametrize(("name", "counts"), [("n1", True), ("", True), ("dead", False)])

@@ -267,13 +267,56 @@ def test_the_advice_to_promote_a_learner_that_may_not_do_so_itself_works(hosts, 
 def test_a_new_cluster_at_the_address_of_a_dead_member_does_not_take_its_place(hosts):
     hosts.create("n1 n2 n3")
     hosts.empty("n3")
-    assert "--initial-cluster-token" in hosts.start("m1", "m1=n3 m2", at="n3").wait_for("another cluster id")
+    hosts.start("m1", "m1=n3 m2", at="n3").wait_for("describe another cluster")
 
     hosts.nodes["m1"].kill()
     hosts.start("m1", "m1=n3 m2", "--initial-cluster-token", "another", at="n3")
     hosts.start("m2", "m1=n3 m2", "--initial-cluster-token", "another")
 
     assert not hosts.has_data("m1")
+
+
+@pytest.mark.parametrize("members", ["n3 n4", ""], ids=["a list", "alone"])
+def test_a_new_cluster_with_the_name_and_address_of_a_dead_member_needs_its_removal(hosts, members):
+    hosts.create("n1 n2 n3")
+    hosts.empty("n3")
+    if members:
+        hosts.start("n4", members)
+    assert "raftkv member remove" in hosts.start("n3", members).wait_for("describe another cluster")
+
+    hosts.run("raftkv member remove n3")
+    hosts.nodes["n3"].kill()
+    hosts.start("n3", members, "--data-dir", "new")
+
+    assert not hosts.has_data("n3")
+
+
+@pytest.mark.parametrize("members", ["n3 n4", ""], ids=["a list", "alone"])
+def test_the_advice_for_an_empty_member_whose_flags_describe_another_cluster_works(hosts, members):
+    hosts.create("n1 n2 n3")
+    hosts.empty("n3")
+    if members:
+        hosts.start("n4", members)
+    assert "start this node with --join" in hosts.start("n3", members).wait_for("describe another cluster")
+
+    hosts.nodes["n3"].kill()
+    hosts.start("n3", members, "--join", hosts.url("n1", "client")).wait_for("returns as the new member")
+
+    assert hosts.has_data("n3")
+
+
+def test_an_empty_member_whose_last_list_names_no_other_member_returns_after_all_have_restarted(hosts):
+    hosts.create("n1 n2 n3")
+    hosts.nodes["n3"].stop()
+    hosts.start("n3", "n3 n4 n5").wait_for(READY)
+    hosts.empty("n3")
+    for name in ("n1", "n2"):
+        hosts.nodes[name].stop()
+        hosts.start(name, "n1 n2 n3")
+
+    hosts.start("n3", "n3 n4 n5")
+
+    assert hosts.has_data("n3")
 
 
 def test_the_advice_for_a_copy_that_replaces_its_member_works(hosts):
