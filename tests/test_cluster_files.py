@@ -23,7 +23,6 @@ from raftkv.config import ServerConfig
 from tests.needs import needs, require
 from tests.server.process import servers_in
 from tests.shipped_members import STARTS, image_variables, systemd_variables
-from tests.support import wait_for
 
 CLUSTER = Path(__file__).parent.parent / "cluster"
 MANIFEST = list(yaml.safe_load_all((CLUSTER / "kubernetes/raftkv.yaml").read_text()))
@@ -70,22 +69,6 @@ def test_history_does_not_stop_writes_with_the_shipped_settings(tmp_path: Path, 
                 kv.put("one", "x" * 20_000)
 
             assert kv.get("one").version == 1200
-
-
-@pytest.mark.long
-def test_the_doctor_warns_of_a_retention_alone_before_writes_stop(tmp_path: Path) -> None:
-    with servers_in(tmp_path) as servers:
-        node = servers.start("--quota-backend-bytes", "8MB", "--auto-compaction-retention", "24").ready()
-        with raftkv.connect(node.endpoint, timeout=30) as kv:
-            for _ in range(50):
-                kv.put("one", "x" * 50_000)
-            wait_for(lambda: kv.status().db_size_in_use > 50 * 50_000, "the commit, from which the sizes come")
-
-        command = [sys.executable, "-m", "raftkv", "--endpoints", node.endpoint, "doctor"]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=60)
-
-    assert "the history will not fit" in done.stdout
-    assert "--limit-history" in done.stdout
 
 
 def test_a_stopping_pod_serves_until_it_has_left_the_service() -> None:

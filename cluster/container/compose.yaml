@@ -17,7 +17,6 @@ x-cluster: &cluster
   RAFTKV_INITIAL_CLUSTER_STATE: auto
   # Keep one day of history, or less if the store is almost full.
   RAFTKV_AUTO_COMPACTION_RETENTION: "24"
-  RAFTKV_LIMIT_HISTORY: "true"
 
 services:
   n1:

@@ -312,16 +312,16 @@ GENERAL: Final = (
     ServeFlag(
         "--auto-compaction-retention",
         RETENTION,
-        "Auto compaction: how much key history to keep, as a time or a number of revisions; 0: keep everything. "
-        "Unless 0 is passed expressly, an almost full store still compacts for a cache or for workers.",
+        "Auto compaction: how much key history to keep, as a time or a number of revisions; 0: no limit. "
+        "An almost full store compacts earlier, unless 0 is passed expressly.",
         default="0",
         unset=EMPTY,
     ),
     ServeFlag(
         "--limit-history",
         SWITCH,
-        "Compact the key history before it fills the quota. Unless --auto-compaction-retention is set, also compact "
-        "history that is older than an hour.",
+        "Keep the key history short: an hour, and less as the database grows, unless --auto-compaction-retention is "
+        "set. --limit-history=false: do not compact to make room, so that a full store refuses writes.",
     ),
     ServeFlag(
         "--corrupt-check-time",

@@ -131,7 +131,7 @@ class ServerConfig:
     """Number of revisions that automatic compaction keeps; 0: no limit."""
     limit_history: bool = False
     keeps_history: bool = False
-    """Whether a flag forbids compactions that make room for a cache or for workers. `limit_history` overrides it."""
+    """Whether a flag forbids compactions that make room. `limit_history` overrides it."""
     corrupt_check_time_s: float = 3600.0
     """A check keeps one thread of each member busy for about two seconds per million keys."""
     cluster_version_wait_s: float = 0.0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 
 from raftkv.config import ServerConfig
@@ -11,7 +11,6 @@ from raftkv.node.health.watchdogs import DiskSpace
 from raftkv.node.membership.members import Members
 from raftkv.node.membership.voter_keeper import VoterKeeper
 from raftkv.pb import store_pb2
-from raftkv.server.background.compaction import Growth
 from raftkv.server.background.leader_keeper import LeaderKeeper
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.background.versions import ClusterVersion
@@ -66,6 +65,5 @@ class Parts:
     versions: ClusterVersion
     profiles: Profiles
     capacity: Capacity
-    growth: Growth = field(default_factory=Growth)
     tie_breaker: TieBreakerKeeper
     drill: DrillFaults | None

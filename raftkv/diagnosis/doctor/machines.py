@@ -36,8 +36,6 @@ REMOTE: Final = frozenset(
 HISTORY_SHARE_MAX: Final = 0.5
 HISTORY_BYTES_MIN: Final = 10 << 20
 """In a database smaller than this, the doctor ignores old revisions, unless the quota is small, too."""
-FORECAST_FROM: Final = 0.05
-"""Share of the quota that the history must have before the doctor predicts its size. A short burst has less."""
 
 
 def findings(cluster: Cluster) -> Iterator[Finding]:
@@ -48,8 +46,6 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
         yield from _history(report)
         yield from _certificates(report)
         yield from _limits(report)
-    if cluster.reports:  # A member that has caught up after its start overestimates the rate of writes.
-        yield from _retention(min(cluster.reports, key=lambda one: one.started_at))
     yield from _clocks(cluster)
 
 
@@ -100,13 +96,12 @@ def _is_compacted(report: NodeReport) -> bool:
 def _space(report: NodeReport) -> Iterator[Finding]:
     storage = report.storage
     if storage.quota_bytes and storage.database_bytes_in_use > QUOTA_FULL * storage.quota_bytes:
+        make_room = "delete keys that are not needed, or raise --quota-backend-bytes"
         yield Finding(
             check="space",
             what=f"the database of {report.name} uses {storage.database_bytes_in_use / storage.quota_bytes:.0%} of its quota",
             why="when the quota is exceeded, all members refuse puts",
-            mend="delete keys that are not needed, or raise --quota-backend-bytes"
-            if _is_compacted(report)
-            else f"raftkv compaction {report.header.revision}; --limit-history compacts automatically",
+            mend=make_room if _is_compacted(report) else f"raftkv compaction {report.header.revision}, or {make_room}",
         )
     wanted = min(FREE_BYTES_MIN, FREE_SHARE_MIN * storage.total_bytes)
     if storage.total_bytes and storage.free_bytes < wanted:
@@ -140,25 +135,6 @@ def _history(report: NodeReport) -> Iterator[Finding]:
         mend=f"raftkv compaction {report.header.revision}; to compact automatically, restart the members, one by one, with "
         "--limit-history",
     )
-
-
-def _retention(report: NodeReport) -> Iterator[Finding]:
-    storage = report.storage
-    revisions = report.header.revision - report.load.compact_revision - report.load.skipped_revisions
-    history_bytes = storage.history_share * storage.database_bytes_in_use
-    if revisions <= 0 or not 0 < FORECAST_FROM * storage.quota_bytes <= history_bytes:
-        return
-    needed_bytes = history_bytes / revisions * report.load.retained_revisions
-    room_bytes = storage.quota_bytes - (storage.database_bytes_in_use - history_bytes)
-    if needed_bytes > room_bytes > 0:
-        yield Finding(
-            check="history",
-            what=f"the history will not fit: at the recent rate of writes, --auto-compaction-retention keeps "
-            f"{needed_bytes / (1 << 20):,.0f} MiB, and the quota leaves {room_bytes / (1 << 20):,.0f} MiB",
-            why="when the quota is exceeded, all members refuse puts",
-            mend="restart the members, one by one, with --limit-history, which removes the oldest history in time; or "
-            "with a shorter retention or a larger --quota-backend-bytes",
-        )
 
 
 def _certificates(report: NodeReport) -> Iterator[Finding]:

@@ -4,7 +4,7 @@ Servers report their size up to a second late, which is enough to fill a small q
 advance, and pays a high estimate for each write. It also stops if the reported size reaches a *ceiling*, because an
 application can write at the same time.
 
-A busy store with `--limit-history` and a retention stays at 75 to 80 % of its limit. A run there *displaces* the oldest
+A busy store stays at 75 to 80 % of its limit. A run there *displaces* the oldest
 history, which needs the user's own budget, and consent.
 """
 

@@ -141,7 +141,7 @@ class Observer:
 
     @property
     def makes_room(self) -> bool:
-        """Whether all endpoints that have answered have `--limit-history` with a retention."""
+        """Whether all endpoints that have answered drop their oldest history only when they are almost full."""
         return self.histories == {"limited"}
 
     def connected_endpoints(self) -> frozenset[str]:

@@ -51,9 +51,6 @@ LOOKS = 10
 """Number of times that a node records the store's revision between two compactions."""
 CHANGE_S = 5.0
 FLAGS_POLL_INTERVAL_S = 1.0
-SAMPLE_S = 60.0
-RATE_WINDOW_S = 6 * HOUR_S
-"""The rate of writes is that of a quarter of the retention, but at most of this time."""
 EARLY_S = 0.002
 """A timer can fire this much before its time."""
 
@@ -132,14 +129,12 @@ class Retention:
 
     seconds: float = inf
     revisions: float = inf
-    is_by_size: bool = False
 
     @staticmethod
     def of(profiles: Profiles) -> Retention:
         return Retention(
             profiles.agreed(lambda one: one.retention_s),
             profiles.agreed(lambda one: one.retention_revisions),
-            not profiles.agreed(lambda one: not one.limits_history),
         )
 
     def plans(self) -> list[Plan]:
@@ -151,38 +146,12 @@ class Retention:
         return plans
 
 
-class Growth:
-    """Predicts the length of the history from the store's recent revisions, for `raftkv doctor`."""
-
-    def __init__(self) -> None:
-        self._samples: deque[tuple[float, int]] = deque(maxlen=int(RATE_WINDOW_S / SAMPLE_S))
-
-    def record(self, now_s: float, revision: int) -> None:
-        if not self._samples or now_s >= self._samples[-1][0] + SAMPLE_S:
-            self._samples.append((now_s, revision))
-
-    def retained_revisions(self, retention: Retention, now_s: float, revision: int, compacted: int) -> float:
-        """Return the number of revisions that `retention` will keep just before a compaction.
-
-        It is 0 without a retention, and if the size of the database or another program causes earlier compactions.
-        """
-        is_by_time = retention.seconds < inf
-        window_s = retention.seconds / 4 if is_by_time else BY_REVISION_S
-        then_s, then = next((one for one in self._samples if one[0] >= now_s - window_s), (now_s, revision))
-        if retention.is_by_size or then_s >= now_s:
-            return 0.0
-        rate = (revision - then) / (now_s - then_s)
-        if is_by_time:
-            return 0.0 if compacted > then else rate * (retention.seconds + min(retention.seconds, HOUR_S))
-        return retention.revisions + rate * BY_REVISION_S if retention.revisions < inf else 0.0
-
-
 def positions_of(machine: StateMachine) -> tuple[int, int]:
     """Return the positions of the current and the last compacted revision."""
     return machine.gaps.position_of(machine.revision), machine.gaps.position_of(machine.compact_revision)
 
 
-async def keep_compacting(node: Node, machine: StateMachine, profiles: Profiles, growth: Growth) -> None:
+async def keep_compacting(node: Node, machine: StateMachine, profiles: Profiles) -> None:
     """Follow the plans of the cluster's retention until the node stops. They begin again if the retention changes."""
     retention = Retention()
     due_at: dict[AutoCompaction, float] = {}
@@ -196,7 +165,6 @@ async def keep_compacting(node: Node, machine: StateMachine, profiles: Profiles,
             retention = agreed
             due_at = {follow(plan): -inf for plan in retention.plans()}
         now_s = time.monotonic()
-        growth.record(now_s, positions_of(machine)[0])
         for compaction, at_s in due_at.items():
             if at_s <= now_s + EARLY_S:
                 await compaction.look()

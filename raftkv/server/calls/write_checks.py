@@ -36,7 +36,7 @@ from raftkv.errors import (
     as_result,
 )
 from raftkv.node import Node
-from raftkv.pb import key_queue_requests, rpc_pb2, store_pb2
+from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES, SMALL_BYTES_MAX
 from raftkv.pb.txns import Txn
 from raftkv.server.calls.context import Context
@@ -144,11 +144,6 @@ class WriteChecks:
                 errors.append(as_result(error))
         return errors
 
-    def note_worker(self) -> None:
-        """Call this when a command for which `is_from_worker` holds has succeeded."""
-        if self.space is not None:
-            self.space.note_worker()
-
     def _check(self, command: store_pb2.Command, alarms: Alarms, *, is_making_room: bool) -> None:
         """Raise an error if the state of the store forbids a command.
 
@@ -193,13 +188,6 @@ class WriteChecks:
         return self.space is not None and await self.space.wait_for_room(waiting.timeout_s)
 
 
-def is_from_worker(command: store_pb2.Command) -> bool:
-    """Return whether a worker adds data with this command. Admitting a command removes the evidence."""
-    if command.txn.usesReserve:
-        return _adds_data(command) and not _takes_lock(command.txn)
-    return command.HasField("claim")
-
-
 def _adds_data(command: store_pb2.Command) -> bool:
     operation: str = command.WhichOneof("operation")
     if operation in CLIENT_COMMANDS:
@@ -226,11 +214,6 @@ def _puts_of(command: store_pb2.Command) -> list[rpc_pb2.PutRequest]:
 def _may_be_dropped(command: store_pb2.Command) -> bool:
     """Return whether a command only puts large values of evictable keys."""
     return all(put.lease in EVICTABLE_LEASES and len(put.value) > SMALL_BYTES_MAX for put in _puts_of(command))
-
-
-def _takes_lock(txn: rpc_pb2.TxnRequest) -> bool:
-    puts = (operation.request_put for operation in txn.success)
-    return all(put.key.endswith(key_queue_requests.key_of(b"/", put.lease)) for put in puts)
 
 
 def _only_reads(command: store_pb2.Command) -> bool:

@@ -60,19 +60,9 @@ class _Waiter:
 
 
 class IdleWorkers:
-    """Implements `Store.WaitForJobs`. `timeout_s` is the timeout of each read. `on_queue` is called with the caller and the
-    prefix whenever this node begins to follow a queue.
-    """
+    """Implements `Store.WaitForJobs`. `timeout_s` is the timeout of each read."""
 
-    def __init__(
-        self,
-        node: Node,
-        watches: WatchService,
-        *,
-        timeout_s: float,
-        on_queue: Callable[[Caller, bytes], None] = lambda *_: None,
-    ) -> None:
-        self._on_queue = on_queue
+    def __init__(self, node: Node, watches: WatchService, *, timeout_s: float) -> None:
         self._node = node
         self._watches = watches
         self._timeout_s = timeout_s
@@ -99,7 +89,6 @@ class IdleWorkers:
             raise ResourceExhausted(TOO_MANY_WAITERS.format(count=WAITERS_MAX))
         name = (context.caller, request.prefix)
         if name not in self._rooms:
-            self._on_queue(*name)
             look = partial(_look, self._node, request.prefix, context.caller, timeout_s=self._timeout_s, is_local=True)
             watch = partial(InnerWatch, self._watches, context, can_move=True)
             self._rooms[name] = _Room(request.prefix, look, watch, partial(self._rooms.pop, name))

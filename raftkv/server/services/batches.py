@@ -50,7 +50,7 @@ from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.long_reads import LongReadLimit, Slot
 from raftkv.server.calls.ranges import SHORT_GETS_MAX, SHORT_RANGE_WEIGHT, RangeReading, catch_up
 from raftkv.server.calls.responses import header, header_bytes, submit_command
-from raftkv.server.calls.write_checks import WriteChecks, is_from_worker
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.state.auth import Caller
 from raftkv.state.lease.validate import granted_ttl_s
 from raftkv.state.machine import StateMachine
@@ -87,7 +87,6 @@ class _Steps:
     writes: _Weights = field(default_factory=dict)
     waiting_writes: _Weights = field(default_factory=dict)
     """Not admitted yet. They must not delay the other writes."""
-    of_workers: list[int] = field(default_factory=list)
 
 
 class StoreService:
@@ -235,8 +234,6 @@ class StoreService:
             await work[0]  # Most batches contain only one kind of operation, and need no additional task.
         else:
             await asyncio.gather(*work)
-        if steps.of_workers and not all(isinstance(answers[position], RequestError) for position in steps.of_workers):
-            self._limits.note_worker()
 
     def _next_steps(self, request: store_pb2.BatchRequest, answers: list[Any]) -> _Steps:
         """Validate and admit the commands, without waiting. Sets the answers to those that are refused."""
@@ -253,8 +250,6 @@ class StoreService:
                 if first_version := CLIENT_COMMANDS[operation].first_version:
                     self._prepare_compound(command, first_version)
                 uses_reserve = operation == "claim" or (operation == "txn" and command.txn.usesReserve)
-                if uses_reserve and is_from_worker(command):
-                    steps.of_workers.append(position)
                 is_admitted = (admits_all and not uses_reserve) or limits.try_admit(command)
                 weight = txn.weight if txn else CLIENT_COMMANDS[operation].weight(getattr(command, operation))
                 (steps.writes if is_admitted else steps.waiting_writes)[position] = weight

@@ -52,7 +52,7 @@ class MaintenanceService:
         snapshot_dir: Path,
         *,
         quota_bytes: Callable[[], int] = lambda: 0,
-        history: Callable[[], History] = lambda: History.DEFAULT,
+        history: Callable[[], History] = lambda: History.LIMITED,
         retained_revisions: Callable[[], float] = lambda: inf,
     ) -> None:
         self._node = node

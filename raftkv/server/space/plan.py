@@ -5,8 +5,8 @@
              compaction takes half of the history
     100 %    the alarm NOSPACE refuses new data, until the database is below 90 %
 
-A burst can pass all three between two measurements. With `--limit-history`, a member above 100 % therefore first lets
-its writes wait, and compacts. The alarm follows only if that makes no room.
+A burst can pass all three between two measurements. A member above 100 % therefore first lets its writes wait, and
+compacts. The alarm follows only if that makes no room.
 
 A compaction ends long reads and lagging watches. Its gain is therefore counted first, and must be worth that.
 """
@@ -33,10 +33,8 @@ class History(Enum):
 
     KEPT = auto()
     """It never gives way."""
-    DEFAULT = auto()
-    """It gives way to a cache and to workers."""
     LIMITED = auto()
-    """`--limit-history` with a retention of the operator's: it gives way to all writes."""
+    """The default: it gives way to all writes."""
     SHORT = auto()
     """`--limit-history` alone: it is also halved as the database grows, which keeps an embedded member small."""
 
@@ -69,15 +67,13 @@ class Facts:
     """The smallest size since the last compaction. After a start, it is estimated as the size without half of the
     history, so that only an overdue halving follows. Above `FREE_AT`, only recent sizes count.
     """
-    history: History = History.DEFAULT
+    history: History = History.LIMITED
     leads: bool = False
     has_alarm: bool = False
     """Whether a member has raised NOSPACE. An operator's alarm does not count."""
     expects_room: bool = False
     """See `Capacity.expects_room`."""
     has_evictable: bool = False
-    is_unattended: bool = False
-    """Whether this member has served workers or a cache, which expect a full store to recover by itself."""
     history_bytes: float | None = None
     evictable_bytes: float = 0
 
@@ -139,6 +135,4 @@ def _history_gives_way(facts: Facts) -> bool:
         return False
     if facts.expects_room and facts.committed_share > 1 and not facts.has_alarm:
         return True  # A follower's writes must not wait for a leader whose database is smaller.
-    if facts.history is not History.DEFAULT or facts.has_evictable:
-        return facts.leads
-    return facts.is_unattended and facts.is_full  # The leader does not know of a follower's workers.
+    return facts.leads

@@ -16,7 +16,6 @@ from raftkv.replicated_limits import JUMP_BASE
 from raftkv.server.background.compaction import (
     AutoCompaction,
     ByRevision,
-    Growth,
     Periodic,
     Plan,
     Retention,
@@ -111,7 +110,7 @@ def test_a_node_compacts_only_if_a_flag_asks_for_it(tmp_path: Path) -> None:
         ([{"limit_history": True}, {}, None], Retention()),
         ([{"auto_compaction_revisions": 1}, {"auto_compaction_s": 60}, {"auto_compaction_s": 60}], Retention(60)),
         ([{"auto_compaction_s": 1}, {"auto_compaction_s": 60}, {"auto_compaction_s": 90}], Retention(60)),
-        ([{}, {"limit_history": True}, {"limit_history": True}], Retention(HOUR, is_by_size=True)),
+        ([{}, {"limit_history": True}, {"limit_history": True}], Retention(HOUR)),
         ([{"auto_compaction_s": 1}, {}], Retention(1)),
         ([{"auto_compaction_s": 1}, None, None], Retention(1)),
     ],
@@ -174,23 +173,3 @@ def test_automatic_compaction_continues_after_a_failover() -> None:
         lines = [line for name in cluster.names for line in cluster.log_path(name).read_text().splitlines()]
     done = [line.rpartition("before revision ")[2] for line in lines if "is compacted" in line]
     assert len(done) == len(set(done)) >= 2, "a revision was compacted twice"
-
-
-@pytest.mark.parametrize(
-    ("retention", "compacted", "expected"),
-    [
-        (Retention(seconds=24 * HOUR), 0, 10 * 25 * HOUR),
-        (Retention(revisions=1000), 400_000, 1000 + 10 * 300),
-        (Retention(seconds=24 * HOUR), 400_000, 0),
-        (Retention(seconds=24 * HOUR, is_by_size=True), 0, 0),
-        (Retention(), 0, 0),
-    ],
-    ids=["by time", "by revision", "a client compacts", "--limit-history", "no retention"],
-)
-def test_the_recent_rate_of_writes_predicts_the_history(retention: Retention, compacted: int, expected: int) -> None:
-    """The store is idle for two days, and then has ten writes a second for twelve hours."""
-    growth, end_s = Growth(), 60 * HOUR
-    for now_s in range(0, end_s, 30):
-        growth.record(now_s, 10 * max(0, now_s - 48 * HOUR))
-
-    assert growth.retained_revisions(retention, end_s, 10 * 12 * HOUR, compacted) == pytest.approx(expected)

@@ -2,7 +2,7 @@
 
 import re
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from functools import partial
 from urllib.request import urlopen
 
@@ -14,7 +14,7 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.server.space.keeper import POLL_INTERVAL_S
 from tests.failover.test_unequal_members import limit_memory, serve
-from tests.state.auth.signing_in import PASSWORD, Side
+from tests.state.auth.signing_in import Side
 from tests.support import WAIT_S, wait_for
 
 pytestmark = pytest.mark.long
@@ -32,7 +32,7 @@ def compacted(kv):
 
 def test_history_stays_until_its_removal_frees_space_and_then_only_the_oldest_goes():
     with (
-        raftkv.testing.cluster(1, flags=[*FLAGS, "--limit-history"]) as cluster,
+        raftkv.testing.cluster(1, flags=FLAGS) as cluster,
         cluster.connect(timeout=WAIT_S) as kv,
         closing(Side(cluster.endpoints[0])) as side,
     ):
@@ -52,35 +52,17 @@ def test_history_stays_until_its_removal_frees_space_and_then_only_the_oldest_go
         assert kv.exists("cached")
 
 
-def test_only_a_worker_that_may_write_makes_a_full_store_remove_its_history():
-    def connect(user):
-        return raftkv.connect(cluster.endpoints, user=user, password=PASSWORD.format(name=user), timeout=WAIT_S)
+def test_without_flags_history_stays_while_there_is_room_and_never_stops_writes():
+    with raftkv.testing.cluster(3, flags=FLAGS[:1]) as cluster, cluster.connect(timeout=WAIT_S) as kv:
+        for _ in range(70):
+            kv.put("own", PERCENT)
+        wait_for(lambda: kv.status().db_size_in_use > 0.65 * QUOTA, "a commit")
+        assert not compacted(kv)
 
-    def as_worker(kv, *operations):
-        txn = kv.txn().then(*operations)
-        txn.request.usesReserve = True
-        txn.commit()
+        for _ in range(230):
+            kv.put("own", PERCENT)
 
-    with raftkv.testing.cluster(1, flags=FLAGS) as cluster, closing(Side(cluster.endpoints[0])) as side:
-        side.add_user("guest")
-        side.switch_on()
-        side.sign_in("guest")
-        assert side.call("etcdserverpb.Lease", "LeaseGrant", "guest", ID=LEASE, TTL=3600).ID == LEASE
-        with connect("root") as root, connect("guest") as guest:
-            with suppress(raftkv.ResourceExhausted):
-                for _ in range(110):
-                    root.put("own", PERCENT)
-            wait_for(root.maintenance.alarms, "the alarm")
-
-            as_worker(guest)
-            with pytest.raises(raftkv.PermissionDenied):
-                as_worker(guest, guest.op.put("a", ""))
-            with connect("root") as new, new.lock("clean-up", ttl=600):
-                time.sleep(4 * POLL_INTERVAL_S)
-            assert not compacted(root)
-
-            as_worker(root, root.op.put("a", ""))
-            wait_for(lambda: not root.maintenance.alarms(), "the end of the alarm")
+        assert (kv.get("own").version, kv.maintenance.alarms()) == (300, [])
 
 
 def test_the_quota_metric_and_the_history_follow_the_memory_limit(tmp_path):

@@ -7,12 +7,13 @@ import pytest
 from raftkv.cli.serve.command import serve
 from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
+from raftkv.pb.peer_pb2 import Profile
 from raftkv.server.profiles import profile_of
 from raftkv.server.space.keeper import history_of
 from raftkv.server.space.plan import Action, Facts, History, next_action
 from tests.server.profiles import profiles_of
 
-CACHE, WORKERS, ALARM = {"has_evictable": True}, {"is_unattended": True}, {"has_alarm": True}
+CACHE, ALARM = {"has_evictable": True}, {"has_alarm": True}
 KEPT, LIMITED, SHORT = ({"history": one} for one in (History.KEPT, History.LIMITED, History.SHORT))
 FOLLOWS = {"leads": False}
 BURST = LIMITED | {"expects_room": True}
@@ -28,22 +29,20 @@ def facts_of(size, more):
 
 CASES = {
     "room is left": (790, CACHE | LIMITED | counted(700), Action.NONE),
-    "no flag, cache or worker": (990, counted(700), Action.NONE),
+    "no flag": (810, counted(700), Action.COMPACT),
     "the gain is counted first": (810, CACHE, Action.COUNT),
     "history goes before keys": (810, CACHE | counted(50, 500), Action.COMPACT),
     "too little history": (810, CACHE | counted(10, 500), Action.EVICT),
     "nothing to gain for a cache": (890, CACHE | counted(5, 5), Action.NONE),
     "nothing to gain for the flag": (950, SHORT | counted(5), Action.NONE),
-    "nothing to gain for workers": (1010, WORKERS | ALARM | counted(5), Action.NONE),
-    "a small gain ends the alarm": (904, WORKERS | ALARM | counted(5), Action.COMPACT | Action.HALVE),
+    "nothing to gain in a full store": (1010, ALARM | counted(5), Action.NONE),
+    "a small gain ends the alarm": (904, ALARM | counted(5), Action.COMPACT | Action.HALVE),
     "writes outrun the count": (890, LIMITED | counted(30), Action.COMPACT | Action.HALVE),
     "followers leave it to the leader": (890, CACHE | FOLLOWS, Action.NONE),
-    "workers need no room yet": (990, WORKERS, Action.NONE),
-    "workers at a follower": (1010, WORKERS | ALARM | FOLLOWS, Action.COUNT),
-    "all history is kept": (1010, KEPT | CACHE | WORKERS | ALARM, Action.NONE),
+    "all history is kept": (1010, KEPT | CACHE | ALARM, Action.NONE),
     "growth since a start": (120, SHORT, Action.HALVE),
     "little growth": (540, SHORT | {"least_bytes": 500}, Action.NONE),
-    "full": (1001, {}, Action.RAISE_ALARM),
+    "full": (1001, KEPT, Action.RAISE_ALARM),
     "full, with history": (1001, LIMITED, Action.RAISE_ALARM | Action.COUNT),
     "a burst": (1001, BURST, Action.COUNT),
     "a burst at a follower": (1001, BURST | FOLLOWS | counted(500), Action.COMPACT | Action.HALVE),
@@ -51,8 +50,8 @@ CASES = {
     "a follower after the alarm": (1001, BURST | FOLLOWS | ALARM, Action.NONE),
     "a full follower": (1001, FOLLOWS, Action.NONE),
     "a full disk": (1001, LIMITED | {"committed_share": 0.1}, Action.COUNT),
-    "just below the limit": (910, ALARM, Action.NONE),
-    "well below the limit": (890, ALARM | WORKERS, Action.CLEAR_ALARM),
+    "just below the limit": (910, ALARM | KEPT, Action.NONE),
+    "well below the limit": (890, ALARM | KEPT, Action.CLEAR_ALARM),
 }
 
 
@@ -89,8 +88,8 @@ def test_a_limited_history_never_fills_the_store(flags, live, growth):
 @pytest.mark.parametrize(
     ("flags", "history"),
     [
-        ({}, History.DEFAULT),
-        ({"auto_compaction_s": 3600}, History.DEFAULT),
+        ({}, History.LIMITED),
+        ({"auto_compaction_s": 3600}, History.LIMITED),
         ({"keeps_history": True}, History.KEPT),
         ({"limit_history": True}, History.SHORT),
         ({"limit_history": True, "auto_compaction_s": 3600}, History.LIMITED),
@@ -100,6 +99,16 @@ def test_a_limited_history_never_fills_the_store(flags, live, growth):
 )
 def test_the_flags_decide_when_history_gives_way(tmp_path, flags, history):
     assert history_of(profiles_of(profile_of(ServerConfig(data_dir=tmp_path, **flags)))) is history
+
+
+@pytest.mark.parametrize(
+    ("others", "history"),
+    [({}, History.LIMITED), ({"retention_s": 3600}, History.LIMITED), ({"keeps_history": True}, History.KEPT)],
+)
+def test_a_quorum_of_release_0_13_keeps_all_history_only_if_its_flags_say_so(tmp_path, others, history):
+    earlier = Profile(**{"retention_s": inf} | others)
+
+    assert history_of(profiles_of(profile_of(ServerConfig(data_dir=tmp_path)), earlier, earlier)) is history
 
 
 def test_limit_history_does_not_turn_a_retention_of_0_into_an_hour(tmp_path):

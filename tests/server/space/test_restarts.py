@@ -3,22 +3,18 @@
 import time
 from contextlib import closing, suppress
 
-import grpc
 import pytest
 
 import raftkv
 import raftkv.testing
 from raftkv.config import ServerConfig
 from raftkv.lab.cluster import LocalCluster
-from raftkv.pb.auth_pb2 import Permission
 from raftkv.pb.evictable import EVICTABLE_LEASES
-from raftkv.pb.paths import WAIT_FOR_JOBS
-from raftkv.pb.store_pb2 import WaitForJobsRequest
 from raftkv.server.space.capacity import OwnProfile
 from raftkv.server.space.keeper import POLL_INTERVAL_S
 from tests.failover.test_unequal_members import serve
 from tests.server.space.test_keeper import FLAGS, PERCENT, QUOTA, compacted
-from tests.state.auth.signing_in import PASSWORD, Side
+from tests.state.auth.signing_in import Side
 from tests.state.machine.support import apply, open_machine, put
 from tests.support import WAIT_S, wait_for
 
@@ -93,29 +89,18 @@ def test_a_start_halves_a_short_history_only_if_that_is_overdue(keys, is_halved)
 
 
 @pytest.mark.long
-def test_a_full_store_recovers_for_an_idle_worker_that_has_not_written_since_the_start():
-    def connect(user):
-        return raftkv.connect(cluster.endpoints, user=user, password=PASSWORD.format(name=user), timeout=WAIT_S)
-
-    def wait_for_jobs(user):
-        side.sign_in(user)
-        request = WaitForJobsRequest(prefix=b"q/", wait_ms=1).SerializeToString()
-        with grpc.insecure_channel(cluster.endpoints[0], options=[("grpc.enable_http_proxy", 0)]) as channel:
-            channel.unary_unary(WAIT_FOR_JOBS)(request, metadata=side.shown(user), timeout=WAIT_S)
-
-    with raftkv.testing.cluster(1, flags=FLAGS) as cluster, closing(Side(cluster.endpoints[0])) as side:
-        side.add_role("reader", (b"q/", b"q0", Permission.READ))
-        side.add_user("guest", "reader")
-        side.switch_on()
-        with connect("root") as root:
+def test_a_store_that_is_full_of_kept_history_recovers_after_a_start_without_the_flag():
+    with LocalCluster.temporary(nodes=1, proxy=False) as cluster:
+        cluster.use_command("n1", serve(*FLAGS, "--limit-history=false"))
+        cluster.up()
+        with raftkv.connect(cluster.endpoint("n1"), timeout=WAIT_S) as kv:
             with suppress(raftkv.ResourceExhausted):
                 for _ in range(110):
-                    root.put("own", PERCENT)
-            wait_for(root.maintenance.alarms, "the alarm")
+                    kv.put("own", PERCENT)
+            wait_for(kv.maintenance.alarms, "the alarm")
+            assert not compacted(kv)
 
-            wait_for_jobs("guest")
-            time.sleep(2 * POLL_INTERVAL_S)
-            assert not compacted(root)
+            restart(cluster, *FLAGS)
 
-            wait_for_jobs("root")
-            wait_for(lambda: not root.maintenance.alarms(), "the end of the alarm")
+            wait_for(lambda: not kv.maintenance.alarms(), "the end of the alarm")
+            kv.put("own", PERCENT)

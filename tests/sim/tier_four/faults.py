@@ -19,7 +19,7 @@ KINDS = (
 )
 DEATHS = ("death", "frozen_process")
 FLAGS = (
-    {"quota_backend_bytes": 1 << 20},
+    {"quota_backend_bytes": 1 << 20, "keeps_history": True},
     {"quota_backend_bytes": 1 << 20, "limit_history": True},
     {"heartbeat_interval_ms": 10, "election_timeout_ms": 50},
     {"heartbeat_interval_ms": 1000, "election_timeout_ms": 10_000},
