@@ -23,7 +23,7 @@ from tests.server.services.test_maintenance import falsify_last_write
 from tests.support import WAIT_S, wait_for
 
 RULES = Path(__file__).parents[1] / "cluster/monitoring/rules.yml"
-FLAGS = ("--metrics-names", "--quota-backend-bytes", "2MB", "--corrupt-check-time", "2s")
+FLAGS = ("--metrics-names", "--quota-backend-bytes", "2MB", "--limit-history=false", "--corrupt-check-time", "2s")
 SPEED_UP = 600
 SHORTEST_S = 6
 """Ranges and ages are no shorter, so that a range has several samples, and a busy host does not look like a failure."""

@@ -51,7 +51,7 @@ def test_all_verdicts_are_red_while_a_link_between_the_followers_works_only_one_
 
 def test_all_verdicts_are_red_while_the_record_is_full_and_yet_a_takeover_is_tried(raftkv, tmp_path):
     with servers_in(tmp_path) as servers:
-        third = servers.start("--quota-backend-bytes", "2MB").ready().endpoint
+        third = servers.start("--quota-backend-bytes", "2MB", "--limit-history=false").ready().endpoint
         with LocalCluster.temporary(nodes=2, zones="ab", tie_breaker=f"http://{third}", parent=tmp_path) as cluster:
             cluster.up()
             wait_for_verdict(raftkv, cluster, is_green=True)

@@ -210,7 +210,7 @@ def test_request_limits_follow_the_flags(servers: Servers) -> None:
 @pytest.mark.long
 def test_a_database_over_its_quota_refuses_puts_but_not_deletes(servers: Servers) -> None:
     """No lease can be granted either, but existing leases are still renewed."""
-    api = Api(servers.start("--quota-backend-bytes", str(2 * MEGABYTE)).ready().endpoint)
+    api = Api(servers.start("--quota-backend-bytes", str(2 * MEGABYTE), "--limit-history=false").ready().endpoint)
     lease_id, refusal = granted(api, 3600), None
     for number in range(200):
         refusal = api.put(b"k%d" % number, b"x" * 100_000)

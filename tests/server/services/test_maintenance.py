@@ -189,7 +189,7 @@ def test_etcdctl_prints_the_same_for_maintenance_as_with_etcd(node: Api, etcd: A
 
 
 def test_all_nodes_refuse_puts_while_one_database_is_over_its_quota(servers: Servers) -> None:
-    api = Api(servers.start("--quota-backend-bytes", str(2 * MEBIBYTE)).ready().endpoint)
+    api = Api(servers.start("--quota-backend-bytes", str(2 * MEBIBYTE), "--limit-history=false").ready().endpoint)
     count = 0
     while not isinstance(refusal := api.put(b"k%d" % count, b"x" * 100_000), Failed):
         count += 1
