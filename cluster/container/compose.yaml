@@ -13,8 +13,6 @@ x-member: &member
 
 x-cluster: &cluster
   RAFTKV_INITIAL_CLUSTER: n1=http://n1:2380,n2=http://n2:2380,n3=http://n3:2380
-  # A member without data creates the cluster only after all of these have answered, so never a second one.
-  RAFTKV_INITIAL_CLUSTER_STATE: auto
   # Keep one day of history, or less if the store is almost full.
   RAFTKV_AUTO_COMPACTION_RETENTION: "24"
 

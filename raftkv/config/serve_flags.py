@@ -184,9 +184,9 @@ GENERAL: Final = (
     ServeFlag(
         "--initial-cluster-state",
         ("new", "existing", "auto"),
-        "What a node without data does. new: create the cluster, unless a member says that it exists. existing: join "
-        "it. auto: join it if it exists, and create it only after all members in --initial-cluster have answered. Use "
-        "auto in production: empty disks then create no second cluster.",
+        "What a node without data does. auto: join the cluster if it exists, and create it only after all members in "
+        "--initial-cluster have answered. existing: join it. new: create it, unless a member says that it exists; a "
+        "majority of empty disks then creates a second cluster.",
     ),
     ServeFlag(
         "--initial-cluster-token",

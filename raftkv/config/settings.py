@@ -84,7 +84,7 @@ class ServerConfig:
     peer_tls: TlsConfig = field(default_factory=lambda: TlsConfig(is_for_peers=True))
     initial_cluster: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """Peer URLs by name; if empty, the cluster starts with this node alone."""
-    initial_cluster_state: str = "new"
+    initial_cluster_state: str = "auto"
     initial_cluster_token: str = DEFAULT_TOKEN
     list_id: int = 0
     """`cluster_id_of_urls` of the operator's flags, before a join or a rebuild has replaced `initial_cluster`."""

@@ -4,8 +4,8 @@
 - `--initial-cluster-state new`: it is one of the first members, which `--initial-cluster` lists.
 - `--initial-cluster-state existing`: it was added to a running cluster (`raftkv member add`). It asks its peers for the
   cluster's ID and the member table, and finds its own ID there by its peer URLs.
-- `--initial-cluster-state auto`: like `existing` if a member says that the cluster has run, and like `new` after all
-  listed members have said that it has not.
+- `--initial-cluster-state auto`, the default: like `existing` if a member says that the cluster has run, and like `new`
+  after all listed members have said that it has not.
 
 Until a new cluster has elected its first leader, its members can be restarted with corrected flags.
 

@@ -129,7 +129,7 @@ def test_the_last_command_of_each_member_in_a_guide_can_find_its_cluster(name):
     assert [one for one in last.values() if not re.search("--join|--tie-breaker|--initial-cluster", one)] == []
 
 
-def test_every_command_of_the_manual_that_lists_members_says_what_an_empty_disk_does():
+def test_no_command_of_the_manual_lets_empty_disks_create_a_second_cluster():
     commands = [
         one
         for page in pages()
@@ -139,12 +139,12 @@ def test_every_command_of_the_manual_that_lists_members_says_what_an_empty_disk_
     listing = [one for one in commands if "--initial-cluster " in one]
 
     assert listing
-    assert [one for one in listing if not re.search("--initial-cluster-state (auto|existing)", one)] == []
+    assert [one for one in listing if "--initial-cluster-state new" in one] == []
 
 
-def test_every_configuration_file_of_the_manual_that_lists_members_says_what_an_empty_disk_does():
+def test_no_configuration_file_of_the_manual_lets_empty_disks_create_a_second_cluster():
     files = [block.text for page in pages() for block in page.blocks if block.language == "yaml"]
     listing = [one for one in files if "initial-cluster:" in one]
 
     assert listing
-    assert [one for one in listing if not re.search("initial-cluster-state: (auto|existing)", one)] == []
+    assert [one for one in listing if "initial-cluster-state: new" in one] == []

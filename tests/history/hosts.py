@@ -40,6 +40,9 @@ class Hosts:
     # Processes
 
     def start(self, numbers: int | tuple[int, ...], *flags: str) -> None:
+        """Listed members start as in etcd, unless `flags` have another state. Empty disks can then create a cluster."""
+        if "--initial-cluster" in flags:
+            flags = ("--initial-cluster-state", "new", *flags)
         for number in (numbers,) if isinstance(numbers, int) else numbers:
             self.nodes[number] = self.servers.run(
                 *("--name", f"n{number}", "--listen-client-urls", self.client_urls[number]),

@@ -151,6 +151,8 @@ class Servers:
             "--initial-advertise-peer-urls": "http://127.0.0.1:2380",
             "--data-dir": str(data_dir or self.directory / "data"),
         }
+        if "--initial-cluster" in flags:  # The node starts at once, and without the other members.
+            given["--initial-cluster-state"] = "new"
         defaults = [word for flag, value in given.items() if flag not in flags for word in (flag, value)]
         return self.run(*defaults, *flags, environment=environment)
 

@@ -29,7 +29,7 @@ def is_noted(*, join="", members=3, is_restored=False, record=None, **flags):
     [
         {},
         {"initial_cluster": {"n1": OWN}},
-        {"initial_cluster_state": "auto"},
+        {"initial_cluster_state": "new"},
         {"tie_breaker": "file:///ties", "is_restored": True},
         {"tie_breaker": "file:///ties", "record": store_pb2.TieBreaker(address="file:///moved")},
         {"tie_breaker": "file:///ties", "record": store_pb2.TieBreaker()},
@@ -70,11 +70,11 @@ def test_the_note_about_flags_keeps_a_cluster_healthy():
 @pytest.mark.parametrize(
     ("flags", "is_expected"),
     [
-        ({}, True),
-        ({"initial_cluster_state": "auto"}, False),
+        ({"initial_cluster_state": "new"}, True),
+        ({}, False),
         ({"initial_cluster_state": "existing"}, False),
-        ({"initial_cluster": {}}, False),
-        ({"initial_cluster_token": "local"}, False),
+        ({"initial_cluster_state": "new", "initial_cluster": {}}, False),
+        ({"initial_cluster_state": "new", "initial_cluster_token": "local"}, False),
     ],
     ids=str,
 )

@@ -46,7 +46,7 @@ Examples:
   raftkv serve --listen-client-urls https://127.0.0.1:2379 --cert-file node.pem --key-file node.key
       serve clients with TLS; add --trusted-ca-file ca.pem to accept only clients with a certificate of this CA
   raftkv serve --name n1 --initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380 \\
-      --initial-cluster-state auto --listen-peer-urls http://10.0.0.1:2380 --listen-client-urls http://10.0.0.1:2379
+      --listen-peer-urls http://10.0.0.1:2380 --listen-client-urls http://10.0.0.1:2379
       start the first of three nodes; start the other two with their own names and addresses
 """
 

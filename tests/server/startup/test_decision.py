@@ -14,7 +14,7 @@ from raftkv.storage import Identity
 
 URLS = {f"n{number}": (f"http://10.0.0.{number}:2380",) for number in (1, 2, 3)}
 ALONE = ServerConfig(name="n1", listen_peer_urls=URLS["n1"], list_id=1)
-NEW = replace(ALONE, initial_cluster=URLS)
+NEW = replace(ALONE, initial_cluster=URLS, initial_cluster_state="new")
 EXISTING = replace(NEW, initial_cluster_state="existing")
 OWNER = Identity(NEW.cluster_id, NEW.member_id, "n1")
 
@@ -75,7 +75,7 @@ CASES = {
 }
 
 
-AUTO = replace(NEW, initial_cluster_state="auto")
+AUTO = replace(ALONE, initial_cluster=URLS)
 EMPTY_2, EMPTY_3 = (peer_pb2.Roster(sender=member_id(URLS[name], NEW.initial_cluster_token)) for name in ("n2", "n3"))
 NEVER_LED = roster(serves=False, ID=NEW.member_id, name="n1")
 NEVER_LED.sender = EMPTY_2.sender
@@ -92,7 +92,7 @@ TWO_URLS = replace(AUTO, initial_cluster={"n1": URLS["n1"], "n2": (*URLS["n2"], 
 EMPTY_AT_TWO = peer_pb2.Roster(sender=member_id(TWO_URLS.initial_cluster["n2"], NEW.initial_cluster_token))
 
 CASES |= {
-    "auto, alone": (replace(ALONE, initial_cluster_state="auto"), Facts(), Create, ""),
+    "new, alone": (replace(ALONE, initial_cluster_state="new"), Facts(), Create, ""),
     "auto, data": (AUTO, Facts(owner=OWNER, has_data=True), Resume, ""),
     "auto, all are empty": (AUTO, Facts(answers=[EMPTY_2, EMPTY_3]), Create, ""),
     "auto, one has created it": (AUTO, Facts(answers=[NEVER_LED, EMPTY_3]), Create, ""),

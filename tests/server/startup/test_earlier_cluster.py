@@ -94,8 +94,9 @@ async def test_a_node_waits_while_the_tie_breaker_cannot_be_read(config: ServerC
 async def test_one_of_several_first_members_does_not_wait_for_the_tie_breaker(config: ServerConfig) -> None:
     """It cannot create the cluster without a majority of them."""
     members = {"n1": config.listen_peer_urls, "n2": (f"http://127.0.0.1:{free_port()}",)}
+    config = replace(config, initial_cluster=members, initial_cluster_state="new")
 
-    assert isinstance(await next_step(replace(config, initial_cluster=members), Facts(), pytest.fail), Create)
+    assert isinstance(await next_step(config, Facts(), pytest.fail), Create)
 
 
 async def test_with_auto_a_member_that_has_lost_only_its_database_does_not_count_as_empty(config: ServerConfig) -> None:
@@ -172,7 +173,7 @@ def test_after_a_power_cut_a_member_without_data_waits_for_the_other_one(
     shutil.rmtree(tmp_path / "n1")
 
     first = start("n1")
-    assert "its cluster exists already" in first.wait_for("has no data")
+    assert ("waits for n2" if is_listed else "its cluster exists already") in first.wait_for("has no data")
     start("n2").ready()
 
     with raftkv.connect(first.ready().endpoint, timeout=WAIT_S) as kv:

@@ -36,8 +36,9 @@ class Hosts:
         """`n1 n2=new` lists n1 at its own address, and n2 at the address `new`."""
         return ",".join(f"{one.split('=')[0]}={self.url(one.split('=')[-1])}" for one in members.split())
 
-    def start(self, name, members="", *flags, at="", state="auto"):
-        listed = ("--initial-cluster", self.listing(members), "--initial-cluster-state", state) if members else ()
+    def start(self, name, members="", *flags, at="", state=""):
+        listed = ("--initial-cluster", self.listing(members)) if members else ()
+        listed += ("--initial-cluster-state", state) if state else ()
         urls = ("--listen-peer-urls", self.url(at or name), "--listen-client-urls", self.url(at or name, "client"))
         self.nodes[name] = self.servers.run("--name", name, "--data-dir", name, *urls, *listed, *flags)
         return self.nodes[name]
@@ -101,7 +102,7 @@ def test_a_node_with_the_final_list_of_a_move_joins_the_cluster_that_has_added_i
     assert not [line for line in hosts.nodes["n4"].lines if "is ignored" in line]
 
 
-@pytest.mark.parametrize("state", ["auto", "existing"])
+@pytest.mark.parametrize("state", ["", "existing"])
 def test_a_moved_member_with_its_old_list_returns_with_an_empty_disk(hosts, state):
     hosts.create("n1 n2 n3")
     hosts.empty("n2")
@@ -153,6 +154,23 @@ def test_the_advice_for_an_empty_majority_works(hosts):
     hosts.run(advice_in(line))
 
     assert hosts.has_data("n2")
+
+
+def test_without_a_state_an_empty_majority_waits_for_the_member_with_the_data(hosts):
+    members = ("n1", "n2", "n3")
+    for node in [hosts.start(name, "n1 n2 n3") for name in members]:
+        node.wait_for(READY)
+    hosts.run("raftkv put k v")
+    hosts.nodes["n1"].kill()
+    hosts.empty("n2", "n3")
+
+    for node in [hosts.start(name, "n1 n2 n3") for name in members[1:]]:
+        node.wait_for("waits for n1: ")
+    hosts.start("n1", "n1 n2 n3")
+
+    hosts.nodes["n2"].wait_for("waits for a quorum")
+    assert [hosts.nodes[name].data_dir.exists() for name in members] == [True, False, False]
+    assert hosts.nodes["n1"].is_alive
 
 
 def test_the_advice_works_if_all_members_are_emptied_in_turn(hosts):

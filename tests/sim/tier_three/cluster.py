@@ -47,13 +47,18 @@ LAYOUTS = (
     Layout(4, 3, voters=3),
     Layout(4, 1, voters=3),
 )
+DEFAULT_STATE = ServerConfig().initial_cluster_state
 AUTO_LAYOUTS = (
-    *[Layout(3, 3, state="auto")] * 6,
-    *[Layout(2, 2, has_tie_breaker=True, state="auto")] * 2,
-    Layout(4, 3, voters=3, state="auto"),
-    Layout(5, 5, state="auto"),
+    *[Layout(3, 3, state=DEFAULT_STATE)] * 6,
+    *[Layout(2, 2, has_tie_breaker=True, state=DEFAULT_STATE)] * 2,
+    Layout(4, 3, voters=3, state=DEFAULT_STATE),
+    Layout(5, 5, state=DEFAULT_STATE),
 )
-GROWN_LAYOUTS = (Layout(3, 2, state="auto"), Layout(4, 3, state="auto"), Layout(5, 3, state="auto"))
+GROWN_LAYOUTS = (
+    Layout(3, 2, state=DEFAULT_STATE),
+    Layout(4, 3, state=DEFAULT_STATE),
+    Layout(5, 3, state=DEFAULT_STATE),
+)
 
 
 class Cluster:

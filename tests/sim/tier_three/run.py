@@ -7,6 +7,7 @@ import logging
 import random
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -15,7 +16,7 @@ from raftkv.startup import rebuilding
 from tests.sim.checkers import Violation
 from tests.sim.scenario import Result
 from tests.sim.schedule import Schedule
-from tests.sim.tier_three.cluster import AUTO_LAYOUTS, GROWN_LAYOUTS, LAYOUTS, Cluster
+from tests.sim.tier_three.cluster import AUTO_LAYOUTS, DEFAULT_STATE, GROWN_LAYOUTS, LAYOUTS, Cluster
 from tests.sim.tier_three.empty_disks import EMPTY_DISKS, only_added_members_keep_their_data, start_in_any_order
 from tests.sim.tier_three.episodes import MILD, Havoc, follow_the_manual, pause
 from tests.sim.tier_three.fakes import faked
@@ -32,6 +33,8 @@ FIRST_AUTO_SEED = 1_000_000
 """From this seed on, members have `--initial-cluster-state auto`. Lower ones keep their meaning, as tests name them."""
 FIRST_GROWN_SEED = 2_000_000
 """From this seed on, every other cluster also has members that `--initial-cluster` does not list."""
+FIRST_DEFAULT_SEED = 3_000_000
+"""From this seed on, half of the seeds draw the layouts and faults of the lowest seeds, but with the default flags."""
 
 
 class Run:
@@ -192,7 +195,13 @@ class GrownRun(AutoRun):
     episodes = (only_added_members_keep_their_data,)
 
 
+class DefaultRun(Run):
+    layouts = tuple(replace(layout, state=DEFAULT_STATE) for layout in LAYOUTS)
+
+
 def run_of(seed: int, **options: Any) -> Run:
+    if seed >= FIRST_DEFAULT_SEED and random.Random(f"kind {seed}").random() < 0.5:
+        return DefaultRun(seed, **options)
     if seed >= FIRST_GROWN_SEED and seed % 2 and seed % 7:
         return GrownRun(seed, **options)
     return (AutoRun if seed >= FIRST_AUTO_SEED else Run)(seed, **options)

@@ -9,7 +9,15 @@ import pytest
 from tests.sim.checkers import Violation
 from tests.sim.tier_three.cluster import AUTO_LAYOUTS
 from tests.sim.tier_three.episodes import all_volumes_are_mounted_late
-from tests.sim.tier_three.run import FIRST_AUTO_SEED, FIRST_GROWN_SEED, AutoRun, GrownRun, Run
+from tests.sim.tier_three.run import (
+    FIRST_AUTO_SEED,
+    FIRST_DEFAULT_SEED,
+    FIRST_GROWN_SEED,
+    AutoRun,
+    DefaultRun,
+    GrownRun,
+    Run,
+)
 from tests.sim.tiers import Failure, run_seed
 
 pytestmark = pytest.mark.long
@@ -39,6 +47,11 @@ def test_empty_disks_create_no_second_cluster_with_auto(block):
 @pytest.mark.parametrize("seed", [FIRST_GROWN_SEED + number for number in (1, 3, 9, 17)])
 def test_a_call_of_an_added_member_prevents_a_second_cluster_after_it_has_stopped(seed):
     assert GrownRun(seed).run().acknowledged
+
+
+@pytest.mark.parametrize("seed", range(FIRST_DEFAULT_SEED, FIRST_DEFAULT_SEED + 4))
+def test_lost_and_copied_disks_break_no_invariant_with_the_default_flags(seed):
+    assert DefaultRun(seed).run().acknowledged
 
 
 def test_the_same_seeds_create_a_second_cluster_with_new(monkeypatch):
