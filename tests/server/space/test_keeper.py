@@ -62,7 +62,7 @@ def test_without_flags_history_stays_while_there_is_room_and_never_stops_writes(
         for _ in range(230):
             kv.put("own", PERCENT)
 
-        assert (kv.get("own").version, kv.maintenance.alarms()) == (300, [])
+        assert (kv.get("own").version, kv.maintenance.alarms()) == (300, ())
 
 
 def test_the_quota_metric_and_the_history_follow_the_memory_limit(tmp_path):
