@@ -86,7 +86,7 @@ class ServerConfig:
     """Peer URLs by name; if empty, the cluster starts with this node alone."""
     initial_cluster_state: str = "auto"
     initial_cluster_token: str = DEFAULT_TOKEN
-    list_id: int = 0
+    list_id: int | None = None
     """`cluster_id_of_urls` of the operator's flags, before a join or a rebuild has replaced `initial_cluster`."""
     founded_ids: tuple[int, ...] = ()
     """The possible IDs of the cluster that `raftkv serve` would create alone with these flags and an empty disk."""

@@ -338,7 +338,7 @@ class Certificate(_message.Message):
     def __init__(self, flag: _Optional[str] = ..., file: _Optional[str] = ..., ends_at: _Optional[float] = ...) -> None: ...
 
 class Load(_message.Message):
-    __slots__ = ("puts", "deletes", "ranges", "txns", "proposals_pending", "watches", "watches_behind", "compact_revision")
+    __slots__ = ("puts", "deletes", "ranges", "txns", "proposals_pending", "watches", "watches_behind", "compact_revision", "retained_revisions")
     PUTS_FIELD_NUMBER: _ClassVar[int]
     DELETES_FIELD_NUMBER: _ClassVar[int]
     RANGES_FIELD_NUMBER: _ClassVar[int]
@@ -347,6 +347,7 @@ class Load(_message.Message):
     WATCHES_FIELD_NUMBER: _ClassVar[int]
     WATCHES_BEHIND_FIELD_NUMBER: _ClassVar[int]
     COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
+    RETAINED_REVISIONS_FIELD_NUMBER: _ClassVar[int]
     puts: int
     deletes: int
     ranges: int
@@ -355,7 +356,8 @@ class Load(_message.Message):
     watches: int
     watches_behind: int
     compact_revision: int
-    def __init__(self, puts: _Optional[int] = ..., deletes: _Optional[int] = ..., ranges: _Optional[int] = ..., txns: _Optional[int] = ..., proposals_pending: _Optional[int] = ..., watches: _Optional[int] = ..., watches_behind: _Optional[int] = ..., compact_revision: _Optional[int] = ...) -> None: ...
+    retained_revisions: float
+    def __init__(self, puts: _Optional[int] = ..., deletes: _Optional[int] = ..., ranges: _Optional[int] = ..., txns: _Optional[int] = ..., proposals_pending: _Optional[int] = ..., watches: _Optional[int] = ..., watches_behind: _Optional[int] = ..., compact_revision: _Optional[int] = ..., retained_revisions: _Optional[float] = ...) -> None: ...
 
 class Memories(_message.Message):
     __slots__ = ("events", "since", "backup_at", "crashes")

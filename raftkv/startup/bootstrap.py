@@ -81,7 +81,7 @@ def may_take_place(config: ServerConfig, roster: peer_pb2.Roster, member: rpc_pb
         return True
     listed_urls = {url for _, url in listed_peers(config)}
     sender_urls = {url for one in roster.table.members if roster.sender == one.ID for url in one.peerURLs}
-    return roster.list_ids.get(member.ID) == config.list_id or not listed_urls.isdisjoint(sender_urls)
+    return roster.list_ids.get(member.ID, 0) == config.list_id or not listed_urls.isdisjoint(sender_urls)
 
 
 def member_at_own_address(

@@ -14,6 +14,7 @@ from tests.versions.programs.interface import NEEDS
 Interface = dict[str, list[str]]
 
 INTENDED_CHANGES: Final[dict[str, str]] = {
+    "raftkv serve no longer has the default --initial-cluster-state=new": "empty disks created a second cluster",
     "raftkv serve no longer takes --enable-grpc-gateway VALUE": "it is a switch with an effect; =true and =false work",
     "raftkv serve no longer leaves --enable-grpc-gateway unset or off by default": "JSON is served by default, as before",
 }

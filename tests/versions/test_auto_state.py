@@ -26,12 +26,13 @@ class Installation:
         subprocess.run(create, cwd=directory, check=True)
         self.nodes = {}
 
-    def start(self, version, name, state):
+    def start(self, version, name, state=""):
         (clients, peers), certs = self._urls[name], "certs/member"
         flags = [
             *(f"--name={name}", f"--data-dir={name}", f"--listen-client-urls={clients}", f"--listen-peer-urls={peers}"),
             "--initial-cluster=" + ",".join(f"{one}={urls[1]}" for one, urls in self._urls.items()),
-            *(f"--initial-cluster-state={state}", f"--tie-breaker=file://{self._directory}/ties"),
+            *([f"--initial-cluster-state={state}"] if state else []),
+            f"--tie-breaker=file://{self._directory}/ties",
             *(f"--cert-file={certs}/node.pem", f"--key-file={certs}/node.key", f"--trusted-ca-file={certs}/ca.pem"),
             *(f"--peer-cert-file={certs}/peer.pem", f"--peer-key-file={certs}/peer.key"),
             *(f"--peer-trusted-ca-file={certs}/peer-ca.pem", "--client-cert-auth"),
@@ -68,22 +69,42 @@ def test_a_released_cluster_keeps_its_id_with_auto_and_fills_an_empty_disk(insta
         kv.put("k", "v")
         cluster_id = kv.status().cluster_id
 
-    for name, state, is_noted in (("n1", "new", True), ("n1", "auto", False)):
+    for name, state, is_noted in (("n1", "new", True), ("n1", "", False)):
         installation.nodes[name].stop()
         installation.start(today, name, state).wait_for(READY)
         assert (NOTE in installation.run("doctor")) == is_noted
     installation.nodes["n2"].stop()
     shutil.rmtree(tmp_path / "n2")
-    installation.start(today, "n2", "auto")
+    installation.start(today, "n2")
 
     with installation.connect("n2") as kv:
         assert (kv.get("k").text, kv.status().cluster_id) == ("v", cluster_id)
 
 
+@only("559f399")
+def test_a_first_start_and_an_empty_disk_work_beside_members_whose_default_is_new(
+    installation, released, today, tmp_path
+):
+    nodes = [
+        installation.start(version, name) for version, name in zip((today, released, released), NAMES, strict=True)
+    ]
+    for node in nodes:
+        node.wait_for(READY)
+    with installation.connect("n1") as kv:
+        kv.put("k", "v")
+
+    nodes[1].stop()
+    shutil.rmtree(tmp_path / "n2")
+    installation.start(today, "n2")
+
+    with installation.connect("n2") as kv:
+        assert kv.get("k").text == "v"
+
+
 def test_the_first_start_waits_for_all_members_and_the_record_stops_a_second_one(installation, today, tmp_path):
-    for node in [installation.start(today, name, "auto") for name in ("n3", "n1")]:
+    for node in [installation.start(today, name) for name in ("n3", "n1")]:
         node.wait_for("waits for n2:")
-    installation.start(today, "n2", "auto")
+    installation.start(today, "n2")
     for node in installation.nodes.values():
         node.wait_for(READY)
     wait_for(lambda: any((tmp_path / "ties").iterdir()), "the record")
@@ -92,5 +113,5 @@ def test_the_first_start_waits_for_all_members_and_the_record_stops_a_second_one
         node.stop()
         shutil.rmtree(tmp_path / name)
 
-    for node in [installation.start(today, name, "auto") for name in NAMES]:
+    for node in [installation.start(today, name) for name in NAMES]:
         node.wait_for("its cluster exists already")
