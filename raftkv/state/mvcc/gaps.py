@@ -49,9 +49,6 @@ class Gaps:
         """Return the number that a revision would have without the jumps. Differences of positions count writes."""
         return revision - sum(min(revision, after) - before for before, after, _ in self.all if before < revision)
 
-    def skipped_after(self, revision: int) -> int:
-        return self.skipped_count - (revision - self.position_of(revision))
-
     def revision_at(self, position: int) -> int:
         """Return the lowest revision with this position."""
         revision = position

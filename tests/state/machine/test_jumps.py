@@ -175,4 +175,3 @@ def test_positions_count_only_the_revisions_of_writes():
 
     assert [gaps.position_of(revision) for revision in revisions] == [1, 2, 3, 4, 5, 6]
     assert [gaps.revision_at(position) for position in range(1, 7)] == revisions
-    assert [gaps.skipped_after(revision) for revision in (-1, 100, 500)] == [495, 398, 0]
