@@ -55,7 +55,7 @@ def interrupt(recorded, monkeypatch):
     exporter = LockingExporter()
     recorded.traces.add_span_processor(SimpleSpanProcessor(exporter))
     # The exporter's own context suppresses tracing. The code around it, which a signal can also interrupt, does not.
-    monkeypatch.setattr("raftkv.otel.calls._SUPPRESSED", "never set")
+    monkeypatch.setattr("raftkv.otel.calls._EXPORTING", "never set")
 
     def interrupt(interruption):
         exporter.interruption = interruption
