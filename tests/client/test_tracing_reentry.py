@@ -123,6 +123,7 @@ def test_the_callback_of_a_gauge_can_make_calls(recorded, kv):
 
 SIGNALS = """
 import signal, sys
+from opentelemetry.instrumentation.utils import is_instrumentation_enabled
 from opentelemetry.sdk.metrics import Histogram, MeterProvider
 from opentelemetry.sdk.metrics.export import AggregationTemporality, InMemoryMetricReader
 from opentelemetry.sdk.trace import TracerProvider
@@ -138,7 +139,8 @@ kv, handled = raftkv.connect(sys.argv[1], timeout=30), []
 kv.get("k")
 
 def handle(*_):
-    handled.append(kv.exists("k"))
+    kv.exists("k")
+    handled.append(is_instrumentation_enabled())  # It is not while the SDK calls an exporter.
     if len(handled) < 300:
         signal.setitimer(signal.ITIMER_REAL, 0.002)
 
@@ -149,7 +151,7 @@ while len(handled) < 300:
     for _ in range(10):
         reader.get_metrics_data()
         traces.get_tracer("program").start_span("own").end()
-while sum(span.name == "exists" for span in exporter.get_finished_spans()) < 300:
+while sum(span.name == "exists" for span in exporter.get_finished_spans()) < sum(handled):
     pass
 """
 
