@@ -81,7 +81,6 @@ def test_a_released_cluster_keeps_its_id_with_auto_and_fills_an_empty_disk(insta
         assert (kv.get("k").text, kv.status().cluster_id) == ("v", cluster_id)
 
 
-@only("559f399")
 def test_a_first_start_and_an_empty_disk_work_beside_members_whose_default_is_new(
     installation, released, today, tmp_path
 ):
