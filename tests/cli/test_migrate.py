@@ -19,10 +19,12 @@ import pytest
 import raftkv as library
 from raftkv.aio import connect
 from raftkv.cli.migrate import run as migrate_run
-from raftkv.cli.migrate.copying import Change, Copy, operations_of, together
+from raftkv.cli.migrate.copying import Copy
+from raftkv.cli.migrate.leases import Leases
+from raftkv.cli.migrate.replay import Change, Replay
 from raftkv.cli.migrate.run import Migration
 from raftkv.cli.options import Settings
-from raftkv.client import AsyncClient, KeyValue, WatchBatch, WatchEvent
+from raftkv.client import AsyncClient, KeyValue
 from raftkv.errors import TOO_MANY_REQUESTS, Compacted, DeadlineExceeded, ResourceExhausted, Unavailable
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.access import CertificateFiles
@@ -110,10 +112,9 @@ def test_migrate_copies_all_keys_and_leases_of_an_etcd_in_use(source: Etcd, node
             code, out = command.end()
 
         assert (code, out.split(", hash ")[0]) == (0, "1701 keys are the same in both clusters"), command.lines
-        assert [line for line in command.lines if line.startswith("revisions begin anew: ")]
         assert items(there, "all/") == items(here, "all/")
-        assert there.get("all/leased").lease == int(lease) != 0  # type: ignore[union-attr]
-        with there.watch(prefix="all/1", revision=2, only="delete") as changes:
+        assert there.require("all/leased").lease == int(lease) != 0
+        with there.watch(prefix="all/1", revision=there.require("all/leased").mod_revision, only="delete") as changes:
             assert len(next(changes)) == 300, "a transaction was torn"
 
 
@@ -141,7 +142,6 @@ def test_migrate_refuses_a_destination_with_keys_without_replace(source: Etcd, n
     with library.connect(source.endpoint) as here, library.connect(node.endpoint) as there:
         here.put_many({"full/a": "1", "full/c": "3"})
         there.put_many({"full/a": "1", "full/b": "2", "full/c": "other"})
-        before = there.get("full/a")
 
         refused = raftkv(*words)
 
@@ -149,6 +149,9 @@ def test_migrate_refuses_a_destination_with_keys_without_replace(source: Etcd, n
         assert b"has 3 keys already; allowed: an empty cluster, or --replace" in refused.err
         assert raftkv(*words, "--replace").code == 0
         assert items(there, "full/") == items(here, "full/")
+        before = there.get("full/a")
+        here.put("full/c", "4")
+        assert raftkv(*words, "--replace").code == 0
         assert there.get("full/a") == before, "what is the same is not written again"
 
 
@@ -202,8 +205,12 @@ def test_migrate_works_with_authentication(tmp_path: Path, node: Serving, raftkv
 
         wrong = raftkv(*words, "--from-user", "root:guess")
         nobody = raftkv(*words, "--from-user", "root")
-        right = raftkv(*words, "--from-user", "root", "--from-password", "secret", "--replace")
+        words += ["--from-user", "root", "--from-password", "secret", "--replace"]
+        opening = raftkv(*words)
+        assert (opening.code, raftkv("--endpoints", node.endpoint, "get", "secret/k").out) == (1, b"")
+        right = raftkv(*words, "--allow-anonymous")
 
+        assert b"SOURCE requires a login or a certificate, but anybody can read --endpoints" in opening.err
         assert (wrong.code, wrong.err) == (
             1,
             b"Error: etcdserver: authentication failed, invalid user ID or password\n",
@@ -233,8 +240,10 @@ def test_migrate_works_with_tls(node: Serving, raftkv: Command) -> None:
         words = ["--endpoints", node.endpoint, "migrate", endpoint, "--once", "--prefix", "tls/"]
 
         without = raftkv(*words, "--command-timeout", "2s")
-        done = raftkv(*words, "--from-cacert", str(certificates.ca), "--from-cert", certificate, "--from-key", key)
+        words += ["--from-cacert", str(certificates.ca), "--from-cert", certificate, "--from-key", key]
+        opening, done = raftkv(*words), raftkv(*words, "--allow-anonymous")
 
+        assert (opening.code, b"--allow-anonymous" in opening.err) == (1, True), opening
         assert (without.code, b"certificate" in without.err) == (1, True), without
         assert (done.code, done.out[:6]) == (0, b"1 keys"), done
 
@@ -325,27 +334,11 @@ async def test_migrate_continues_after_a_compaction_of_the_source(source: Etcd, 
     async with connect(source.endpoint) as here, connect(node.endpoint) as there:
         await here.put_many((f"cut/{number:03}", "v") for number in range(500))
 
-        await Copy(Forgetful(here), there, b"cut/", tell=told.append).copy()  # type: ignore[arg-type]
+        await Copy(Forgetful(here), there, b"cut/", Leases(here, there), tell=told.append).copy()  # type: ignore[arg-type]
 
         versions = [item.version async for item in there.range(prefix="cut/")]
     assert versions == [1] * 500
     assert told == ["the revision that was read has been compacted: reading the keys again"]
-
-
-def batch(revision: int, *keys: bytes) -> WatchBatch:
-    events = (WatchEvent("put", KeyValue(key, b"v%d" % revision, 1, revision, 1)) for key in keys)
-    return WatchBatch(revision, tuple(events))
-
-
-def test_migrate_combines_small_revisions_and_splits_none() -> None:
-    large = batch(4, *(b"%03d" % number for number in range(300)))
-
-    found = list(together([batch(2, b"a", b"b"), batch(3, b"a"), large, batch(5, b"c")]))
-
-    assert [(len(changes), revision) for changes, revision in found] == [(2, 3), (300, 4), (1, 5)]
-    assert found[0][0] == [Change(b"a", b"v3"), Change(b"b", b"v2")]
-    (first, *_, last) = (one.op.request_txn.success for one in operations_of(found[1][0]))
-    assert (len(first), last[-1].request_put.key) == (120, b"299")
 
 
 def test_migrate_names_new_users_even_if_an_error_follows(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -376,20 +369,39 @@ def test_migrate_names_new_users_even_if_an_error_follows(monkeypatch: pytest.Mo
     assert told[0].startswith("users who have no password yet: root, zoe; ")
 
 
-async def test_a_change_is_repeated_if_the_destination_is_short_of_memory() -> None:
-    sent: list[Any] = []
+class Unreliable:
+    """A destination that is short of memory once, or applies the first two transactions in the wrong order."""
 
-    async def commit() -> None:
-        if len(sent) == 1:
+    def __init__(self, kv: AsyncClient, fault: str) -> None:
+        self.sender = self
+        self._kv = kv
+        self._fault = fault
+        self._second_is_done = asyncio.Event()
+        self._count = 0
+
+    def has_compound_commands(self) -> bool:
+        return self._fault != "memory, without batches"
+
+    async def send(self, operation: Any, timeout: None) -> Any:
+        self._count += 1
+        is_first = self._count == 1
+        if is_first and self._fault.startswith("memory"):
             raise ResourceExhausted(TOO_MANY_REQUESTS)
+        if is_first:
+            await self._second_is_done.wait()
+        result = await self._kv.sender.send(operation, timeout)
+        self._second_is_done.set()
+        return result
 
-    def then(*operations: Any) -> Any:
-        sent.append(operations)
-        return SimpleNamespace(commit=commit)
 
-    destination: Any = SimpleNamespace(txn=lambda: SimpleNamespace(then=then))
-    copy = Copy(destination, destination, b"", tell=lambda _: None)
+@pytest.mark.parametrize("fault", ["memory", "memory, without batches", "overtaking"])
+async def test_steps_keep_their_order_at_an_unreliable_destination(node: Serving, fault: str) -> None:
+    keys = [f"{fault}/{name}".encode() for name in "cba"]
+    async with connect(node.endpoint) as there:
+        destination: Any = Unreliable(there, fault)
+        replay = Replay(destination, Leases(there, there), tell=lambda _: None)
 
-    await copy._write([Change(b"key", b"value")])
+        await replay.write([Change(key, b"v", is_creation=True)] for key in keys)
 
-    assert (len(sent), copy.left_out) == (2, {})
+        found = sorted([(item.create_revision, item.key) async for item in there.range(prefix=f"{fault}/")])
+    assert ([key for _, key in found], replay.left_out) == (keys, {})

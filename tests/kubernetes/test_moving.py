@@ -32,11 +32,9 @@ etcd --data-dir etcd --log-level error --listen-peer-urls http://10.1.0.1:2380 -
 flags="--endpoints https://10.1.0.1:2379 --cacert pki/etcd/ca.crt --dial-timeout 2m --command-timeout 2m"
 for key in $(seq 20); do raftkv put /registry/$key value $flags; done
 
-mkdir seeding
-(cd seeding; bash -m ../save.sh)
 for n in 1 2 3; do
   mkdir host$n
-  cp seeding/empty.db certs/n$n/* host$n
+  cp certs/n$n/* host$n
 done
 (cd host1; {serve_1}) &
 (cd host2; {serve_2}) &
@@ -54,15 +52,14 @@ def test_the_store_of_kubernetes_moves_with_the_commands_of_the_manual(tmp_path:
     if subprocess.run(["unshare", "-rn", "true"], check=False).returncode:
         pytest.skip("needs the permission to create a network namespace")
     blocks = [block.text for block in Page(ROOT / "docs/kubernetes.md").blocks if block.language == "sh"]
-    save, serve, migrate = (
-        text.replace("/etc/kubernetes", str(tmp_path)).replace("/var/lib/raftkv", "data") for text in blocks[-3:]
+    serve, migrate = (
+        text.replace("/etc/kubernetes", str(tmp_path)).replace("/var/lib/raftkv", "data") for text in blocks[-2:]
     )
     members, _, command = serve.partition("\n")
     on_host = [
         f"{members}\n{command.replace('n1', f'n{number}').replace('10.0.0.1', f'10.0.0.{number}')}"
         for number in (1, 2, 3)
     ]
-    (tmp_path / "save.sh").write_text(save)
     script = SCRIPT.format(
         python=sys.executable,
         serve_1=on_host[0],

@@ -1,27 +1,25 @@
 """`raftkv make-mirror`: copies the keys of one cluster to another, and then their changes.
 
-Existing keys are copied with one put each. Each later revision is copied in one transaction, or in several if it
-exceeds --max-txn-ops. If a server of the source fails, the watch continues at another. As with etcdctl, leases are not
-mirrored.
+The keys are written by `raftkv.cli.migrate.mirroring`.
 """
 
 from __future__ import annotations
 
+import asyncio
 import os
 import threading
-from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import click
 
-from raftkv.cli.clients import client_of
+from raftkv.cli.clients import async_client_of
 from raftkv.cli.exits import Exit, bad_arguments
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Endpoints, Flag, Integer, Settings, flag, password_of
 
 if TYPE_CHECKING:
-    from raftkv.client import Client, TxnOperation, WatchEvent
+    from raftkv.cli.migrate.mirroring import Mirror
 
 EXAMPLES = """
 raftkv --endpoints 10.0.0.1:2379 make-mirror 10.1.0.1:2379
@@ -84,7 +82,8 @@ def make_mirror(
 ) -> None:
     """Copy all keys to the cluster at DESTINATION, and then copy every change until Ctrl-C.
 
-    Every 30 seconds, the number of mirrored keys is printed.
+    Keys keep their leases, which expire unless their holders renew them at the source. Every 30 seconds,
+    the number of mirrored keys is printed.
     """
     if no_dest_prefix and dest_prefix:
         raise bad_arguments("`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one")
@@ -103,18 +102,26 @@ def make_mirror(
     )
     stem = os.fsencode(prefix)
     there = b"" if no_dest_prefix else os.fsencode(dest_prefix) or stem
-    with (
-        client_of(settings) as source,
-        client_of(destination_settings, DEST_FLAGS) as destination,
-    ):
-        mirror = Mirror(source, destination, stem, there, operations_max=max_txn_ops)
-        reporter = threading.Timer(REPORT_S, lambda: report(mirror, reporter.finished))
-        reporter.daemon = True
-        reporter.start()
-        try:
-            mirror.follow(rev - 1 if rev > 1 else mirror.copy())
-        finally:
-            reporter.cancel()
+
+    async def run() -> None:
+        from raftkv.cli.migrate.leases import Leases
+        from raftkv.cli.migrate.mirroring import Mirror
+
+        async with (
+            async_client_of(settings) as source,
+            async_client_of(destination_settings, DEST_FLAGS) as destination,
+            Leases(source, destination) as leases,
+        ):
+            mirror = Mirror(source, destination, leases, stem, there, operations_max=max_txn_ops)
+            reporter = threading.Timer(REPORT_S, lambda: report(mirror, reporter.finished))
+            reporter.daemon = True
+            reporter.start()
+            try:
+                await mirror.follow(rev - 1 if rev > 1 else await mirror.copy())
+            finally:
+                reporter.cancel()
+
+    asyncio.run(run())
 
 
 def report(mirror: Mirror, over: threading.Event) -> None:
@@ -125,49 +132,3 @@ def report(mirror: Mirror, over: threading.Event) -> None:
             click.echo(mirror.count)
     except BrokenPipeError:
         os._exit(Exit.BROKEN_PIPE)
-
-
-class Mirror:
-    """Copies keys to another cluster, and replaces the prefix of each key."""
-
-    def __init__(self, source: Client, destination: Client, stem: bytes, there: bytes, *, operations_max: int) -> None:
-        self._source = source
-        self._destination = destination
-        self._stem = stem
-        self._there = there
-        self._operations_max = operations_max
-        self.count = 0
-
-    def copy(self) -> int:
-        """Copy every existing key to the destination. Returns the revision of the source at which the keys were read."""
-        items = self._source.range(prefix=self._stem)
-        for item in items:
-            self._destination.put(self._moved(item.key), item.value)
-            self.count += 1
-        return items.revision
-
-    def follow(self, revision: int) -> None:
-        """Copy every change that the source makes after a revision.
-
-        Raises:
-            Compacted: the source has compacted changes that were not copied yet.
-            RequestError
-        """
-        with self._source.watch(prefix=self._stem, revision=revision + 1) as batches:
-            for batch in batches:
-                for operations in self._transactions(batch.events):
-                    self._destination.txn().then(*operations).commit()
-                    self.count += len(operations)
-
-    def _transactions(self, events: Sequence[WatchEvent]) -> Iterator[list[TxnOperation]]:
-        make = self._destination.op
-        for start in range(0, len(events), self._operations_max):
-            yield [
-                make.put(self._moved(event.key), event.value)
-                if event.kind == "put"
-                else make.delete(self._moved(event.key))
-                for event in events[start : start + self._operations_max]
-            ]
-
-    def _moved(self, key: bytes) -> bytes:
-        return self._there + key[len(self._stem) :]

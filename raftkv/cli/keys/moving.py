@@ -34,6 +34,7 @@ from raftkv.client.scheduling.job_store import id_of
 from raftkv.errors import Compacted, PermissionDenied
 from raftkv.net.caller import Caller
 from raftkv.pb import paths
+from raftkv.replicated_limits import JUMP_BASE
 
 
 @dataclass(slots=True)
@@ -104,7 +105,7 @@ class Move:
         is_empty = _is_empty(settings, caller, readable_key, never_had_work=is_renamed)
         finished, present = self.fates(kv, caller, wanted)
         possible = wanted - present - finished
-        is_whole = _has_whole_history(kv, readable_key)  # Asked last, because a compaction can happen meanwhile.
+        is_whole = _has_whole_history(caller, readable_key)  # Asked last, because a compaction can happen meanwhile.
         if is_forced or (is_empty and is_whole):
             chosen = possible
         elif past.arrived_at or (is_whole and not is_renamed and not past.has_used_queues):
@@ -196,9 +197,9 @@ def _is_empty(settings: Settings, caller: Caller, readable_key: bytes, *, never_
             return False
 
 
-def _has_whole_history(kv: Client, readable_key: bytes) -> bool:
+def _has_whole_history(caller: Caller, readable_key: bytes) -> bool:
+    """A store that has jumped lacks the history of its source, or that which a restore has lost."""
     try:
-        kv.get(readable_key, revision=1)
+        return bool(caller.call(paths.RANGE, key=readable_key, revision=1).header.revision < JUMP_BASE)
     except Compacted:
         return False
-    return True

@@ -14,6 +14,7 @@ from raftkv.pb.job_keys import FAILED_NOTES, SCHEDULE_PREFIXES
 
 _KEY: Final = rb"[0-9a-f]{16}(?:-[0-9a-f]{8}|=.+)"
 _JOB: Final = re.compile(rb"/(?:jobs|taken|failed|jobs\.(?:notes|delayed|due/[0-9a-f]{16}))/(%b)\Z" % _KEY)
+_CLAIMABLE: Final = re.compile(rb"/jobs/%b\Z" % _KEY)
 _ID: Final = re.compile(rb"/jobs\.ids/(.+)\Z")
 _FAILED: Final = re.compile(rb"/failed(?=/(.+)\Z)")
 _FAILED_NOTES: Final = re.compile(rb"/failed\.notes/(.+)\Z")
@@ -73,6 +74,11 @@ class Recognizer:
             if notes in self._notes or (self._read is not None and _KEY_IN_NOTES.match(self._read(notes))):
                 return Work(_queue_before(found), found[1])
         return None
+
+
+def is_claimable(key: bytes) -> bool:
+    """Return whether a key has the value of a job that waits or runs."""
+    return _CLAIMABLE.search(key) is not None
 
 
 def _queue_before(area: re.Match[bytes]) -> bytes:

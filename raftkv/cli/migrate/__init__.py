@@ -1,1 +1,1 @@
-"""`raftkv migrate`: copies the keys and users of a running etcd cluster, and then all later changes."""
+"""Copies a running cluster to another one, and then all later changes: `raftkv migrate`, and the work of `make-mirror`."""

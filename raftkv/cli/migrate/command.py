@@ -16,7 +16,7 @@ from raftkv.errors import ConfigError
 EXAMPLES = """
 raftkv migrate etcd://10.0.0.1:2379                          copy to the server on 127.0.0.1:2379
 raftkv --endpoints 10.1.0.1:2379,10.1.0.2:2379 migrate etcd://10.0.0.1:2379,10.0.0.2:2379
-raftkv migrate https://10.0.0.1:2379 --from-cacert ca.crt --from-user root
+raftkv --user root migrate https://10.0.0.1:2379 --from-cacert ca.crt --from-user root
 raftkv migrate etcd://10.0.0.1:2379 --once                   copy and compare all keys, and exit
 """
 SCHEME = "etcd://"
@@ -32,6 +32,11 @@ SCHEME = "etcd://"
     "SOURCE does not have are deleted.",
 )
 @flag("--once", "is_once", help="Exit as soon as everything is copied, without waiting for Ctrl-C.")
+@flag(
+    "--allow-anonymous",
+    "allows_anonymous",
+    help="Allow a destination that anybody can read, although SOURCE requires a login or a certificate.",
+)
 @click.option("--from-cacert", type=click.Path(), default="", help="CA certificates that verify the servers of SOURCE.")
 @click.option("--from-cert", type=click.Path(), default="", help="Client certificate for SOURCE.")
 @click.option("--from-key", type=click.Path(), default="", help="Private key of --from-cert.")
@@ -44,6 +49,7 @@ def migrate(
     prefix: str,
     replaces: bool,
     is_once: bool,
+    allows_anonymous: bool,
     from_cacert: str,
     from_cert: str,
     from_key: str,
@@ -53,7 +59,7 @@ def migrate(
     """Copy the running etcd cluster at SOURCE to the cluster at --endpoints, and then every change until Ctrl-C.
 
     At the end, all keys of both clusters are compared, and those that could not be copied are listed. Leases keep their
-    IDs and TTLs, so clients can continue to renew them.
+    IDs and TTLs, so clients can continue to renew them. Revisions rise and keep their order, so locks keep their holders.
     """
     source = replace(
         settings,
@@ -72,7 +78,9 @@ def migrate(
     from raftkv.cli.printers import printer
 
     show = printer(settings, "migrated")
-    migration = Migration(source, settings, os.fsencode(prefix), replaces=replaces, is_once=is_once)
+    migration = Migration(
+        source, settings, os.fsencode(prefix), replaces=replaces, is_once=is_once, allows_anonymous=allows_anonymous
+    )
     try:
         result = asyncio.run(migration.run())
     except asyncio.CancelledError:

@@ -1,12 +1,13 @@
 """Copies keys from one cluster to another, for `raftkv migrate`.
 
     all keys of the source at one revision ──┐
-                                             ├─► differences ─► transactions, several in flight ──┐
-    all keys of the destination ─────────────┘                                                    ├─► destination
-    later changes of the source ─► whole revisions in order, as one transaction ──────────────────┘
+                                             ├─► the first revision that differs ─► all steps from there on ──┐
+    all keys of the destination ─────────────┘                                                                ├─► `Replay`
+    later changes of the source ─► one step for each revision ────────────────────────────────────────────────┘
 
-Both clusters are read in parallel in key order. By comparing all keys, `Copy` can fill an empty cluster, continue after
-an interruption, and prove at the end that both clusters are equal.
+Both clusters are read in parallel in key order. They are equal if they have the same keys, values and leases, and if the
+revisions of the destination have the same order and are not lower. By comparing all keys, `Copy` can fill an empty
+cluster, continue after an interruption, and prove at the end that both clusters are equal.
 
 If servers fail, copying continues as soon as they are available again. If the destination permanently rejects a change,
 the migration skips and records the change.
@@ -16,56 +17,58 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import Any, Final
 
-from raftkv.client import AsyncClient, AsyncWatch, KeyValue, TxnOperation, WatchBatch
-from raftkv.client.transaction import TxnBuilder
-from raftkv.errors import (
-    NO_SPACE,
-    TOO_MANY_REQUESTS,
-    Compacted,
-    DeadlineExceeded,
-    InvalidArgument,
-    RequestError,
-    ResourceExhausted,
-    Unavailable,
-)
+from raftkv.cli.migrate.leases import OUTAGES, Leases
+from raftkv.cli.migrate.replay import RETRY_S, Replay, counts_attempts, step_of
+from raftkv.client import AsyncClient, AsyncWatch, KeyValue
+from raftkv.errors import Compacted, DeadlineExceeded, PermissionDenied, RequestError
 
-OPERATIONS_MAX: Final = 128
-"""Maximum number of operations in a transaction, with the default flags of a server."""
-NESTED_MAX: Final = 8
-WHOLE_MAX: Final = NESTED_MAX * (OPERATIONS_MAX - NESTED_MAX)
-"""Maximum number of changes in one transaction that contains nested transactions."""
-TRANSACTION_BYTES: Final = 256 << 10
-TRANSACTIONS_IN_FLIGHT: Final = 8
 COMPARISONS_MAX: Final = 5
 QUIET_S: Final = 0.5
-
-_GONE: Final = (Unavailable, DeadlineExceeded)
-"""Errors after which the server or the connection might recover, so that the request is repeated."""
-
-
-@dataclass(frozen=True, slots=True)
-class Change:
-    """The new value of a key, or None if the key was deleted."""
-
-    key: bytes
-    value: bytes | None
+_NEVER: Final = 1 << 63
+"""Above all revisions."""
 
 
-@dataclass(slots=True)
-class Side:
-    """The number of keys in one of the two clusters, and a hash over these keys and their values."""
+class Order:
+    """Finds the first revision of the source from which the destination must be written again."""
 
-    keys: int = 0
-    digest: Any = field(default_factory=hashlib.sha256)
+    def __init__(self) -> None:
+        self._first = _NEVER
+        self._pairs: list[int] = []
+        """A revision of the source and that of its copy, in one number to save memory."""
+        self._jobs: list[tuple[int, int]] = []
 
-    def add(self, item: KeyValue) -> None:
-        self.keys += 1
-        self.digest.update(b"%d %d %b%b" % (len(item.key), len(item.value), item.key, item.value))
+    def add(self, here: KeyValue, there: KeyValue | None) -> None:
+        """Record a key of the source and its copy."""
+        is_job = counts_attempts(here)
+        if is_job:
+            self._jobs.append((here.mod_revision, here.create_revision))
+        if there is None or there.create_revision < here.create_revision or (is_job and there.version != here.version):
+            self._first = min(self._first, here.create_revision)
+            return
+        self._pairs.append(here.create_revision * _NEVER + there.create_revision)
+        if (there.value, there.lease) != (here.value, here.lease) or there.mod_revision < here.mod_revision:
+            self._first = min(self._first, here.mod_revision)
+        elif here.version > 1 or there.version > 1:
+            self._pairs.append(here.mod_revision * _NEVER + there.mod_revision)
+
+    def first_wrong(self) -> int:
+        """Return the revision, or 0 if all copies are right."""
+        first = self._first
+        self._pairs.sort()
+        for (earlier, earlier_copy), (later, later_copy) in pairwise(divmod(pair, _NEVER) for pair in self._pairs):
+            if earlier < later and earlier_copy >= later_copy:
+                first = min(first, later)
+                break
+        for mod_revision, create_revision in sorted(self._jobs, reverse=True):
+            if mod_revision >= first:  # One more write would count as an attempt, so the job is created again.
+                first = min(first, create_revision)
+        return first % _NEVER
 
 
 @dataclass(slots=True)
@@ -74,19 +77,24 @@ class Comparison:
 
     Attributes:
         revision: revision of the source at which the clusters were compared.
-        different: number of keys that were different, and were written to the destination.
+        keys, digest: the number of keys in the source, and a hash over these keys and their values.
         leased: keys that have a lease in the source, by the ID of the lease.
+        surplus: keys that only the destination has.
+        first_wrong: see `Order`.
     """
 
-    source: Side = field(default_factory=Side)
-    destination: Side = field(default_factory=Side)
     revision: int = 0
-    different: int = 0
+    keys: int = 0
+    digest: Any = field(default_factory=hashlib.sha256)
     leased: dict[int, list[bytes]] = field(default_factory=dict)
+    surplus: list[bytes] = field(default_factory=list)
+    first_wrong: int = 0
 
-    @property
-    def is_equal(self) -> bool:
-        return not self.different and self.source.digest.digest() == self.destination.digest.digest()
+    def add(self, item: KeyValue) -> None:
+        self.keys += 1
+        self.digest.update(b"%d %d %b%b" % (len(item.key), len(item.value), item.key, item.value))
+        if item.lease:
+            self.leased.setdefault(item.lease, []).append(item.key)
 
 
 class Copy:
@@ -96,22 +104,26 @@ class Copy:
         revision: revision of the source up to which everything was copied.
         looked_at: number of keys that the current comparison has read from the source.
         changes: number of changes that were copied after the first full copy.
-        torn: number of revisions that were copied in several transactions, because they did not fit into one.
-        left_out: keys that the destination has rejected, and the reasons.
     """
 
     def __init__(
-        self, source: AsyncClient, destination: AsyncClient, prefix: bytes, *, tell: Callable[[str], None]
+        self,
+        source: AsyncClient,
+        destination: AsyncClient,
+        prefix: bytes,
+        leases: Leases,
+        *,
+        tell: Callable[[str], None],
     ) -> None:
         self._source = source
         self._destination = destination
         self._prefix = prefix
+        self._leases = leases
         self._tell = tell
+        self.replay = Replay(destination, leases, tell=tell)
         self.revision = 0
         self.looked_at = 0
         self.changes = 0
-        self.torn = 0
-        self.left_out: dict[bytes, str] = {}
 
     # All keys.
 
@@ -121,17 +133,12 @@ class Copy:
         Raises:
             RequestError: the source repeatedly compacts its history faster than it can be read.
         """
-        furthest = attempts = 0
-        while True:
+        for attempts_left in reversed(range(COMPARISONS_MAX)):
             try:
                 self.revision = (await self._make_equal()).revision
                 return
             except Compacted as error:
-                # A retry can get further, because it does not rewrite keys that are already equal. `attempts` counts
-                # consecutive attempts that compared no more keys than the best one so far.
-                attempts = 0 if self.looked_at > furthest else attempts + 1
-                furthest = max(furthest, self.looked_at)
-                if attempts == COMPARISONS_MAX:
+                if not attempts_left:
                     raise RequestError(
                         f"{error}: compaction must keep the history until all keys have been read"
                     ) from error
@@ -147,91 +154,70 @@ class Copy:
                 revision = 0
                 continue
             self.revision = revision = found.revision
-            if found.is_equal:
+            if not (found.surplus or found.first_wrong):
                 return found
-            self._tell(f"{found.different:,} keys differed and were corrected: comparing again")
+            self._tell("keys differed and were corrected: comparing again")
         raise RequestError("the destination still differs from the source: is another client writing to it?")
 
+    async def hand_over(self, found: Comparison) -> int:
+        """Renew the leases for the last time, and return how many of those with keys still exist.
+
+        A migration of all keys also copies the leases without keys, such as idle sessions.
+        """
+        leases = set(found.leased)
+        if not self._prefix:
+            with suppress(PermissionDenied):  # Their holders find out at the next renewal.
+                leases.update(await self.replay.patiently(self._source.leases))
+        ended = await self.replay.patiently(lambda: self._leases.hand_over(leases))
+        await self.replay.delete(key for lease in ended for key in found.leased.get(lease, ()))
+        return len(found.leased.keys() - ended)
+
     async def _make_equal(self, revision: int = 0) -> Comparison:
-        """Compare all keys of both clusters, and write the keys that differ to the destination."""
-        found = Comparison()
-        self.looked_at = 0
-        source = self._source.range(prefix=self._prefix, revision=revision)
-        destination = self._destination.range(prefix=self._prefix)
-        in_flight = _InFlight()
-        try:
-            changes: list[Change] = []
-            size = 0
-            async for change in self._differences(source, destination, found):
-                changes.append(change)
-                size += len(change.key) + len(change.value or b"")
-                if len(changes) == OPERATIONS_MAX or size >= TRANSACTION_BYTES:
-                    await in_flight.add(self._write(changes))
-                    changes, size = [], 0
-            if changes:
-                await in_flight.add(self._write(changes))
-            await in_flight.settle()
-        except Compacted:
-            await in_flight.settle()  # Finish the running transactions before the keys are read again.
-            raise
-        finally:
-            await in_flight.cancel()
-        found.revision = source.revision
+        """Compare all keys of both clusters, and correct the destination."""
+        self._leases.take_loss()  # The comparison finds the keys that have expired.
+        found = await self._compared(revision)
+        await self.replay.delete(found.surplus)
+        if found.first_wrong:
+            items = self._to_copy(self._source.range(prefix=self._prefix, revision=found.revision))
+            await self.replay.write_keys(items, since=found.first_wrong, recreates=lambda _: True)
         return found
 
-    async def _differences(
-        self, source: AsyncIterator[KeyValue], destination: AsyncIterator[KeyValue], found: Comparison
-    ) -> AsyncIterator[Change]:
-        here, there = await self._next_to_copy(source), await self._next(destination)
-        while here is not None or there is not None:
-            if here is None or (there is not None and there.key < here.key):
-                assert there is not None, "one of both sides has a key"
-                found.destination.add(there)
-                found.different += 1
-                yield Change(there.key, None)
-                there = await self._next(destination)
-                continue
-            found.source.add(here)
+    async def _compared(self, revision: int) -> Comparison:
+        found, order = Comparison(), Order()
+        missing: dict[int, KeyValue] = {}  # For each lease, the oldest key that the destination lacks.
+        self.looked_at = 0
+        source = self._source.range(prefix=self._prefix, revision=revision)
+        destination = self._through_outages(self._destination.range(prefix=self._prefix))
+        there = await anext(destination, None)
+        async for here in self._to_copy(source):
+            while there is not None and there.key < here.key:
+                found.surplus.append(there.key)
+                there = await anext(destination, None)
+            found.add(here)
             self.looked_at += 1
-            if here.lease:
-                found.leased.setdefault(here.lease, []).append(here.key)
-            is_there = there is not None and there.key == here.key
-            if not is_there or there is None or there.value != here.value or there.lease not in (0, here.lease):
-                # If the key is attached to a wrong lease in the destination, write the key again without a lease.
-                # Otherwise, the destination would delete the key when the wrong lease expires. At the end of the
-                # migration, the key is attached to the lease that it has in the source.
-                found.different += 1
-                yield Change(here.key, here.value)
-            if is_there and there is not None:
-                found.destination.add(there)
-                there = await self._next(destination)
-            here = await self._next_to_copy(source)
+            if there is not None and there.key == here.key:
+                order.add(here, there)
+                there = await anext(destination, None)
+            elif here.lease not in missing or here.create_revision < missing[here.lease].create_revision:
+                missing[here.lease] = here
+        if there is not None:
+            found.surplus += [there.key, *[item.key async for item in destination]]
+        ended = await self.replay.patiently(lambda: self._leases.check(missing.keys() - {0}))
+        for lease in missing.keys() - ended:
+            order.add(missing[lease], None)
+        found.revision, found.first_wrong = source.revision, order.first_wrong()
+        return found
 
-    async def _next_to_copy(self, items: AsyncIterator[KeyValue]) -> KeyValue | None:
-        while (item := await self._next(items)) is not None and item.key in self.left_out:
-            pass
-        return item
+    async def _to_copy(self, items: AsyncIterator[KeyValue]) -> AsyncIterator[KeyValue]:
+        async for item in self._through_outages(items):
+            if item.key not in self.replay.left_out:
+                yield item
 
-    async def _next(self, items: AsyncIterator[KeyValue]) -> KeyValue | None:
-        while True:
-            try:
-                return await anext(items, None)
-            except _GONE as error:
-                await self._try_again(error)
-
-    async def _try_again(self, error: RequestError) -> None:
-        self._tell(f"{error}: trying again")
-        await asyncio.sleep(QUIET_S)
+    async def _through_outages(self, items: AsyncIterator[KeyValue]) -> AsyncIterator[KeyValue]:
+        while (item := await self.replay.patiently(lambda: anext(items, None))) is not None:
+            yield item
 
     # Changes.
-
-    async def revision_here(self) -> int:
-        """Return the destination's revision."""
-        return await revision_of(self._destination)
-
-    async def behind(self) -> int:
-        """Return the number of revisions of the source that were not copied yet."""
-        return await revision_of(self._source) - self.revision
 
     async def follow(self, is_to_end: asyncio.Event) -> None:
         """Copy the source's changes continuously. Once `is_to_end` is set, catch up with the source's revision at that
@@ -240,17 +226,23 @@ class Copy:
         while True:
             try:
                 async with self._source.watch(prefix=self._prefix, revision=self.revision + 1) as watch:
-                    await self._follow(watch, is_to_end)
-                return
+                    if await self._follow(watch, is_to_end):
+                        return
+                self._tell("leases have expired at the destination: comparing all keys")
+                await self.copy()
             except Compacted:
                 self._tell("changes were compacted before they could be copied: comparing all keys")
                 await self.copy()
-            except _GONE as error:
-                await self._try_again(error)
+            except OUTAGES as error:
+                self._tell(f"{error}: trying again")
+                await asyncio.sleep(RETRY_S)
 
-    async def _follow(self, watch: AsyncWatch, is_to_end: asyncio.Event) -> None:
+    async def _follow(self, watch: AsyncWatch, is_to_end: asyncio.Event) -> bool:
+        """Return False if the destination has lost keys."""
         end = 0
         while not end or self.revision < end:
+            if self._leases.take_loss():
+                return False
             if not end and is_to_end.is_set():
                 end = await revision_of(self._source)
             try:
@@ -262,114 +254,10 @@ class Copy:
                     self.revision = end
                 continue
             batches = [batch for batch in (first, *watch.buffered()) if not end or batch.revision <= end]
-            for changes, revision in together(batches):
-                await self._write(changes)
-                self.changes += len(changes)
-                self.revision = revision
-            if not batches:
-                self.revision = end
-
-    # Writing.
-
-    async def _write(self, changes: Sequence[Change]) -> None:
-        """Write changes in one transaction if possible. If it is too large or is rejected, split it. A single change
-        that is rejected is recorded in `left_out`.
-        """
-        if len(changes) > WHOLE_MAX:
-            self.torn += 1
-            for start in range(0, len(changes), WHOLE_MAX):
-                await self._write(changes[start : start + WHOLE_MAX])
-            return
-        try:
-            await self._commit(operations_of(changes))
-        except (InvalidArgument, ResourceExhausted) as error:
-            if error.message == NO_SPACE:
-                raise
-            if len(changes) > 1:
-                middle = len(changes) // 2
-                await self._write(changes[:middle])
-                await self._write(changes[middle:])
-                return
-            self.left_out[changes[0].key] = error.message
-            with suppress(InvalidArgument):  # The destination has rejected the new value, so delete the outdated value.
-                await self._commit([self._destination.op.delete(changes[0].key)])
-        else:
-            if self.left_out:
-                for change in changes:
-                    self.left_out.pop(change.key, None)
-
-    async def _commit(self, operations: Sequence[TxnOperation]) -> None:
-        while True:
-            try:
-                await self._destination.txn().then(*operations).commit()
-                return
-            except _GONE as error:  # It is safe to write the same values twice.
-                await self._try_again(error)
-            except ResourceExhausted as error:
-                if not error.message.startswith(TOO_MANY_REQUESTS):
-                    raise
-                await self._try_again(error)
-
-
-class _InFlight:
-    """Runs several transactions concurrently, at most TRANSACTIONS_IN_FLIGHT."""
-
-    def __init__(self) -> None:
-        self._tasks: set[asyncio.Task[None]] = set()
-
-    async def add(self, work: Coroutine[Any, Any, None]) -> None:
-        """Start a transaction, and wait until there is room for another. Raises the error of any that has failed."""
-        self._tasks.add(asyncio.create_task(work))
-        while len(self._tasks) >= TRANSACTIONS_IN_FLIGHT:
-            await self._wait()
-
-    async def settle(self) -> None:
-        """Wait for all transactions."""
-        while self._tasks:
-            await self._wait()
-
-    async def cancel(self) -> None:
-        """Cancel the remaining transactions."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-
-    async def _wait(self) -> None:
-        done, self._tasks = await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
-        for error in [task.exception() for task in done]:
-            if error is not None:
-                raise error
-
-
-def together(batches: Iterable[WatchBatch]) -> Iterator[tuple[list[Change], int]]:
-    """Group changes into transactions, each with as many whole revisions as fit. Yields the changes of each
-    transaction, and its last revision.
-    """
-    changes: dict[bytes, Change] = {}
-    size = revision = 0
-    for batch in batches:
-        more = {event.key: Change(event.key, event.value if event.kind == "put" else None) for event in batch}
-        more_size = sum(len(one.key) + len(one.value or b"") for one in more.values())
-        if changes and (len(changes) + len(more) > OPERATIONS_MAX or size + more_size > TRANSACTION_BYTES):
-            yield list(changes.values()), revision
-            changes, size = {}, 0
-        changes |= more
-        size += more_size
-        revision = batch.revision
-    if changes:
-        yield list(changes.values()), revision
-
-
-def operations_of(changes: Sequence[Change]) -> list[TxnOperation]:
-    """Convert changes to the operations of one transaction. More than OPERATIONS_MAX are split into nested
-    transactions.
-    """
-    make = AsyncClient.op
-    operations = [make.delete(one.key) if one.value is None else make.put(one.key, one.value) for one in changes]
-    if len(operations) <= OPERATIONS_MAX:
-        return operations
-    size = OPERATIONS_MAX - NESTED_MAX
-    return [make.txn(TxnBuilder().then(*operations[start : start + size])) for start in range(0, len(operations), size)]
+            await self.replay.write(map(step_of, batches))
+            self.changes += sum(map(len, batches))
+            self.revision = batches[-1].revision if batches else end
+        return True
 
 
 async def revision_of(client: AsyncClient) -> int:

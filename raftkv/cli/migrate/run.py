@@ -1,6 +1,6 @@
 """One run of `raftkv migrate` with its messages.
 
-check both clusters ─► copy all keys ─► follow changes ── Ctrl-C or --once ──► compare all keys ─► leases, users
+check both clusters ─► jump ─► copy all keys ─► follow changes ── Ctrl-C or --once ──► compare all keys ─► users, leases
 """
 
 from __future__ import annotations
@@ -8,22 +8,24 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from raftkv.cli.clients import async_client_of, caller_of
+from raftkv.cli.clients import async_client_of, caller_of, is_tls_default
 from raftkv.cli.exits import Failure
 from raftkv.cli.goformat import quote
-from raftkv.cli.migrate.copying import WHOLE_MAX, Copy, revision_of
+from raftkv.cli.migrate.copying import Copy, revision_of
+from raftkv.cli.migrate.leases import OUTAGES, Leases
+from raftkv.cli.migrate.replay import WHOLE_MAX
 from raftkv.cli.options import Settings
 from raftkv.cli.printers import Migrated
 from raftkv.cli.progress import Progress
 from raftkv.cli.signals import SIGNALS
 from raftkv.client import AsyncClient
-from raftkv.errors import FailedPrecondition, Outcome, PermissionDenied, RequestError
-from raftkv.pb import paths, rpc_pb2
+from raftkv.errors import Compacted, FailedPrecondition, FutureRevision, Outcome, PermissionDenied, RequestError
+from raftkv.pb import paths
 from raftkv.system.platforms import add_signal_handler
 
 FROM_FLAGS = ("--from-cacert", "--from-cert", "--from-key")
@@ -31,8 +33,8 @@ KEY_SHOWN_MAX = 80
 CALL_S: Final = 15.0
 """Timeout of a request, in seconds. After a timeout, the command prints a message and sends the request again."""
 
-OPERATIONS_MAX = 128
-"""Maximum number of operations in a transaction, with the default flags of a server."""
+HEADROOM: Final = 100_000_000
+"""The source can write this many revisions during a migration before it reaches those of the destination."""
 
 ROOT = "root"
 """The name of the role that always has all permissions."""
@@ -42,13 +44,21 @@ class Migration:
     """One run of `raftkv migrate`."""
 
     def __init__(
-        self, source: Settings, destination: Settings, prefix: bytes, *, replaces: bool, is_once: bool
+        self,
+        source: Settings,
+        destination: Settings,
+        prefix: bytes,
+        *,
+        replaces: bool,
+        is_once: bool,
+        allows_anonymous: bool = False,
     ) -> None:
         self._source = source
         self._destination = destination
         self._prefix = prefix
         self._replaces = replaces
         self._is_once = is_once
+        self._allows_anonymous = allows_anonymous
         self._is_copied = False
         self._progress = Progress()
 
@@ -73,11 +83,12 @@ class Migration:
         async with (
             async_client_of(replace(self._source, command_timeout=CALL_S), FROM_FLAGS) as source,
             async_client_of(replace(self._destination, command_timeout=CALL_S)) as destination,
+            Leases(source, destination) as leases,
         ):
             total = await self._look(source, destination)
             with self._progress:
-                copy = Copy(source, destination, self._prefix, tell=self._progress.tell)
-                return await self._migrate(copy, total, is_to_end)
+                copy = Copy(source, destination, self._prefix, leases, tell=self._progress.tell)
+                return await self._migrate(source, destination, copy, total, is_to_end)
 
     async def _look(self, source: AsyncClient, destination: AsyncClient) -> int:
         """Check that both clusters are suitable for a migration, and return the number of keys to copy."""
@@ -100,17 +111,29 @@ class Migration:
                 f"SOURCE has no keys: --replace would delete all {held:,} of {', '.join(self._destination.endpoints)}. Are they "
                 "swapped? --endpoints is the destination"
             )
+        if not self._allows_anonymous and await asyncio.to_thread(self._would_open_keys):
+            raise Failure(
+                "SOURCE requires a login or a certificate, but anybody can read --endpoints; enable authentication or "
+                "client certificates there first, or pass --allow-anonymous"
+            )
         return total
 
-    async def _migrate(self, copy: Copy, total: int, is_to_end: asyncio.Event) -> Migrated:
+    def _would_open_keys(self) -> bool:
+        return is_open(self._destination, self._prefix) and not is_open(self._source, self._prefix)
+
+    async def _migrate(
+        self, source: AsyncClient, destination: AsyncClient, copy: Copy, total: int, is_to_end: asyncio.Event
+    ) -> Migrated:
         progress, began = self._progress, time.monotonic()
 
-        def rate() -> str:
-            return f"{copy.looked_at / (time.monotonic() - began):,.0f} per second"
+        def jump() -> Awaitable[int]:
+            return copy.replay.patiently(lambda: self._jump(source, destination))  # A repetition does no harm.
 
-        progress.describe = lambda: f"copying: {copy.looked_at:,} of {total:,} keys, {rate()}"
+        progress.describe = lambda: f"copying: {copy.looked_at:,} of {total:,} keys read, {copy.replay.count:,} writes"
+        first_revision = await jump()
         await copy.copy()
-        progress.tell(f"{copy.looked_at:,} keys copied in {time.monotonic() - began:.1f} s, {rate()}")
+        took_s = max(time.monotonic() - began, 0.001)
+        progress.tell(f"{copy.looked_at:,} keys copied in {took_s:.1f} s, {copy.looked_at / took_s:,.0f} per second")
         self._is_copied = True
         if self._is_once:
             is_to_end.set()
@@ -119,33 +142,56 @@ class Migration:
         progress.describe = lambda: f"following: {copy.changes:,} changes copied"
         await copy.follow(is_to_end)
         progress.describe = lambda: f"comparing: {copy.looked_at:,} of {total:,} keys"
+        if await revision_of(source) >= first_revision:  # For example, because the source was restored meanwhile.
+            await jump()
         found = await copy.compare()
         progress.describe = str
-        leases = await asyncio.to_thread(hang_on_leases, self._source, self._destination, found.leased)
         users, error = ((), "") if self._prefix else await self._copy_users()
-        if behind := await copy.behind():
+        leases = await copy.hand_over(found)
+        if behind := await revision_of(source) - copy.revision:
             progress.tell(
                 f"the source has {behind:,} later revisions, which were not copied: a client still writes to it"
             )
-        if (ours := await copy.revision_here()) <= found.revision:
-            progress.tell(
-                f"revisions begin anew: {ours:,} here, {found.revision:,} at the source. Clients that store revisions, such as Kubernetes, "
-                "miss changes until they are restarted"
-            )
-        for key, reason in copy.left_out.items():
+        for key, reason in copy.replay.left_out.items():
             progress.tell(f"not copied: {shown(key)}: {reason}")
-        if copy.torn:
-            progress.tell(f"{copy.torn:,} transactions of more than {WHOLE_MAX:,} changes were copied in parts")
+        if copy.replay.torn:
+            progress.tell(f"{copy.replay.torn:,} transactions of more than {WHOLE_MAX:,} changes were copied in parts")
         return Migrated(
-            keys=found.source.keys,
-            hash=found.source.digest.hexdigest(),
+            keys=found.keys,
+            hash=found.digest.hexdigest(),
             revision=found.revision,
             changes=copy.changes,
             leases=leases,
-            left_out=copy.left_out,
+            left_out=copy.replay.left_out,
             users=users,
             error=error,
         )
+
+    async def _jump(self, source: AsyncClient, destination: AsyncClient) -> int:
+        """Make the destination skip the revisions of the source, and return its new revision.
+
+        Tokens then only rise, and a client that continues a watch of the source gets "compacted".
+        """
+        theirs, ours = await revision_of(source), await revision_of(destination)
+        try:
+            first = await asyncio.to_thread(skip_revisions, self._destination, theirs + HEADROOM)
+        except OUTAGES:
+            raise
+        except RequestError as error:
+            with suppress(FutureRevision):
+                try:
+                    await destination.get(self._prefix or b"\0", revision=theirs + 1)
+                except Compacted:  # It was restored with a higher revision, or an earlier run has jumped.
+                    return ours
+            raise Failure(
+                f"--endpoints cannot skip the revisions of SOURCE, so fencing tokens would fall: {error}; allowed: a user with "
+                "the role root at raftkv 0.14 or later, or a cluster that was restored with --mark-compacted and a "
+                f"--bump-revision above {theirs}"
+            ) from None
+        if ours > 1 and not self._prefix:
+            # A watch of the source could continue in the destination's own history. Its last state stays readable.
+            await destination.compact(first)
+        return first
 
     async def _copy_users(self) -> tuple[tuple[str, ...], str]:
         """Copy users and roles. Returns the new users and an error message. Missing permission only prints a note."""
@@ -171,31 +217,30 @@ def shown(key: bytes) -> str:
     return text if len(key) <= KEY_SHOWN_MAX else f"{text}... ({len(key):,} bytes)"
 
 
-def hang_on_leases(source: Settings, destination: Settings, leased: Mapping[int, Sequence[bytes]]) -> int:
-    """Grant the source's leases at the destination with the same IDs and TTLs, and attach the copied keys. Blocks.
-
-    `leased` maps each lease ID to its keys. If a lease has ended at the source, its keys are deleted at the
-    destination. Returns the number of leases that still exist.
-    """
-    count = 0
-    with caller_of(source) as theirs, caller_of(destination) as ours:
-        for lease, keys in leased.items():
-            ttl = theirs.call(paths.LEASE_TIME_TO_LIVE, ID=lease).grantedTTL
-            if ttl > 0 and ours.call(paths.LEASE_KEEP_ALIVE, ID=lease).TTL <= 0:  # An earlier run may have granted it.
-                ours.call(paths.LEASE_GRANT, TTL=ttl, ID=lease)
-            count += ttl > 0
-            for start in range(0, len(keys), OPERATIONS_MAX):
-                part = keys[start : start + OPERATIONS_MAX]
-                ours.call(paths.TXN, success=[_hung(key, lease) if ttl > 0 else _gone(key) for key in part])
-    return count
+def skip_revisions(settings: Settings, revision_min: int) -> int:
+    """Let a cluster jump above a revision, and return the new one. Blocks."""
+    with caller_of(settings) as caller:
+        return int(caller.call(paths.SKIP_REVISIONS, revision_min=revision_min).header.revision)
 
 
-def _hung(key: bytes, lease: int) -> rpc_pb2.RequestOp:
-    return rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=key, lease=lease, ignore_value=True))
-
-
-def _gone(key: bytes) -> rpc_pb2.RequestOp:
-    return rpc_pb2.RequestOp(request_delete_range=rpc_pb2.DeleteRangeRequest(key=key))
+def is_open(settings: Settings, prefix: bytes) -> bool:
+    """Return whether a client without a password, a token and a certificate can read these keys. Blocks."""
+    if not (settings.user or settings.auth_jwt_token or settings.cert):
+        return True  # This command has just read them.
+    is_tls = is_tls_default(settings)
+    stranger = replace(
+        settings, user="", password="", auth_jwt_token="", cert="", key="", insecure_transport=not is_tls
+    )
+    with caller_of(stranger) as caller:
+        try:
+            caller.call(paths.RANGE, key=prefix or b"\0", count_only=True)
+        except OUTAGES:
+            if not settings.cert:
+                raise
+            return False  # A server that requires a certificate ends the handshake.
+        except RequestError:
+            return False
+    return True
 
 
 def copy_users(source: Settings, destination: Settings, added: list[str]) -> None:
