@@ -236,6 +236,27 @@ def test_an_old_export_repeats_no_job_after_a_migration(
     assert (done.code, there.count(prefix="mails/")) == (0, 0)
 
 
+@pytest.mark.parametrize("is_borrowed", [False, True])
+def test_a_running_holder_keeps_its_lock_and_passes_it_on(
+    tmp_path_factory: pytest.TempPathFactory, raftkv: Command, node: Serving, there: Client, is_borrowed: bool
+) -> None:
+    with servers_in(tmp_path_factory.mktemp("source")) as servers:
+        source = servers.start().ready()
+        with connect([source.endpoint, node.endpoint], prefer_leader=False, timeout=PATIENCE_S) as kv:
+            lock = kv.lock("lock", lease=kv.lease(600)) if is_borrowed else kv.lock("lock", ttl=600)
+            lock.acquire()
+            token = lock.fencing_token
+            enter(kv, 1)
+            assert raftkv("--endpoints", node.endpoint, "migrate", source.endpoint, "--once").code == 0
+
+            source.process.kill()
+
+            wait_for(lambda: lock.fencing_token > token or not lock.is_held)
+            assert (lock.is_held, kv.txn().when(lock.fence).commit().succeeded) == (True, True)
+            lock.release()
+            assert [item.name for item in there.range(prefix="lock/")] == ["lock/1"]
+
+
 def test_short_leases_and_idle_sessions_arrive(source: Any, node: Serving, here: Client, there: Client) -> None:
     idle = grant(here, 5)
     with here.lease(4) as renewed, migrating(source, node) as command:

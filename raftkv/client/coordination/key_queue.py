@@ -38,6 +38,8 @@ WATCH_START_S: Final = 1e6
 """Time for a server to accept a watch of a queue: practically no limit, since the loss of the lease ends the wait."""
 LONG_WAIT_S: Final = 1.0
 """After a shorter wait, the time at which an owner has entered the queue stands for the time at which it became one."""
+COPY_DISTANCE_MIN: Final = 10_000_000
+"""`raftkv migrate` creates each key much later than this many revisions. No member misses as many within its TTL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +72,11 @@ class QueueEntry:
     def is_same(self, item: KeyValue) -> bool:
         """Return whether `item` is this member's key and is still attached to the member's lease."""
         return (item.key, item.create_revision, item.lease) == (self.key, self.revision, self.lease)
+
+    def is_copy(self, item: KeyValue) -> bool:
+        """Return whether `item` is this member's key after a migration, which keeps the lease and the order of keys."""
+        is_far = item.create_revision >= self.revision + COPY_DISTANCE_MIN
+        return is_far and (item.key, item.lease) == (self.key, self.lease)
 
 
 class KeyQueue:
@@ -242,11 +249,15 @@ class KeyQueue:
         """Return whether a client that enters the queue now would have to wait for the lock or election."""
         return (await self.owner())[1] is not None
 
-    async def deleted(self, place: QueueEntry) -> None:
-        """Wait until the member's key is deleted or detached from its lease. This might have happened already."""
+    async def deleted(self, place: QueueEntry) -> QueueEntry | None:
+        """Wait until the member's key is deleted or detached from its lease. This might have happened already.
+
+        If a migration has replaced the key by a copy, return the entry of that.
+        """
         seen: QueueEntry | None = place
-        while seen is not None and not await self._has_left(seen):
-            seen = await self._look(seen)
+        while seen is not None and seen.revision == place.revision:
+            seen = None if await self._has_left(seen) else await self._look(seen, or_copy=True)
+        return seen
 
     async def leave(self, place: QueueEntry, *, timeout: float, revokes: bool = False) -> bool:
         """Delete the member's key. Returns False if another client has deleted the key.
@@ -263,6 +274,10 @@ class KeyQueue:
             return calls.txn(requests.leave(place.key, place.revision, lease=place.lease))
 
         done = await repeated(self._home, attempt, timeout)
+        if not revokes and not done.succeeded:
+            item = await repeated(self._home, lambda: calls.get(place.key), timeout)
+            if item is not None and place.is_copy(item):
+                return await self.leave(replace(place, revision=item.create_revision), timeout=timeout)
         # An earlier attempt might have deleted the key, although its response was lost.
         return (done if revokes else done.succeeded) or attempts > 1
 
@@ -274,12 +289,14 @@ class KeyQueue:
         """Return the revision at which the queue was read, and the key directly before the member's key."""
         return await self.find(lambda: requests.last_before(self.prefix, place.revision), timeout)
 
-    async def _look(self, place: QueueEntry) -> QueueEntry | None:
+    async def _look(self, place: QueueEntry, *, or_copy: bool = False) -> QueueEntry | None:
         """Return a member's current key; None if the member has left."""
         request = rpc_pb2.RangeRequest(key=place.key)  # With `keys_only`, etcd 3.7 leaves out the lease.
         found = await repeated(self._home, lambda: calls.range_page(request), math.inf)
-        is_there = found.first is not None and place.is_same(found.first)
-        return replace(place, seen_at=found.revision) if is_there else None
+        item = found.first
+        if item is None or not (place.is_same(item) or (or_copy and place.is_copy(item))):
+            return None
+        return replace(place, revision=item.create_revision, seen_at=found.revision)
 
     async def _has_left(self, place: QueueEntry) -> bool:
         """Wait until a member has left the queue. Returns False if the events that would show it are compacted."""

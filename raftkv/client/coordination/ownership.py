@@ -132,7 +132,8 @@ class Ownership:
 
     async def _watch(self, engine: Engine) -> None:
         try:
-            await self._queue.deleted(self.place)
+            while (copy := await self._queue.deleted(self.place)) is not None:
+                self.place = copy
         except RequestError:
             return  # The user has no permission to watch the key, or the client is closed.
         self._watching = None
