@@ -144,7 +144,7 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
         },
         StateMachine: {"open": staticmethod(partial(StateMachine.open, limits=limits, clock=network.time))},
         DataDir: {"open": staticmethod(partial(DataDir.open, random_bytes=rng.randbytes))},
-        time: {"monotonic": network.time, "time_ns": lambda: int((1e9 + network.time()) * 1e9)},
+        time: {"monotonic": network.time, "time_ns": lambda: int((1.8e9 + network.time()) * 1e9)},
         ranges: {"monotonic": network.time},
         set_aside: {"time": SimpleNamespace(strftime=time.strftime, gmtime=lambda: time.gmtime(network.time()))},
         wal: {"WalOptions": lambda: LOG},
