@@ -16,6 +16,8 @@ from __future__ import annotations
 
 import random
 from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
 
 from raftkv.errors import CorruptionError
 from raftkv.raft import Raft, RaftConfig
@@ -51,6 +53,13 @@ def recover_raft(config: RaftConfig, wal: Wal, recovered: Recovered, machine: St
         applied_index=machine.applied_index,
         rng=rng,
     )
+
+
+def start_in_term(wal_path: Path, term: int) -> None:
+    """Create an empty log for a restored member. The members of one cluster may get different terms."""
+    wal, found = Wal.open(wal_path)
+    with closing(wal):
+        _start_log_anew(wal, found.base, HardState(term, NO_NODE, 0))
 
 
 def _start_log_anew(wal: Wal, base: SnapshotMeta, hard_state: HardState) -> None:

@@ -26,11 +26,13 @@ from pathlib import Path
 from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError, CorruptionError, DataDirError
 from raftkv.node import unapplied_entries
+from raftkv.node.recovery import start_in_term
 from raftkv.pb import store_pb2
 from raftkv.raft.types import Entry
+from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.state.machine.export import exported
-from raftkv.state.machine.jumps import Fencing
+from raftkv.state.machine.jumps import Fencing, term_by_clock
 from raftkv.state.machine.replay import replay_entries
 from raftkv.state.machine.restoring import copy_state, make_new_cluster
 from raftkv.state.machine.skipping import FLAG, NO_SKIPS, Skips
@@ -100,6 +102,8 @@ class NewDataDir:
             cluster_id=config.cluster_id, members=config.initial_members(), membership=config.initial_membership()
         )
         cluster_id = make_new_cluster(self.state_path, bootstrap, jump, is_checked=is_checked)
+        if len(bootstrap.members) > 1:  # A single member gets a new cluster ID each time.
+            start_in_term(self._data_dir.wal_path, term_by_clock(wall_clock_ms()))
         identity = Identity(cluster_id, config.member_id, config.name)
         self._data_dir.change_owner(identity)
         return identity

@@ -38,7 +38,7 @@ from raftkv.startup.bootstrap import ask_members, dial_address_of
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.state.machine.application import own_batch
-from raftkv.state.machine.jumps import Fencing, revision_by_clock
+from raftkv.state.machine.jumps import Fencing, revision_by_clock, term_by_clock
 from raftkv.state.machine.members import after_entries
 from raftkv.state.machine.replay import replay_entries
 from raftkv.state.machine.skipping import Skips
@@ -96,7 +96,7 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
                 "--force-new-cluster: another member has led term %d; if it has accepted writes, they are missing here",
                 record_term,
             )
-        term = max(raft.term, record_term) + 1
+        term = max(raft.term, record_term, term_by_clock(wall_clock_ms())) + 1
         noop = Entry(wal.last_index + 1, term, EntryKind.NOOP, mark_data(data_dir.mark.run_id))
         entries: tuple[Entry, ...] = (noop, *_membership_entries(noop, member, _changes(table, member)))
         entries += (_jump_entry(entries[-1], fencing, table, machine.records.cluster_id),)

@@ -12,6 +12,7 @@ from itertools import repeat
 
 from raftkv.errors import LEASE_EXISTS, LEASE_NOT_FOUND, FailedPrecondition, NotFound
 from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb.evictable import ENDLESS_S
 from raftkv.replicated_limits import KEYS_DELETED_MAX, LEAD_MAX_MS, LEASES_ENDED_MAX, PENDING_MS
 from raftkv.state.mvcc.expiries import Expiries, WallClock
 from raftkv.state.mvcc.leases import Lease
@@ -64,7 +65,8 @@ def renew(store: Store, request: rpc_pb2.LeaseKeepAliveRequest) -> rpc_pb2.Lease
     """Renew a lease, so that its full TTL starts again. If the lease does not exist, the response has a TTL of 0."""
     leases = store.leases
     ttl_s = leases.ttl_of(request.ID)
-    if ttl_s is not None:
+    # A lease that a jump has ended keeps its deadline, because its holder needs time to stop.
+    if ttl_s is not None and not (ttl_s == 0 and store.gaps.all):
         leases.renew(Lease(request.ID, ttl_s, _deadline_ms(leases.clock_ms, ttl_s)))
         store.mark_dirty()
     return rpc_pb2.LeaseKeepAliveResponse(header=_header(store), ID=request.ID, TTL=ttl_s or 0)
@@ -133,12 +135,12 @@ def end_renewals(store: Store) -> None:
     """Give every lease its full TTL once more, and then a TTL of 0, so that its next renewal reports it as lost.
 
     A restore can revive a lock that was released later. If its former holder could renew the lease, the lock would
-    never be free. The leases of keys with a TTL keep their expiry time.
+    never be free. The leases of keys with a TTL keep their expiry time, and nobody renews the endless ones of caches.
     """
     store.begin()
     leases = store.leases
     for lease in filter(None, map(leases.get, list(leases.by_deadline()))):
-        if leases.expiries.get(lease.id) is None:
+        if leases.expiries.get(lease.id) is None and lease.ttl_s < ENDLESS_S:
             leases.put(Lease(lease.id, 0, max(lease.deadline_ms, _deadline_ms(leases.clock_ms, lease.ttl_s))))
             store.mark_dirty()
 

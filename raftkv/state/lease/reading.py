@@ -61,4 +61,5 @@ def _remaining_s(lease: Lease, leases: Leases) -> int:
     left_ms = lease.deadline_ms - leases.clock_ms
     if (expiry_ms := leases.expiries.get(lease.id)) is not None:
         left_ms = min(left_ms, expiry_ms - leases.expiries.clock.now_ms)
-    return min(max(0, left_ms - LEAD_MAX_MS) // 1000, lease.ttl_s)
+    left_s = max(0, left_ms - LEAD_MAX_MS) // 1000
+    return min(left_s, lease.ttl_s) if lease.ttl_s else left_s  # After `end_renewals`, only the deadline is known.

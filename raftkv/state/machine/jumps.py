@@ -85,6 +85,15 @@ def revision_by_clock(wall_ms: int) -> int:
     return revision if JUMP_BASE <= revision < REVISION_BY_CLOCK_MAX else 0
 
 
+def term_by_clock(wall_ms: int) -> int:
+    """Return the lowest term of a new timeline: the seconds since 2025; 0 if the time cannot be right.
+
+    Patroni rejects every member of a cluster whose term has fallen. The cluster's ID stays the same after a force, and
+    when several members are restored from the same snapshot again.
+    """
+    return (wall_ms - EPOCH_MS) // 1000 if revision_by_clock(wall_ms) else 0
+
+
 def apply_jump(store: Store, jump: store_pb2.Jump) -> None:
     if not jump.keeps_leases:
         end_renewals(store)

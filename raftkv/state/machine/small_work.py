@@ -22,7 +22,7 @@ from raftkv.pb.txns import VALUE, Deletion, Txn
 from raftkv.replicated_limits import COUNTED_MAX
 from raftkv.state.lease.commands import ends_no_lease
 from raftkv.state.machine.application import Parsed
-from raftkv.state.mvcc.commands import reads_previous
+from raftkv.state.mvcc.commands import may_renew_ended_lease, reads_previous
 from raftkv.state.mvcc.large_values import LARGE_BYTES
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, VERSION
 from raftkv.state.mvcc.selection import select_whole
@@ -125,7 +125,7 @@ def _of_txn(store: Store, txn: Txn, leases: Leases) -> float:
     """Both branches count."""
     if txn.has_nested or txn.read_ranges or txn.puts_key_above(KEY_BYTES_MAX):
         return math.inf
-    if leases is not None and not all(map(leases.__contains__, txn.leases)):
+    if leases is not None and (may_renew_ended_lease(store, txn) or not all(map(leases.__contains__, txn.leases))):
         return math.inf
     work: float = 1 + txn.count
     for key, range_end in txn.deleted_ranges:

@@ -7,11 +7,12 @@ from contextlib import closing
 
 import pytest
 
-from raftkv.errors import Compacted, ConfigError, FutureRevision
+from raftkv.errors import Compacted, ConfigError, FutureRevision, NotFound
 from raftkv.pb import rpc_pb2 as rpc
+from raftkv.pb.evictable import ENDLESS_S
 from raftkv.pb.store_pb2 import Command
 from raftkv.replicated_limits import JUMP_MARGIN
-from raftkv.state.machine.jumps import EPOCH_MS, REVISIONS_PER_MS, Fencing, revision_by_clock
+from raftkv.state.machine.jumps import EPOCH_MS, REVISIONS_PER_MS, Fencing, revision_by_clock, term_by_clock
 from raftkv.state.mvcc.gaps import Gap, Gaps
 from tests.state.machine.support import apply, compact, crash_and_reopen, get, open_machine, put, txn
 
@@ -78,6 +79,56 @@ def test_leases_can_be_renewed_after_a_jump_only_on_request(machine, keeps_lease
     jump(machine, keeps_leases=keeps_leases)
 
     assert renewed_ttl(machine) == ttl
+
+
+def test_an_ended_lease_reports_its_remaining_time_and_a_refused_renewal_does_not_shorten_it(machine):
+    jump(machine)
+
+    renewed_ttl(machine)
+
+    assert machine.leases.time_to_live(rpc.LeaseTimeToLiveRequest(ID=7)).TTL == 60
+
+
+def test_the_endless_lease_of_a_cache_stays_endless(machine):
+    apply(machine, Command(lease_grant={"ID": 8, "TTL": ENDLESS_S}))
+
+    jump(machine)
+
+    assert machine.leases.time_to_live(rpc.LeaseTimeToLiveRequest(ID=8)).grantedTTL == ENDLESS_S
+
+
+HOLDER = {"key": b"lock", "target": "VALUE", "value": b"a"}
+MOVE = {"key": b"lock", "value": b"a", "lease": 8}
+
+
+@pytest.mark.parametrize(
+    ("fields", "compare", "written", "is_refused"),
+    [
+        ({}, HOLDER, MOVE, True),
+        ({}, HOLDER, MOVE | {"prev_kv": True}, True),
+        ({}, HOLDER, MOVE | {"value": b"b"}, False),
+        ({}, HOLDER, MOVE | {"lease": 7}, False),
+        ({}, HOLDER, MOVE | {"lease": 0}, False),
+        ({}, HOLDER, MOVE | {"key": b"other"}, False),
+        ({}, {"key": b"lock", "target": "VERSION", "version": 1}, MOVE, False),
+        ({"keeps_leases": True}, HOLDER, MOVE, False),
+        ({"keeps_revision": True}, HOLDER, MOVE, False),
+    ],
+)
+def test_a_holder_cannot_keep_its_key_by_moving_it_from_an_ended_lease(machine, fields, compare, written, is_refused):
+    """Without a gap, the state is like that of an older release's restore, whose log must be applied as before."""
+    apply(machine, Command(put=MOVE | {"lease": 7}))
+    jump(machine, **fields)
+    apply(machine, Command(lease_grant={"ID": 8, "TTL": 60}))
+
+    (answer,) = apply(machine, Command(txn={"compare": [compare], "success": [{"request_put": written}]}))
+
+    assert isinstance(answer, NotFound) if is_refused else answer.succeeded
+    assert machine.range(rpc.RangeRequest(key=written["key"])).kvs[0].lease == (7 if is_refused else written["lease"])
+
+
+def test_terms_by_the_clock_rise_unless_it_cannot_be_right():
+    assert term_by_clock(NOW_MS + 1000) > term_by_clock(NOW_MS) > term_by_clock(0) == 0
 
 
 def test_a_planned_move_keeps_the_revision(machine):
