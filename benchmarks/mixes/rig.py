@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import json
-import os
-import shutil
 import subprocess
-import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -16,6 +13,7 @@ from typing import Final
 import click
 
 from tests.rigs.gauges import cpu_seconds
+from tests.rigs.go import built
 from tests.rigs.production import Site
 
 MIXES: Final = {
@@ -38,7 +36,6 @@ MIXES: Final = {
 """The title of each mix in load/mixes.go."""
 CALLERS_MAX: Final = 200
 """As in load/folder.go."""
-_DEBIAN_GOPATH: Final = Path("/usr/share/gocode")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -57,18 +54,8 @@ class Turn:
     first_error: str
 
 
-@contextmanager
-def built_program() -> Iterator[Path]:
-    """Yield the compiled load. It needs no network, and Go's cache makes later builds quick."""
-    if not (shutil.which("go") and (_DEBIAN_GOPATH / "src/go.etcd.io/etcd/clientv3").is_dir()):
-        raise click.ClickException("no Go with etcd's client (Debian: apt install golang-go golang-etcd-server-dev)")
-    environment = os.environ | {"GO111MODULE": "off", "GOPATH": str(_DEBIAN_GOPATH), "CGO_ENABLED": "0"}
-    with tempfile.TemporaryDirectory(prefix="raftkv-mixes-") as directory:
-        program = Path(directory, "load")
-        subprocess.run(
-            ["go", "build", "-o", program], cwd=Path(__file__).with_name("load"), env=environment, check=True
-        )
-        yield program
+def built_program() -> AbstractContextManager[Path]:
+    return built(Path(__file__).with_name("load"))
 
 
 class Load:

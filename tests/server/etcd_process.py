@@ -41,7 +41,7 @@ def running_etcd(directory: Path, **flags: str) -> Iterator[Etcd]:
         process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=environment)
         stack.enter_context(process)
         stack.callback(process.kill)
-        with closing(Api(client.removeprefix("http://"))) as api:
+        with closing(Api(given["listen_client_urls"].removeprefix("http://"))) as api:
             ready = api.kv(rpc_pb2.RangeRequest(key=b"health"), timeout_s=30.0)
         assert not isinstance(ready, Failed), ready
         yield Etcd(api.endpoint, process.pid)
