@@ -59,12 +59,12 @@ def contents_of(endpoint: str) -> Contents:
             keys=keys,
             compact_revision=compact_revision,
             oldest=tuple(kv.range(prefix="", revision=compact_revision)),
-            history=_history(kv, compact_revision + 1, status.revision),
+            history=history_of(kv, compact_revision + 1, status.revision),
             leases={lease: _lease(endpoint, lease) for lease in kv.leases()},
         )
 
 
-def _history(kv: raftkv.Client, first: int, last: int) -> list[raftkv.WatchEvent]:
+def history_of(kv: raftkv.Client, first: int, last: int) -> list[raftkv.WatchEvent]:
     events: list[raftkv.WatchEvent] = []
     with kv.watch(prefix="", revision=first) as watch:
         while not events or events[-1].item.mod_revision < last:
