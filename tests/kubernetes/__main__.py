@@ -1,5 +1,5 @@
 """`make kubernetes`: runs Kubernetes' API server, controllers and scheduler on a store whose nodes are killed, paused
-and restarted. On raftkv, the whole store is then destroyed, and a second site takes over.
+and restarted. On raftkv, the whole store is then destroyed twice: a snapshot is restored, and a second site takes over.
 
     make kubernetes                                       on raftkv, then on etcd if it is installed
     make kubernetes ARGS="--on raftkv --fault kill"       one of them; --help lists the faults
@@ -25,8 +25,8 @@ from raftkv.lab.drill.measuring import longest_outage
 from tests.compat.stores import run, say
 from tests.compat.systems import COMMANDS
 from tests.kubernetes.control_plane import ApiError, ControlPlane, install
+from tests.kubernetes.going_back import check_restore, check_take_over
 from tests.kubernetes.load import Load, add_machine, deploy, placed
-from tests.kubernetes.take_over import check_take_over
 from tests.support import wait_for
 
 AWAY_S = 10.0
@@ -151,6 +151,7 @@ def check(system: str, faults: list[str], programs: Path) -> bool:
         show.load.end()
         say(f"  {len(show.load.acknowledged):,} changes acknowledged, each of them seen by a watch")
         if system == "raftkv":
+            say(f"  Destroy all nodes, and restore a snapshot: {check_restore(show.store, show.plane)}")
             say(f"  Destroy all nodes, and take over from a backup: {check_take_over(show.store, show.plane)}")
     return all(outcome.is_good for outcome in outcomes)
 

@@ -14,6 +14,7 @@ from raftkv.lab.cluster import LocalCluster
 from tests.compat.packages import FetchError
 from tests.kubernetes.__main__ import kill, running
 from tests.kubernetes.control_plane import Connection, install
+from tests.kubernetes.going_back import check_restore
 from tests.kubernetes.load import MACHINES, PODS, add_machine
 from tests.needs import missing
 from tests.support import wait_for
@@ -46,6 +47,7 @@ def test_kubernetes_continues_while_the_leader_of_its_store_is_killed() -> None:
         check_that_it_takes_our_manifest(connection)
         check_that_it_spreads_our_pods(connection)
         check_that_it_compacts(show.store)
+        check_restore(show.store, show.plane)
 
 
 def check_that_it_reads_from_its_cache(connection: Connection) -> None:

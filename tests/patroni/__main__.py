@@ -1,4 +1,5 @@
 """`make patroni`: runs two PostgreSQL servers under Patroni on a store whose nodes are killed, paused and restarted.
+On raftkv, a snapshot is then restored.
 
     make patroni                                       on raftkv, then on etcd if it is installed
     make patroni ARGS="--on raftkv --fault kill"       one of them; --help lists the faults
@@ -25,24 +26,34 @@ from raftkv.lab.cluster.ports import hold_ports, port_of
 from raftkv.lab.drill.measuring import longest_outage
 from tests.compat.stores import run, say
 from tests.compat.systems import COMMANDS
-from tests.patroni.servers import Server, Writer, find_programs, install
+from tests.patroni.servers import Program, Server, find_programs, install
+from tests.rigs import restoring
 from tests.support import wait_for
 
 NAMES = ("pg1", "pg2")
 AWAY_S = 10.0
 """Time until a killed node is started again."""
 PAUSED_S = 5.0
+LOOP_S = 10.0
+"""Time between two checks of Patroni."""
+TTL_S = 30.0
+"""As in patroni.yml. The leases of a snapshot have expired by then."""
 ROUND_S = 22.0
 """Patroni checks every 10 s, and waits 10 s for the store, so a fault has had its effect by then."""
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """The effect of a fault on PostgreSQL."""
+    """The effect of a fault on PostgreSQL.
+
+    Attributes:
+        overlaps: the times at which both servers accepted writes.
+    """
 
     demotions: int
     pause_s: float
     has_moved: bool
+    overlaps: list[float]
 
     @property
     def is_good(self) -> bool:
@@ -52,10 +63,11 @@ class Outcome:
 class Show:
     """A store of three nodes, and two PostgreSQL servers that depend on it."""
 
-    def __init__(self, store: LocalCluster, servers: list[Server], writer: Writer) -> None:
+    def __init__(self, store: LocalCluster, servers: list[Server], writer: Program, primaries: Program) -> None:
         self.store = store
         self._servers = servers
         self._writer = writer
+        self._primaries = primaries
 
     @property
     def primary(self) -> Server:
@@ -70,10 +82,9 @@ class Show:
         time.sleep(ROUND_S)
         return Outcome(
             demotions=self._demotions() - demotions,
-            pause_s=longest_outage(
-                list(self._writer.acknowledged.values()), since=began, until=time.monotonic()
-            ).seconds,
+            pause_s=longest_outage(list(self.acknowledged().values()), since=began, until=time.monotonic()).seconds,
             has_moved=self.primary is not before,
+            overlaps=[at for at in map(float, self._primaries.lines) if at > began],
         )
 
     def _demotions(self) -> int:
@@ -95,11 +106,12 @@ class Show:
     def lost_rows(self) -> int:
         """Acknowledged rows that are missing."""
         self._writer.end()
-        return len(self._writer.acknowledged.keys() - self.primary.rows())
+        self._primaries.end()
+        return len(self.acknowledged().keys() - self.primary.rows())
 
-    @property
-    def rows(self) -> int:
-        return len(self._writer.acknowledged)
+    def acknowledged(self) -> dict[int, float]:
+        """The rows that were committed, with their times."""
+        return {int(row): float(at) for row, at in map(str.split, self._writer.lines)}
 
 
 def kill(show: Show) -> None:
@@ -142,9 +154,31 @@ def both(show: Show) -> None:
     wait_for(old.is_standby, "standby again")
 
 
-FAULTS = {fault.__name__: fault for fault in (kill, pause, restart, both)}
-USUAL = [fault.__name__ for fault in (kill, pause, restart)]
+def restore(show: Show) -> None:
+    """Restore a snapshot."""
+    snapshot = show.store.directory / "snapshot.db"
+    restoring.save(show.store, snapshot)
+    restoring.restore(show.store, snapshot)
+    time.sleep(TTL_S)
+
+
+def undo(show: Show) -> None:
+    """Restore a snapshot in which the standby is still the primary."""
+    old, snapshot = show.primary, show.store.directory / "snapshot.db"
+    restoring.save(show.store, snapshot)
+    old.control("switchover", "--force")
+    wait_for(old.is_standby, "switchover")
+    with show.primary.asleep():  # The worst order: the standby reads the restored lock first.
+        restoring.restore(show.store, snapshot)
+        time.sleep(LOOP_S)
+    time.sleep(TTL_S)
+
+
+FAULTS = {fault.__name__: fault for fault in (kill, pause, restart, restore, undo, both)}
+HARMLESS = [fault.__name__ for fault in (kill, pause, restart)]
 """PostgreSQL must not be affected by these."""
+RESTORES = [fault.__name__ for fault in (restore, undo)]
+"""Only on raftkv. The primary may change."""
 
 
 @contextmanager
@@ -169,15 +203,18 @@ def running(system: str, python: Path) -> Iterator[Show]:
             server.start()
         wait_for(lambda: any(server.is_primary() for server in servers), "primary")
         wait_for(lambda: any(server.is_standby() for server in servers), "standby that follows it")
-        writer = Writer(python, (server.port for server in servers))
+        writer = Program("writer.py", python, (server.port for server in servers))
         stack.callback(writer.kill)
-        wait_for(lambda: writer.acknowledged, "row written")
-        yield Show(store, servers, writer)
+        primaries = Program("primaries.py", python, (server.port for server in servers))
+        stack.callback(primaries.kill)
+        wait_for(lambda: writer.lines, "row written")
+        yield Show(store, servers, writer, primaries)
 
 
 def check(system: str, faults: list[str], python: Path) -> bool:
     """Whether PostgreSQL continued through all faults. Prints the effects."""
     say(f"\n{system}: three nodes, PostgreSQL {' and '.join(NAMES)}")
+    faults = [name for name in faults if system == "raftkv" or name not in RESTORES]
     with running(system, python) as show:
         outcomes = []
         for name in faults:
@@ -186,10 +223,13 @@ def check(system: str, faults: list[str], python: Path) -> bool:
             moved = ", the primary is another" if outcome.has_moved else ""
             about = (FAULTS[name].__doc__ or "").rstrip(".")
             say(f"  {about}: {outcome.demotions} demotions{moved}, longest pause {1000 * outcome.pause_s:.0f} ms")
+            if outcome.overlaps:
+                say(f"    two primaries for {outcome.overlaps[-1] - outcome.overlaps[0]:.1f} s")
         lost = show.lost_rows()
-        say(f"  {show.rows:,} committed rows, {lost} of them lost")
-    return not lost and all(outcome.is_good for outcome, name in zip(outcomes, faults, strict=True) if name in USUAL)
+        say(f"  {len(show.acknowledged()):,} committed rows, {lost} of them lost")
+    is_unharmed = all(outcome.is_good for outcome, name in zip(outcomes, faults, strict=True) if name in HARMLESS)
+    return is_unharmed and not lost and not any(outcome.overlaps for outcome in outcomes)
 
 
 if __name__ == "__main__":
-    sys.exit(run("tests.patroni", __doc__, install=install, check=check, faults=FAULTS, usual=USUAL))
+    sys.exit(run("tests.patroni", __doc__, install=install, check=check, faults=FAULTS, usual=HARMLESS + RESTORES))

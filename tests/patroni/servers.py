@@ -13,7 +13,8 @@ import sys
 import threading
 import urllib.error
 import urllib.request
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -113,6 +114,16 @@ class Server:
                 **_who(),
             )
 
+    @contextmanager
+    def asleep(self) -> Iterator[None]:
+        """Pause Patroni, as between two of its checks. PostgreSQL keeps running."""
+        assert self._process is not None, "it was not started"
+        self._process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._process.send_signal(signal.SIGCONT)
+
     def is_primary(self) -> bool:
         found = self._ask()
         return found.get("role") in ("primary", "master") and found.get("state") == "running"
@@ -159,13 +170,13 @@ class Server:
             pass  # It does not run.
 
 
-class Writer:
-    """Writes rows without a break, and records which of them were acknowledged, and when."""
+class Program:
+    """A program of `inside/` that uses all servers, and the lines that it has printed."""
 
-    def __init__(self, python: Path, ports: Iterable[int]) -> None:
-        self.acknowledged: dict[int, float] = {}
+    def __init__(self, name: str, python: Path, ports: Iterable[int]) -> None:
+        self.lines: list[str] = []
         self._process = subprocess.Popen(
-            [python, HERE / "inside/writer.py", *map(str, ports)],
+            [python, HERE / "inside" / name, *map(str, ports)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
@@ -176,15 +187,14 @@ class Writer:
     def _read(self) -> None:
         assert self._process.stdout is not None
         for line in self._process.stdout:
-            row, at = line.split()
-            self.acknowledged[int(row)] = float(at)
+            self.lines.append(line)
 
     def end(self) -> None:
-        """Stop after the current row."""
+        """Let it finish its current step. It must have run until now."""
         assert self._process.stdin is not None
         self._process.stdin.close()
         self._reader.join(WAIT_S)
-        self._process.wait(WAIT_S)
+        assert self._process.wait(WAIT_S) == 0, f"{self._process.args} has failed"
 
     def kill(self) -> None:
         self._process.kill()
