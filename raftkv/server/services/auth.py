@@ -39,13 +39,17 @@ from raftkv.server.calls.responses import header, submit_command
 from raftkv.state.auth import Caller, UserTable
 from raftkv.state.auth.authorization import require_root
 from raftkv.state.auth.changes import changed
-from raftkv.state.auth.passwords import NOBODYS, given_hash
+from raftkv.state.auth.passwords import NOBODYS, given_hash, is_empty
 from raftkv.state.auth.tokens import digest_of
 from raftkv.state.auth.users import Permission
 from raftkv.state.machine import StateMachine
 from raftkv.version import USERS
 
 NO_PASSWORD_USER: Final = "auth: authentication failed, password was given for no password user"  # noqa: S105 - a text
+EMPTY_LOGIN: Final = "nobody can log in with an empty password; root can set another one with raftkv user passwd"
+ROOT_CANNOT_LOG_IN: Final = (
+    "raftkv: root has an empty password, and could not log in; set one with raftkv user passwd root"
+)
 MEMBERS_TOO_OLD: Final = "raftkv: all members must support users and roles; too old or unreachable: {older}"
 VERSION_WAIT_S: Final = 3.0
 """Time in seconds within which a new cluster agrees on its version."""
@@ -123,6 +127,10 @@ class AuthService:
         user = users.users.get(request.name)
         if user is not None and user.is_without_password:
             raise RequestError(NO_PASSWORD_USER, code=Code.UNKNOWN)
+        if is_empty(request.password):  # Releases up to 0.13 and etcd can have stored its hash.
+            refusal = InvalidArgument(AUTH_FAILED)
+            refusal.advice = EMPTY_LOGIN
+            raise refusal
         timeout_s = context.timeout_s
         kept = NOBODYS if user is None else user.password
         if not await self._passwords.is_right(request.name, request.password, kept):
@@ -222,10 +230,13 @@ class AuthService:
                 if changed(NO_USERS, store_pb2.AuthChange(**{kind: request})) is NO_USERS:
                     return response_type(header=await self._header(context))
                 await self._members_know_users(context)
+            timeout_s = context.timeout_s
             if kind in ("user_add", "user_change_password"):
-                timeout_s = context.timeout_s
                 await self._keep_no_password(request, context)
                 context = context.with_timeout(timeout_s)  # As for a login, the time for hashing does not count.
+            elif kind == "enable":
+                await self._refuse_lockout(context)
+                context = context.with_timeout(timeout_s)
             done = await submit_command(
                 self._node, store_pb2.Command(auth=store_pb2.AuthChange(**{kind: request})), context
             )
@@ -254,11 +265,22 @@ class AuthService:
             if not is_there:
                 raise FailedPrecondition(USER_NOT_FOUND)
             has_password = not users.users[request.name].is_without_password
-            if has_password and not request.password:  # As in etcd, only a new user can get the empty password.
-                request.hashedPassword = given_hash(request.hashedPassword)
-                return
-        request.hashedPassword = await self._passwords.hashed(request.password) if has_password else ""
+        if not has_password:
+            request.hashedPassword = ""
+        elif is_empty(request.password):
+            request.hashedPassword = given_hash(request.hashedPassword)
+        else:
+            request.hashedPassword = await self._passwords.hashed(request.password)
         request.password = ""
+
+    async def _refuse_lockout(self, context: Context) -> None:
+        """Raise FailedPrecondition if authentication is off, and root has the empty password."""
+        users = await self._node.read(lambda machine: machine.records.users, timeout_s=context.timeout_s)
+        root = users.users.get("root")
+        if users.is_on or root is None or root.is_without_password:
+            return
+        if await self._passwords.is_right("root", "", root.password):
+            raise FailedPrecondition(ROOT_CANNOT_LOG_IN)
 
     async def _members_know_users(self, context: Context) -> None:
         """Wait until every member supports users and roles. Raises FailedPrecondition, naming those that do not."""

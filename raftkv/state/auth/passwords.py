@@ -43,8 +43,13 @@ def hashed(password: str, *, salt: bytes) -> str:
     return "$".join(("scrypt", str(_COST), str(_BLOCK), str(_LANES), b64encode(salt).decode(), b64encode(key).decode()))
 
 
+def is_empty(password: str) -> bool:
+    """Return whether a password can match the hash of the empty one. Both kinds of hash pad a password with NULs."""
+    return not password[:_BCRYPT_BYTES_MAX].strip("\0")
+
+
 def given_hash(encoded: str) -> str:
-    """Return the hash in the `hashedPassword` of a change without a password. Raises InvalidArgument if there is none."""
+    """Return the hash in the `hashedPassword` of a request without a password. Raises InvalidArgument if there is none."""
     try:
         kept = b64decode(encoded, validate=True)
     except ValueError:

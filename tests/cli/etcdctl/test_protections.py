@@ -271,14 +271,12 @@ def test_an_empty_input_changes_no_password(endpoint, raftkv, stdin):
     assert b"the password is empty" in refused.err
 
 
-@pytest.mark.parametrize(
-    ("stdin", "flags", "warns"), [(b"", [], True), (b"x", [], False), (b"", ["--no-password"], False)]
-)
-def test_adding_a_user_warns_of_an_empty_password(endpoint, raftkv, stdin, flags, warns):
+@pytest.mark.parametrize(("stdin", "flags", "code"), [(b"", [], 128), (b"x", [], 0), (b"", ["--no-password"], 0)])
+def test_no_user_is_added_with_an_empty_password(endpoint, raftkv, stdin, flags, code):
     added = raftkv("--endpoints", endpoint, "user", "add", "new", "--interactive=false", *flags, stdin=stdin)
-    raftkv("--endpoints", endpoint, "user", "delete", "new")
+    deleted = raftkv("--endpoints", endpoint, "user", "delete", "new")
 
-    assert (added.code, b"anybody can log in as new" in added.err) == (0, warns)
+    assert (added.code, b"the password is empty" in added.err, deleted.code != 0) == (code, bool(code), bool(code))
 
 
 def test_a_password_with_invalid_bytes_is_refused(endpoint, raftkv):

@@ -39,3 +39,18 @@ def test_a_change_uses_the_given_hash_unless_it_has_a_password(request, server):
 
     side.auth("UserChangePassword", "root", name="root", password="plain", hashedPassword=b64encode(HASH).decode())
     assert working_passwords(side) == {"plain"}
+
+
+@pytest.mark.parametrize("fields", [{}, {"password": "\0"}, {"hashedPassword": "no hash"}])
+def test_a_new_user_without_a_usable_password_is_refused(ours, fields):
+    assert "the new password is empty" in str(ours.auth("UserAdd", name="bob", **fields))
+
+    assert list(ours.auth("UserList").users) == []
+
+
+def test_a_new_user_gets_the_given_hash(ours):
+    ours.auth("UserAdd", name="root", hashedPassword=b64encode(HASH).decode())
+    ours.auth("UserGrantRole", user="root", role="root")
+    ours.auth("AuthEnable")
+
+    assert working_passwords(ours) == {"new"}
