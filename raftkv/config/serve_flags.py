@@ -479,10 +479,8 @@ _TLS: Final = (
     _tls(
         "client_cert_auth",
         SWITCH,
-        clients="Require client certificates. Without --trusted-ca-file, certificates of all CAs that the system "
-        "trusts are accepted.",
-        peers="Require certificates from other members. Without --peer-trusted-ca-file, certificates of all CAs "
-        "that the system trusts are accepted.",
+        clients="Require client certificates of --trusted-ca-file, and log clients in as their common name (CN).",
+        peers="Require certificates of --peer-trusted-ca-file from other members.",
     ),
     _tls(
         "client_crl_file",

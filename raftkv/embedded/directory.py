@@ -28,7 +28,7 @@ from raftkv.net.addresses import UNIX_PATH_BYTES_MAX
 from raftkv.version import CLUSTER_VERSION
 
 BACKUP_VARIABLE_PREFIX = "_RAFTKV_"
-"""The backup process gets the member's variables with this prefix, without the first underscore."""
+"""Prefix of the member's variables for its login. The backup process gets them without the first underscore."""
 BACKUP_END_S = 20.0
 """Maximum time for which a member that stops waits for its backup process."""
 _OURS = frozenset({"start.lock", "member.sock", "kv.sock", "peer.sock", "member.log", "node", "sockets"})

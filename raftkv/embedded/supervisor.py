@@ -436,7 +436,7 @@ class Supervisor:
         given = {"directory": str(self._home.directory), "settings": self._settings.as_json(), "has_lock": bool(lock)}
         command = [sys.executable, "-P", "-m", "raftkv.embedded.process", json.dumps(given)]
         environment = _environment()
-        if self._settings.backup:
+        if self._settings.backup or self._settings.hosts:  # A new host needs the login to join.
             passed = {"BACKUP_KEY_FILE": os.environ.get("RAFTKV_BACKUP_KEY_FILE", "")}
             if self._login is not None:
                 passed |= {"USER": self._login.user, "PASSWORD": self._login.password}

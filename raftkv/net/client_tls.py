@@ -78,6 +78,11 @@ class ClientTls:
         self._files = watched_contents(*(source for source in self._sources if isinstance(source, Path)))
         self._contents = self._read()
 
+    @property
+    def has_certificate(self) -> bool:
+        """Whether the client presents a certificate of its own."""
+        return self._sources[1] is not None
+
     def __getstate__(self) -> dict[str, Any]:
         """Another process watches the files itself."""
         return vars(self) | {"_files": self._files.paths}

@@ -63,7 +63,7 @@ class TlsConfig:
     trusted_ca_file: Path | None = None
     """PEM file with the CAs of client certificates. If this file is given, every client needs a certificate."""
     client_cert_auth: bool = False
-    """Require a client certificate. Without `trusted_ca_file`, the CAs that this host trusts are accepted."""
+    """Require a client certificate, whose common name is its user. It needs `trusted_ca_file`."""
     client_crl_file: Path | None = None
     """Certificate revocation lists, in PEM or DER format. Only serial numbers are compared."""
     client_cert_allowed_hostname: tuple[str, ...] = ()
@@ -102,6 +102,10 @@ class TlsConfig:
             raise ConfigError(
                 f"--self-signed-cert-validity: {self.self_signed_cert_validity} is out of range; allowed are 1 to 100 years"
             )
+        if self.client_cert_auth and not self.trusted_ca_file:
+            raise ConfigError(
+                f"{self.flag('client_cert_auth')}: needs {self.flag('trusted_ca_file')}, which says whose certificates count"
+            )
         for name in ("client_crl_file", "client_cert_allowed_hostname", "allowed_cn"):
             if getattr(self, name) and not self.wants_client_certificates:
                 whose = "peers'" if self.is_for_peers else "clients'"
@@ -139,7 +143,7 @@ class TlsConfig:
 
     @property
     def wants_client_certificates(self) -> bool:
-        return self.client_cert_auth or self.trusted_ca_file is not None
+        return self.trusted_ca_file is not None
 
     @property
     def openssl_suites(self) -> tuple[str, ...]:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError
-from raftkv.net.addresses import host_of, is_tls, is_unix
+from raftkv.net.addresses import host_of, is_plain, is_tls, is_unix
 from raftkv.net.listeners.tls import Tls
 from raftkv.net.listeners.tls_context import ServerPair, date_remark
 from raftkv.net.pem import clean_pem_file
@@ -59,17 +59,17 @@ def open_peer_tls(config: ServerConfig) -> Tls | None:
 
 
 def _warn_of_open_urls(config: ServerConfig) -> None:
-    """As in etcd, log a warning if TLS flags are set for http:// URLs, on which they have no effect."""
+    """Log a warning for each http:// URL that remains beside an https:// one."""
     peer_tls = config.peer_tls
     if peer_tls.has_pair or peer_tls.auto_tls or peer_tls.wants_client_certificates:
         for url in config.listen_peer_urls:
-            if not is_tls(url):
+            if is_plain(url):
                 log.warning("%s accepts members without TLS; https:// enables it", url)
     tls = config.tls
     if not (tls.has_pair or tls.auto_tls or tls.wants_client_certificates):
         return
     for url in config.listen_client_urls + config.listen_client_http_urls:
-        if not is_tls(url) and not is_unix(url):
+        if is_plain(url):
             unasked = ", and client certificates are not checked" if tls.wants_client_certificates else ""
             log.warning("%s is served without TLS%s; https:// enables it", url, unasked)
 

@@ -78,12 +78,14 @@ from raftkv.system.disk import PinnedDirectory
 from raftkv.system.shield import shielded
 from raftkv.transport import PeerTransport
 from raftkv.transport.clones import CloneError
-from raftkv.transport.peer_calls import hash_rpc, peer_rpc, shared_rpc
+from raftkv.transport.peer_calls import client_rpc, hash_rpc, peer_rpc, shared_rpc
 from raftkv.version import SELF_REPAIR
 
 log = logging.getLogger("raftkv.server")
 
-MEMBER_CHANGES = (paths.MEMBER_LIST, paths.MEMBER_ADD, paths.MEMBER_PROMOTE, paths.MEMBER_UPDATE)
+MEMBER_CHANGES = (paths.MEMBER_LIST, paths.MEMBER_PROMOTE, paths.MEMBER_UPDATE)
+FOR_NEWCOMERS = (paths.AUTHENTICATE, paths.MEMBER_ADD)
+"""A node that joins at a peer port is not a member yet, so it needs the same login as at a client port."""
 BATCH_BYTES_MAX = 8 * 1024 * 1024
 """Maximum size of a batch of operations in bytes. `--max-request-bytes` limits each operation in a batch."""
 DISK_WAIT_S = 3.0
@@ -276,6 +278,7 @@ class Server:
                 peer_rpc("ReadRevision", lambda *_: read_revision(self.node)),
                 peer_rpc("TryTieBreaker", self._tie_breaker.try_record),
                 *(shared_rpc(path, self._ask_service) for path in self._shared_with_peers()),
+                *(client_rpc(path, lambda: self._services.dispatch.rpcs) for path in FOR_NEWCOMERS),
             ],
             verify_snapshot=verify_snapshot,
             tls=self.peer_tls,

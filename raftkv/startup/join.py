@@ -29,7 +29,16 @@ from raftkv.errors import (
     Unavailable,
     Unimplemented,
 )
-from raftkv.net.addresses import host_of, is_loopback
+from raftkv.net.addresses import (
+    DEFAULT_CLIENT_URL,
+    DEFAULT_PEER_URL,
+    host_of,
+    is_loopback,
+    is_plain,
+    is_tls,
+    port_of,
+    url_of,
+)
 from raftkv.net.client_tls import ClientTls, tls_of
 from raftkv.net.endpoints import parse_endpoints
 from raftkv.net.listeners.ports import bound_sockets
@@ -37,6 +46,7 @@ from raftkv.startup.bootstrap import replace_command
 
 if TYPE_CHECKING:
     from raftkv.client.asynchronous import AsyncClient
+    from raftkv.client.transport.login import Login
     from raftkv.client.values import Member
 
 log = logging.getLogger("raftkv.server")
@@ -49,22 +59,48 @@ RECHECK_INTERVAL_S: Final = 1.0
 CALL_S: Final = 5.0
 
 
+class NeedsRoot(ConfigError):
+    """The cluster has users, and this node has no login with the role root."""
+
+
 def listen_defaults(flags: dict[str, Any]) -> dict[str, str]:
-    """Return the default listen URLs for joining a cluster on other hosts: all addresses, instead of loopback.
+    """Return the default listen URLs for a join: all addresses if the cluster is on other hosts, and TLS if the node
+    has certificates.
 
     Raises:
         ConfigError: --join is malformed.
     """
     endpoints = _endpoints(flags["join"], tls=False)
-    if all(is_loopback(host_of(url if "://" in url else f"http://{url}")) for url in endpoints):
-        return {}
-    client = "https" if flags["cert_file"] or flags["auto_tls"] else "http"
-    peer = "https" if flags["peer_cert_file"] or flags["peer_auto_tls"] else "http"
-    return {"listen_client_urls": f"{client}://0.0.0.0:2379", "listen_peer_urls": f"{peer}://0.0.0.0:2380"}
+    is_local = all(is_loopback(host_of(url if "://" in url else f"http://{url}")) for url in endpoints)
+    defaults = {}
+    for name, url, prefix in (
+        ("listen_client_urls", DEFAULT_CLIENT_URL, ""),
+        ("listen_peer_urls", DEFAULT_PEER_URL, "peer_"),
+    ):
+        scheme = "https" if flags[f"{prefix}cert_file"] or flags[f"{prefix}auto_tls"] else "http"
+        defaults[name] = url_of(scheme, host_of(url) if is_local else "0.0.0.0", port_of(url))  # noqa: S104
+    return defaults
 
 
-async def added(config: ServerConfig, join: str) -> ServerConfig:
+def refuse_weaker_port(config: ServerConfig, join: str) -> None:
+    """Raise a ConfigError if the default client port would ask for less than the port at which this node joins."""
+    tls = _tls(config)
+    if not any(map(is_tls, _endpoints(join, tls=tls is not None))):
+        return
+    missing = [] if config.tls.has_pair or config.tls.auto_tls else ["--cert-file", "--key-file"]
+    if tls is not None and tls.has_certificate and not config.tls.wants_client_certificates:
+        missing.append("--trusted-ca-file")
+    if missing:
+        raise ConfigError(
+            f"--join: {config.listen_client_urls[0]} would serve the data with less protection than {join}; add "
+            f"{', '.join(missing)}, or choose the port with --listen-client-urls"
+        )
+
+
+async def added(config: ServerConfig, join: str, login: Login | None = None) -> ServerConfig:
     """Add this node to the cluster at the client URLs `join`, and return the configuration with its members.
+
+    `login` is used if the cluster asks for one, and the environment has none.
 
     Raises:
         ConfigError: the URLs, the login or this node's configuration do not fit the cluster.
@@ -83,7 +119,7 @@ async def added(config: ServerConfig, join: str) -> ServerConfig:
                     )
                 _check(config, members)
                 log.info("joins the cluster with the peer URLs %s", ",".join(config.peer_urls))
-                await client.add_member(*config.peer_urls, learner=True)
+                await _add(client, config, join, login)
                 continue
             except (FailedPrecondition, Unavailable, DeadlineExceeded) as error:
                 is_refused = isinstance(error, FailedPrecondition) and error.message != TOO_MANY_LEARNERS
@@ -99,11 +135,22 @@ async def added(config: ServerConfig, join: str) -> ServerConfig:
             except RequestError as error:
                 if error.message not in (USER_NAME_EMPTY, UNKNOWN_LOGIN, AUTH_FAILED, PERMISSION_DENIED):
                     raise
-                raise ConfigError(
+                raise NeedsRoot(
                     "--join: the cluster needs a user with the role root in RAFTKV_USER and RAFTKV_PASSWORD "
                     f"({error.message})"
                 ) from None
             await asyncio.sleep(RECHECK_INTERVAL_S)
+
+
+async def _add(client: AsyncClient, config: ServerConfig, join: str, login: Login | None) -> None:
+    """The first attempt is without `login`, because the peer port of a release up to 0.13 takes none."""
+    try:
+        await client.add_member(*config.peer_urls, learner=True)
+    except RequestError as error:
+        if login is None or error.message != USER_NAME_EMPTY:
+            raise
+        async with client_to_join(config, join, login) as logged_in:
+            await logged_in.add_member(*config.peer_urls, learner=True)
 
 
 async def with_members(config: ServerConfig, join: str) -> ServerConfig:
@@ -132,6 +179,12 @@ def _check(config: ServerConfig, members: Sequence[Member]) -> None:
             f"--initial-advertise-peer-urls: the members cannot reach {','.join(config.peer_urls)}; allowed: an address of this "
             "host in their network"
         )
+    theirs = [url for member in members for url in member.peer_urls]
+    if all(map(is_tls, theirs)) and all(map(is_plain, config.listen_peer_urls)):
+        raise ConfigError(
+            f"--join: the members use TLS, but {config.listen_peer_urls[0]} would not; add --peer-cert-file, "
+            "--peer-key-file and --peer-trusted-ca-file"
+        )
     for flag, urls in (
         ("--listen-client-urls", config.listen_client_urls),
         ("--listen-client-http-urls", config.listen_client_http_urls),
@@ -153,7 +206,7 @@ def _learner_in(members: Sequence[Member], refusal: str) -> str:
     return f". {name} is joining; if it will never start: raftkv member remove {learner.id:x}"
 
 
-def client_to_join(config: ServerConfig, join: str) -> AsyncClient:
+def client_to_join(config: ServerConfig, join: str, login: Login | None = None) -> AsyncClient:
     """Create a client for the client URLs in `join`, with the certificates of this node."""
     # The client library takes 4 MiB of memory, and only a node that joins needs it.
     from raftkv.client.asynchronous import AsyncClient
@@ -161,7 +214,7 @@ def client_to_join(config: ServerConfig, join: str) -> AsyncClient:
 
     tls = _tls(config)
     endpoints = _endpoints(join, tls=tls is not None)
-    return AsyncClient(endpoints, timeout=CALL_S, tls=tls, login=login_of(None, None, with_environment=True))
+    return AsyncClient(endpoints, timeout=CALL_S, tls=tls, login=login or login_of(None, None, with_environment=True))
 
 
 def _endpoints(join: str, *, tls: bool) -> tuple[str, ...]:

@@ -10,7 +10,7 @@ import signal
 import sys
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 # Set this variable before gRPC is imported, to disable gRPC's own log lines, which would be mixed with those of the
 # node.
@@ -37,6 +37,9 @@ from raftkv.startup.unhandled_errors import errors_caught, stopped_by_errors
 from raftkv.system.allocator import give_large_blocks_back
 from raftkv.system.watched_files import keep_refreshing
 from raftkv.version import ETCD_API_VERSION, __version__
+
+if TYPE_CHECKING:
+    from raftkv.client.transport.login import Login
 
 log = logging.getLogger("raftkv")
 
@@ -76,6 +79,7 @@ async def run(
     config: ServerConfig,
     *,
     join: str = "",
+    login: Login | None = None,
     is_url_chosen: bool = False,
     accompany: Callable[[Server], Coroutine[Any, Any, None]] | None = None,
     waits_for: Callable[[str], object] = log.warning,
@@ -85,6 +89,7 @@ async def run(
     Args:
         config: settings of the node.
         join: client URLs or peer URLs of a cluster to join, if any.
+        login: the user who adds this node, if that cluster has users.
         is_url_chosen: whether the peer URL has a port that `free_ports` has chosen.
         accompany: coroutine function that runs alongside the node. When it returns, the node stops.
         waits_for: called with the reason if the node waits for other members before it starts.
@@ -110,7 +115,7 @@ async def run(
                 raise error
             case Add():
                 with systemd.starting():
-                    config, known = await joining.added(config, join), Facts()
+                    config, known = await joining.added(config, join, login), Facts()
             case Rebuild(damage, without_quorum):
                 with systemd.starting():
                     if join and not config.initial_cluster:

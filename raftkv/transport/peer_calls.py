@@ -6,13 +6,13 @@ The peer port also serves some methods of the client API, so members need no acc
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, Literal
 
 from google.protobuf.message import DecodeError, Message
 
 from raftkv.errors import Code, Outcome, PeerError, RequestError, Unavailable, request_error
-from raftkv.net.listeners.call import Call
+from raftkv.net.listeners.call import Call, Response
 from raftkv.net.listeners.rpc import MethodCounts, Rpc, parsed
 from raftkv.pb import rpc_pb2
 from raftkv.pb.services import Method, method_at
@@ -108,6 +108,17 @@ def shared_rpc(path: str, local: LocalMethod) -> Rpc:
         return await local(path, request, remaining_s(call, SHARED_CALL_S))
 
     return _rpc(method_at(path), serve)
+
+
+def client_rpc(path: str, rpcs: Callable[[], Mapping[str, Rpc]]) -> Rpc:
+    """Like `shared_rpc`, but the caller is judged as a client. `rpcs` returns the methods of the client port."""
+
+    async def unary(request: bytes, call: Call) -> Response:
+        serve = rpcs()[path].unary
+        assert serve is not None, f"{path} is a stream"
+        return await serve(request, call)
+
+    return Rpc(method=method_at(path), counts=MethodCounts(), unary=unary)
 
 
 def _rpc(method: Method, serve: Callable[[Any, Call], Awaitable[Message]]) -> Rpc:

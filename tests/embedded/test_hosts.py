@@ -276,3 +276,43 @@ def test_one_of_two_hosts_continues_with_a_tie_breaker(three: Hosts, tmp_path: P
         assert again.line() == "ready"
         assert again.ask("kv.get('mode').text") == "blue"
         assert again.end() == 0
+
+
+NEWCOMER = """
+import sys, raftkv
+
+directory, hosts, address, user = sys.argv[1:]
+login = {"user": user, "password": "secret"} if user else {}
+try:
+    with raftkv.member(directory, join=hosts, address=address, cluster="app", linger=0, **login) as kv:
+        print("ready", flush=True)
+        sys.stdin.read()
+except raftkv.MemberStartError as error:
+    print(str(error).splitlines()[0], flush=True)
+"""
+
+
+def test_with_users_a_new_host_needs_root(three: Hosts, applications: Applications) -> None:
+    first, second, third = three.addresses
+    assert three.start(0, join=first).line() == "ready"
+    endpoint = f"unix://{three.home(0)}/kv.sock"
+
+    def command(words: str) -> None:
+        subprocess.run([sys.executable, "-m", "raftkv", "--endpoints", endpoint, *words.split()], check=True)
+
+    def join(number: int, user: str) -> str:
+        address = three.addresses[number]
+        return applications.start(NEWCOMER, three.home(number), f"{first},{address}", address, user).line()
+
+    for words in ("user add root:secret", "user add app:secret", "user grant-role root root", "auth enable"):
+        command(words)
+
+    with raftkv.connect(endpoint, user="root", password="secret") as kv:
+        for user in ("", "app"):
+            assert f"raftkv member add app@127.0.0.3 --learner --peer-urls http://{second}" in join(1, user)
+        assert len(kv.members()) == 1
+
+        assert join(1, "root") == "ready"
+        command(f"--user root:secret member add app@127.0.0.4 --learner --peer-urls http://{third}")
+        assert join(2, "app") == "ready"
+        wait_for(lambda: [one.is_learner for one in kv.members()] == [False] * 3)

@@ -173,7 +173,11 @@ def test_a_running_cluster_can_switch_to_peer_tls(servers: Servers, tmp_path: Pa
     [
         (("--listen-peer-urls", "https://127.0.0.1:{}"), "--listen-peer-urls: https://127.0.0.1:"),
         (("--peer-cert-file", "x.pem"), "--peer-cert-file: needs --peer-key-file as well"),
-        (("--peer-cert-file", "x.pem", "--peer-key-file", "x.key"), "--peer-cert-file: x.pem: No such file"),
+        (
+            ("--listen-peer-urls", "https://127.0.0.1:{}", "--peer-cert-file", "x.pem", "--peer-key-file", "x.key"),
+            "--peer-cert-file: x.pem: No such file",
+        ),
+        (("--peer-cert-file", "x.pem", "--peer-key-file", "x.key"), "--peer-cert-file: would not protect http://"),
         (("--peer-cert-allowed-cn", "n1"), "--peer-cert-allowed-cn: checks peers' certificates"),
         (
             ("--peer-crl-file", "x.pem"),

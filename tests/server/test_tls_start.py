@@ -112,10 +112,12 @@ def test_an_expired_server_certificate_is_used_with_a_warning(
     assert f"--cert-file: {certificate} {words}" in line
 
 
-def test_tls_flags_without_an_https_url_cause_a_warning(ca: Authority, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_http_url_beside_an_https_url_causes_a_warning(ca: Authority, caplog: pytest.LogCaptureFixture) -> None:
     certificate, key = ca.issue("server")
 
-    assert open_with(urls=HTTP, cert_file=certificate, key_file=key, trusted_ca_file=ca.file) is None
+    assert open_with(
+        urls=(*HTTP, "https://127.0.0.1:2479"), cert_file=certificate, key_file=key, trusted_ca_file=ca.file
+    )
     assert open_with(urls=HTTP) is None
 
     assert caplog.messages == [
@@ -131,14 +133,6 @@ def test_a_node_without_tls_does_not_import_cryptography() -> None:
     )
 
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "False\n"
-
-
-def test_without_a_ca_file_client_certificates_are_checked_against_the_systems_cas(ca: Authority) -> None:
-    certificate, key = ca.issue("server", hosts=["127.0.0.1"])
-    tls = open_with(cert_file=certificate, key_file=key, client_cert_auth=True)
-    assert tls is not None
-    with serve(tls) as port, pytest.raises(ssl.SSLError, match="UNKNOWN_CA"):
-        Caller(port, ca.file, ca.issue("alice")).greeting()
 
 
 # Protocol versions and ciphers

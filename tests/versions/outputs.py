@@ -141,8 +141,9 @@ def metric_parts(text: str) -> Interface:
 
 def outputs_of(version: Version, directory: Path) -> Observer:
     """Run the whole scenario with the nodes and commands of a version."""
-    certificate = directory / "certs/n1/ca.pem"  # Only the metric of its expiry needs it.
-    flags = ["--metrics-names", "--audit-log", "stderr", "--peer-trusted-ca-file", str(certificate)]
+    pair = directory / "certs/n1/node"  # Only the metric of its expiry needs it.
+    flags = ["--metrics-names", "--audit-log", "stderr", "--listen-metrics-urls", "https://127.0.0.1:0"]
+    flags += ["--cert-file", f"{pair}.pem", "--key-file", f"{pair}.key"]
     with ExitStack() as stack:
         commands = stack.enter_context(version.run("run_commands.py"))
         cluster = LocalCluster.create(

@@ -6,7 +6,7 @@
     etcd.conf.yml, alone ┘
 
 The command line takes precedence over `$RAFTKV_*`, and `$RAFTKV_*` over `$ETCD_*`. As in etcd, a node with a
-configuration file ignores all three, and logs what it has ignored.
+configuration file ignores all three, and logs what it has ignored. It does not start if it would ignore a protection.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ from typing import Any
 import click
 
 from raftkv.cli.options import GLOBAL_OPTIONS, NAMESPACE, Duration
-from raftkv.cli.serve.etcd_flags import Given, is_on
+from raftkv.cli.serve.etcd_flags import FALSE, Given, is_on
+from raftkv.cli.serve.protection import first_lost, refuse_bitnami_login, refuse_misspelt
 from raftkv.cli.text_input import text_of
 from raftkv.errors import ConfigError
 
@@ -95,12 +96,13 @@ def gather(arguments: Sequence[str], options: Mapping[str, click.Option], enviro
     `options` has an entry for each name of each known flag, with its dashes.
 
     Raises:
-        ConfigError: the configuration file cannot be read, or does not contain flags.
+        ConfigError: the configuration file cannot be read or does not contain flags, or a protection would be ignored.
     """
     given, others = from_command_line(arguments, options)
     if any(word in options and options[word].is_eager for word in others):
         return Words([], others)
-    variables, notes = from_environment(environment, options)
+    refuse_bitnami_login(environment)
+    variables, notes = from_environment(environment, options, beside=given)
     file = next((one for one in reversed(given) if one.name == CONFIG_FILE and one.value), None) or next(
         (one for one in variables if one.name == CONFIG_FILE), None
     )
@@ -108,6 +110,8 @@ def gather(arguments: Sequence[str], options: Mapping[str, click.Option], enviro
         said = {options[one.name] for one in given}
         return Words(given + [one for one in variables if options[one.name] not in said], others, notes)
     in_file, notes_on_file = from_file(file, options)
+    if lost := first_lost(given + variables, in_file):
+        raise ConfigError(f"{lost.called}: would be ignored, because {file.value} replaces all flags; set it there")
     beside = [one.where or one.name for one in given + variables if one.name != CONFIG_FILE]
     if beside:
         notes_on_file.append(
@@ -144,9 +148,13 @@ def is_switch(option: click.Option) -> bool:
 
 
 def from_environment(
-    environment: Mapping[str, str], options: Mapping[str, click.Option]
+    environment: Mapping[str, str], options: Mapping[str, click.Option], *, beside: Sequence[Given] = ()
 ) -> tuple[list[Given], list[str]]:
-    """Return the flags in environment variables, and a log line for each unknown variable."""
+    """Return the flags in environment variables, and a log line for each unknown variable.
+
+    Raises:
+        ConfigError: a variable is a misspelt protection, which is not among the flags `beside` either.
+    """
     names = {
         name.removeprefix("--").replace("-", "_").upper(): name
         for name, option in options.items()
@@ -158,6 +166,7 @@ def from_environment(
     environment = {name.removeprefix(_MARK): value for name, value in environment.items()}
     given: dict[click.Option, list[Given]] = {}
     notes = []
+    unknown = []
     for variable in sorted(environment, key=lambda name: (not name.startswith(PREFIXES[0]), name)):
         prefix = next((one for one in PREFIXES if variable.startswith(one)), None)
         if prefix is None:
@@ -167,10 +176,15 @@ def from_environment(
         if name is None:
             if variable not in of_commands and not _OTHERS.fullmatch(variable):
                 notes.append(f"${variable} is unknown, and has no effect{_nearest(variable, prefix, names)}")
+                as_flag = "--" + variable.removeprefix(prefix).lower().replace("_", "-")
+                unknown.append(Given(as_flag, value, f"${variable}"))
         elif value:
             values = value.split() if options[name].multiple else [value]
             given.setdefault(options[name], [Given(name, one, f"${variable}") for one in values])
-    return [one for found in given.values() for one in found], notes
+    flags = [one for found in given.values() for one in found]
+    for one in unknown:
+        refuse_misspelt(one, [*beside, *flags])
+    return flags, notes
 
 
 def _nearest(word: str, prefix: str, names: Mapping[str, Any] | Sequence[str]) -> str:
@@ -186,6 +200,7 @@ def from_file(file: Given, options: Mapping[str, click.Option]) -> tuple[list[Gi
     """
     given: list[Given] = []
     notes: list[str] = []
+    unknown: list[Given] = []
     line_of_name: dict[str, int] = {}
     entries = list(_entries(file))
     names_with_values = {_flag_name(section, key) for section, key, value, _ in entries if any(value)}
@@ -201,10 +216,14 @@ def from_file(file: Given, options: Mapping[str, click.Option]) -> tuple[list[Gi
         if section and option is None:
             if any(value):
                 notes.append(_without_effect(section, key, where))
+                _refuse_lost_check(
+                    section, key, value, where, has_ca=_flag_name(section, "trusted-ca-file") in names_with_values
+                )
             continue
         if option is None or option.is_eager or name == CONFIG_FILE:
             known = [one.removeprefix("--") for one in options if one.startswith("--")]
             notes.append(f"{where}: {key} is unknown, and has no effect{_nearest(key, '', known)}")
+            unknown.append(Given(name.lower().replace("_", "-"), ",".join(value), f"{where}: {key}"))
             continue
         values = value if option.multiple else [",".join(value)]
         if option.type.name in NUMERIC_TYPES:
@@ -213,6 +232,8 @@ def from_file(file: Given, options: Mapping[str, click.Option]) -> tuple[list[Gi
             # In etcd's configuration file, a duration without a unit is in nanoseconds.
             values = [f"{one}ns" if one.isdecimal() else one for one in values]
         given += [Given(name, one, where) for one in values if one]
+    for one in unknown:
+        refuse_misspelt(one, given)
     return given, notes
 
 
@@ -234,6 +255,18 @@ def _without_effect(section: str, key: str, where: str) -> str:
         raise ConfigError(f"{where}: {key} is unknown in {section}{hint}")
     reason = "trusted-ca-file replaces it" if key == "ca-file" else "raftkv does not support it there"
     return f"{where}: {key} in {section} has no effect, because {reason}"
+
+
+def _refuse_lost_check(section: str, key: str, values: list[str], where: str, *, has_ca: bool) -> None:
+    """Raise a ConfigError if a TLS key without a flag asks for a check of certificates that would not take place."""
+    if key == "allowed-cn":
+        raise ConfigError(
+            f"{where}: {key} in {section} is not supported; allowed: allowed-hostname, or users and roles"
+        )
+    if key == "peer-client-cert-auth" and values[0].lower() not in FALSE and not has_ca:
+        raise ConfigError(
+            f"{where}: {key} in {section} would protect nothing; allowed: client-cert-auth and trusted-ca-file"
+        )
 
 
 def _without_exponent(text: str) -> str:

@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from raftkv.cli.serve.protection import check_tls
 from raftkv.config import AUTH_TOKEN_TTL_S, QUOTA_BYTES, ServerConfig
 from raftkv.config.serve_flags import (
     CLIENT_TLS,
@@ -72,7 +73,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
         fields["log_level"] = "debug"
     retention_s, revisions = _retention(flags["auto_compaction_mode"], flags["auto_compaction_retention"])
     keeps_all = "auto_compaction_retention" in given and not (retention_s or revisions)
-    return ServerConfig(
+    config = ServerConfig(
         **fields,
         data_dir=data_dir,
         cors=tuple(map(_origin, _words(flags["cors"]))),
@@ -86,6 +87,10 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
         peer_tls=TlsConfig(**_fields(PEER_TLS, flags), is_for_peers=True),
         peer_dial=dict(_peer_dial(item) for item in flags["peer_dial"]),
     )
+    check_tls(config)
+    if flags["join"] and "listen_client_urls" not in given:
+        joining.refuse_weaker_port(config, flags["join"])
+    return config
 
 
 def _refuse_secrets(flags: dict[str, Any]) -> None:

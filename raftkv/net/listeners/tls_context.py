@@ -56,7 +56,7 @@ def make_context(config: TlsConfig, pair: ServerPair) -> ssl.SSLContext:
         context.verify_mode = ssl.CERT_REQUIRED
         # As in Go, every certificate in the CA file is trusted, even if another CA has signed it.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        _load_authorities(context, config, ssl.Purpose.CLIENT_AUTH)
+        _load_authorities(context, config)
     return context
 
 
@@ -76,7 +76,7 @@ def make_client_context(config: TlsConfig, pair: ServerPair) -> ssl.SSLContext:
     _load_pair(context, pair)
     if config.has_pair or config.trusted_ca_file:
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        _load_authorities(context, config, ssl.Purpose.SERVER_AUTH)
+        _load_authorities(context, config)
     else:  # Self-signed certificates do not prove a member's identity.
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
@@ -155,10 +155,10 @@ def _what_is_wrong(pair: ServerPair, error: OSError) -> str:
     return f"{pair.certificate_flag}, {pair.key_flag}: {pair.certificate} and {pair.key} cannot be used: {error}"
 
 
-def _load_authorities(context: ssl.SSLContext, config: TlsConfig, purpose: ssl.Purpose) -> None:
+def _load_authorities(context: ssl.SSLContext, config: TlsConfig) -> None:
     flag, path = config.flag("trusted_ca_file"), config.trusted_ca_file
-    if path is None:
-        context.load_default_certs(purpose)
+    if path is None:  # Only for outgoing connections: without the file, no certificate of a caller is requested.
+        context.load_default_certs()
         return
     _check_readable(flag, path)
     try:

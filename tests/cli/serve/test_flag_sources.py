@@ -255,7 +255,12 @@ def test_a_misspelt_key_for_tls_is_an_error(tmp_path: Path, section: str) -> Non
 @pytest.mark.parametrize("section", SECTIONS)
 @pytest.mark.parametrize("key", [*ETCD_TLS_KEYS, "Cert-File", "peer-client-cert-auth"])
 def test_no_tls_key_of_any_etcd_is_unknown(tmp_path: Path, section: str, key: str) -> None:
-    given, notes = read(tmp_path / "etcd.yml", f"{section}:\n  {key}: true\n".encode())
+    if (section, key) == ("client-transport-security", "allowed-cn"):
+        with pytest.raises(ConfigError, match="is not supported"):
+            read(tmp_path / "etcd.yml", f"{section}:\n  {key}: a\n".encode())
+        return
+
+    given, notes = read(tmp_path / "etcd.yml", f"{section}:\n  {key}: false\n".encode())
 
     assert len(given) + len(notes) == 1
     assert "unknown" not in "".join(notes)

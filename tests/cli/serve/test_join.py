@@ -109,6 +109,27 @@ def test_joining_with_only_a_members_certificate_names_the_variables(servers, ra
     assert refusal.startswith("--join: the cluster needs a user with the role root in RAFTKV_USER and RAFTKV_PASSWORD")
 
 
+@pytest.mark.long
+def test_a_join_at_a_peer_port_needs_root_too(servers, raftkv):
+    peer = f"http://127.0.0.1:{servers.ports(1)[0]}"
+    first = start(servers, "n1", "--listen-peer-urls", peer).ready()
+    for words in ("user add root:secret", "user grant-role root root", "auth enable"):
+        assert raftkv("--endpoints", first.endpoint, *words.split()).code == 0
+
+    assert start(servers, "n2", "--join", peer).refusal(2).startswith("--join: the cluster needs a user")
+    start(servers, "n3", "--join", peer, environment={"RAFTKV_USER": "root:secret"}).wait_for("is a voting member now")
+
+
+@pytest.mark.long
+def test_a_node_without_peer_tls_is_not_added_to_members_that_use_it(servers):
+    peer = f"https://127.0.0.1:{servers.ports(1)[0]}"
+    first = start(servers, "n1", "--listen-peer-urls", peer, "--peer-auto-tls").ready()
+
+    assert start(servers, "n2", "--join", first.endpoint).refusal(2).startswith("--join: the members use TLS, but")
+    with raftkv.connect(first.endpoint) as kv:
+        assert len(kv.members()) == 1
+
+
 @pytest.fixture(scope="module")
 def single(tmp_path_factory):
     with servers_in(tmp_path_factory.mktemp("single")) as started:

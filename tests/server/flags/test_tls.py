@@ -66,6 +66,7 @@ def strict(ca: Authority, member: Pair, tmp_path_factory: pytest.TempPathFactory
     with servers_in(tmp_path_factory.mktemp("strict")) as servers:
         yield from secured_node(
             *(servers, ca, member, "--tls-min-version", "TLS1.3", "--client-cert-auth", "--peer-client-cert-auth"),
+            *("--trusted-ca-file", str(ca.file), "--peer-trusted-ca-file", str(ca.file)),
             *("--peer-crl-file", str(revocations), "--peer-cert-allowed-hostname", "members.test"),
             *("--peer-client-cert-file", cert, "--peer-client-key-file", key),
         )
