@@ -28,6 +28,16 @@ def duration(seconds: float) -> str:
     return f"{hours} h {minutes} min"
 
 
+def size_text(size_bytes: float) -> str:
+    """Format a size as flags take it, such as `272KiB` or `1.5MiB`."""
+    units = ["B", "KiB", "MiB", "GiB", "TiB"]
+    while size_bytes >= 1024 and len(units) > 1:
+        size_bytes /= 1024
+        units.pop(0)
+    has_tenths = size_bytes < 100 and units[0] not in ("B", "KiB")
+    return f"{size_bytes:.{int(has_tenths)}f}{units[0]}"
+
+
 def change_of_voters(new: Iterable[str], former: Iterable[str], gone_s: float, *, is_for_zones: bool) -> str:
     """Return a sentence about a change of the voters that the leader has made without an operator."""
     promoted, demoted = names(new), names(former)

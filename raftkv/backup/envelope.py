@@ -44,12 +44,14 @@ def read_keys(path: Path) -> tuple[bytes, ...]:
     refuse_key_as_path(path, "the key file")
     try:
         with path.open("rb") as file:
-            words = file.read(_KEY_FILE_BYTES_MAX).split()
+            words = file.read(_KEY_FILE_BYTES_MAX).decode("utf-8-sig", "replace").split()
     except OSError as error:
         raise ConfigError(f"cannot read the key file {path}: {error.strerror}") from None
-    if not words or not all(re.fullmatch(rb"[0-9a-fA-F]{64}", word) for word in words):
-        raise ConfigError(f"{path} is not a key file; allowed: lines of 64 hex digits, from openssl rand -hex 32")
-    return tuple(bytes.fromhex(word.decode()) for word in words)
+    if not words or not all(re.fullmatch(r"[0-9a-fA-F]{64}", word) for word in words):
+        raise ConfigError(
+            f"{path} is not a key file; allowed: lines of 64 hex digits in UTF-8, from openssl rand -hex 32"
+        )
+    return tuple(bytes.fromhex(word) for word in words)
 
 
 def wrap(name: str, content: bytes, keys: Sequence[bytes] = (), *, compresses: bool = True) -> bytes:

@@ -22,7 +22,7 @@ from raftkv.cli.tables import printable
 from raftkv.cli.units import parse_size
 from raftkv.errors import PermissionDenied, RequestError
 from raftkv.lab.bench import html_report, summary
-from raftkv.lab.bench.allowance import revisions_warning, size_text
+from raftkv.lab.bench.allowance import revisions_warning
 from raftkv.lab.bench.caveats import usable_cores
 from raftkv.lab.bench.inspection import Inspection, inspect
 from raftkv.lab.bench.keyspace import ROOT, remove_keys
@@ -30,6 +30,7 @@ from raftkv.lab.bench.measurement import Measurement
 from raftkv.lab.bench.result import ALL, Figures, Result
 from raftkv.lab.bench.target import Target
 from raftkv.lab.bench.workloads import WORKLOADS, Plan
+from raftkv.wording import size_text
 
 EXAMPLES = """
 raftkv bench

@@ -1,53 +1,36 @@
-"""Reads text files with or without a byte-order mark, in UTF-8 or UTF-16, with any line ending (LF, CR LF, CR)."""
+"""Text that users have saved or typed: UTF-8, with or without a byte-order mark, and with any line ending."""
 
 from __future__ import annotations
 
-import codecs
 import io
-from collections.abc import Iterator
-from itertools import chain
-from typing import BinaryIO
+import re
+from typing import BinaryIO, Final
 
-_ENCODINGS = (  # UTF-32 comes first, because its byte-order mark begins with the mark of UTF-16.
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-    (codecs.BOM_UTF8, "utf-8-sig"),
-)
+NOT_UTF8: Final = "is not UTF-8 text; save it as UTF-8 (Windows PowerShell redirects as UTF-16)"
+NO_BREAK_SPACE: Final = "replace the no-break space (U+00A0) with a space"
 
-
-def encoding_of(beginning: bytes) -> str:
-    """Detect an encoding by its byte-order mark. Without a mark, assume UTF-16 if exactly one of the first two bytes is
-    zero, and otherwise UTF-8.
-    """
-    for mark, name in _ENCODINGS:
-        if beginning.startswith(mark):
-            return name
-    if len(beginning) > 1 and bool(beginning[0]) != bool(beginning[1]):
-        return "utf-16-le" if beginning[0] else "utf-16-be"
-    return "utf-8"
+_NOT_TEXT: Final = re.compile("[\0\udc80-\udcff]")
+"""UTF-16 without a byte-order mark is valid UTF-8, but full of NUL bytes."""
+_LIKELY_CAUSES: Final = {
+    "\0": f"the file {NOT_UTF8}",
+    "^```": "remove the ``` of Markdown",
+    "[:=]\xa0|\xa0[:=]|^ *\xa0": NO_BREAK_SPACE,
+}
 
 
-def text_of(data: bytes) -> str:
-    r"""Decode a text, and replace all line endings by `\n`.
-
-    Raises:
-        UnicodeDecodeError: the bytes are invalid in the detected encoding.
-    """
-    return data.decode(encoding_of(data)).replace("\r\n", "\n").replace("\r", "\n")
+def as_text(stream: BinaryIO) -> io.TextIOWrapper:
+    """Decode a stream. Bytes that are not UTF-8 are kept, so that `bad_line` can name their place."""
+    return io.TextIOWrapper(stream, "utf-8-sig", errors="surrogateescape")
 
 
-def lines_of(stream: BinaryIO) -> Iterator[str]:
-    """Yield the lines of a stream as they arrive. Bytes that are not UTF-8 are preserved with `surrogateescape`.
+def bad_line(text: str) -> int:
+    """Return the first line of a decoded text that was not UTF-8; 0 if there is none."""
+    found = _NOT_TEXT.search(text)
+    return 0 if found is None else text.count("\n", 0, found.start()) + 1
 
-    Raises:
-        UnicodeDecodeError: the text is in UTF-16 or UTF-32, but contains invalid bytes.
-    """
-    first = stream.readline()
-    encoding = encoding_of(first)
-    if not encoding.startswith("utf-8"):  # In UTF-16, a newline byte is not always the end of a line.
-        yield from io.StringIO(text_of(first + stream.read()))
-        return
-    for line in chain([first.removeprefix(codecs.BOM_UTF8)], stream):
-        yield from io.StringIO(line.decode(errors="surrogateescape"), newline=None)
+
+def likely_cause(text: str, line: int) -> str:
+    """Name a character in or just before the line of an error, which is easy to overlook. The result can be appended."""
+    lines = text.split("\n", line)[max(0, line - 2) : line]
+    causes = (cause for pattern, cause in _LIKELY_CAUSES.items() if any(re.search(pattern, one) for one in lines))
+    return next((f"; {cause}" for cause in causes), "")

@@ -134,8 +134,8 @@ class Screen:
             Text(behind),
             Text(f"{self._rate(member, 'reads'):,.0f}"),
             Text(f"{self._rate(member, 'log_sync_ms') / syncs:.1f} ms" if syncs else "-"),
-            Text(_size(member["database_bytes"])),
-            Text(_size(member["disk_free_bytes"])),
+            Text(wording.size_text(member["database_bytes"])),
+            Text(wording.size_text(member["disk_free_bytes"])),
             Text(f"{member['watches']:,}"),
             Text(f"{self._rate(member, 'processor_ms') / 10:.0f} %"),
             Text(
@@ -179,12 +179,3 @@ class Screen:
         if before is None or member["trouble"] or before.get("started_at") != member["started_at"]:
             return 0.0
         return float(member[name] - before[name]) / max(0.001, self._at - self._before_at)
-
-
-def _size(count: float) -> str:
-    """Format a number of bytes, such as `272 KiB`."""
-    units = ["B", "KiB", "MiB", "GiB", "TiB"]
-    while count >= 1024 and len(units) > 1:
-        count /= 1024
-        units.pop(0)
-    return f"{count:,.0f} {units[0]}"

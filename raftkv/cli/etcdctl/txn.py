@@ -22,7 +22,7 @@ from raftkv.cli.exits import Exit, Failure
 from raftkv.cli.goformat import parse_int, unquote
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Settings, flag, given
-from raftkv.cli.text_input import lines_of
+from raftkv.cli.text_input import NOT_UTF8, as_text, bad_line
 from raftkv.pb import paths
 from raftkv.pb.rpc_pb2 import Compare, RequestOp, TxnRequest
 
@@ -78,14 +78,18 @@ def txn(settings: Settings, interactive: bool) -> None:
     from raftkv.cli.printers import printer
 
     show = printer(settings, "txn")
-    try:
-        lines = lines_of(sys.stdin.buffer)
-        if _is_file(sys.stdin):
-            lines = completed(lines)
-        request = read_txn(lines, prompt=_prompt if interactive else _no_prompt)
-    except UnicodeDecodeError as error:
-        raise _invalid(f"the input is not valid {error.encoding.upper()}; save it as UTF-8") from None
+    lines: Iterator[str] = map(_checked, as_text(sys.stdin.buffer))
+    if _is_file(sys.stdin):
+        lines = completed(lines)
+    request = read_txn(lines, prompt=_prompt if interactive else _no_prompt)
     show(call(settings, paths.TXN, request))
+
+
+def _checked(line: str) -> str:
+    """Keys and values can be any bytes, but every line begins with a word."""
+    if bad_line(line[:2]):
+        raise _invalid(f"the input {NOT_UTF8}")
+    return line
 
 
 def _is_file(stream: TextIO) -> bool:

@@ -11,7 +11,7 @@ from raftkv.cli.clients import caller_of
 from raftkv.cli.exits import bad_arguments
 from raftkv.cli.lazy import LazyGroup, takes
 from raftkv.cli.options import Flag, Settings, flag
-from raftkv.cli.text_input import lines_of
+from raftkv.cli.text_input import NOT_UTF8, as_text, bad_line
 from raftkv.net.credentials import secret_text
 from raftkv.pb import paths
 
@@ -134,10 +134,12 @@ def new_password(name: str, *, interactive: bool) -> str:
         Failure: the two passwords differ.
     """
     if not interactive:
-        try:
-            return next(lines_of(sys.stdin.buffer), "").rstrip("\r\n")
-        except UnicodeDecodeError:
-            raise bad_arguments("the password is not text; allowed: UTF-8 or UTF-16") from None
+        text = as_text(sys.stdin.buffer)
+        password = text.readline().removesuffix("\n")
+        text.detach()  # Otherwise, stdin would be closed.
+        if bad_line(password):
+            raise bad_arguments(f"the password {NOT_UTF8}")
+        return password
     if not sys.stdin.isatty():
         raise bad_arguments(
             f"there is no terminal to ask for a password of {name}; use --interactive=false, with the password on standard input"

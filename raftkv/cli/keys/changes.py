@@ -142,7 +142,8 @@ def changes_of_work(rows: Spool[Row], prefix: bytes, chosen: dict[bytes, Work]) 
 
 def _check_repetition(first: Row, second: Row) -> None:
     if first[2:] != second[2:]:
-        raise BadInput(second[1], f"the key {shown(first[0][:200])} already has another value in line {first[1]}")
+        place = f" in line {first[1]}" if first[1] else ""
+        raise BadInput(second[1], f"the key {shown(first[0][:200])} already has another value{place}")
 
 
 def _has_expiry(item: KeyValue, expiry: Expiry, stored: Stored) -> bool:

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from json.encoder import encode_basestring
 from typing import TYPE_CHECKING, Any, Final
 
-from raftkv.cli.keys.rows import NOT_UNICODE, BadInput, Row
+from raftkv.cli.keys.rows import BadInput, Row
 
 if TYPE_CHECKING:
     import yaml
@@ -29,13 +29,9 @@ ALIASED_BYTES_MAX: Final = 16 << 20
 TOO_DEEP: Final = f"the values are nested too deeply; allowed: {DEPTH_MAX} levels"
 
 _JSON_LITERAL: Final = re.compile(r"true|false|-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?")
-_JSON_STRING: Final = r'"[^"\\\n]*+(?:\\.[^"\\\n]*+)*+"'
-_JSON_NAME: Final = re.compile(rf"{_JSON_STRING}(\s*:)?")
-_JSON_COMMENT: Final = re.compile(rf"({_JSON_STRING})|(?://|#).*|/\*(?s:.*?)\*/")
-_JSON_LAST_COMMA: Final = re.compile(rf"({_JSON_STRING})|,(?=\s*[\]}}])")
+_JSON_CAUSES: Final = {r"//|/\*|#": "JSON has no comments", r"[\]}]|,\s*[\]}]": "check for a comma before the bracket"}
+"""The likely cause of an error, by the text at its position."""
 _BLANKS: Final = re.compile(r"\s*")
-_TOML_STRINGS: Final = (r'"""(?s:\\.|[^\\])*?"{3,5}', r"'''(?s:.*?)'{3,5}", _JSON_STRING, r"'[^'\n]*'")
-_TOML_TOKEN: Final = re.compile("|".join((*_TOML_STRINGS, "#.*", r"[\[\]{}=\n]")))
 _QUOTED_WINDOWS_PATH: Final = re.compile(r"""[^=]*=\s*["']([A-Za-z]:|\.\.?|\\\\[\w.-]+)\\(?!\\)""")
 _YAML_TAG: Final = "tag:yaml.org,2002:"
 _YAML_TYPES: Final = {"str", "int", "float", "bool", "null", "timestamp", "binary", "merge", "value", "map", "seq"}
@@ -51,13 +47,12 @@ class Bare:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """Names with their lines and values."""
+    """Names with their lines and values. The parsers of JSON and TOML report no lines, which gives 0."""
 
     fields: list[tuple[str, int, Node]]
 
 
 Node = str | bytes | Bare | Table | list["Node"]
-Names = tuple[str, ...]
 NULL: Final = Bare("", "null")
 
 
@@ -73,8 +68,12 @@ def _rows_below(table: Table, path: str) -> Iterator[Row]:
     for name, line, node in table.fields:
         if isinstance(node, Table) and node.fields:
             yield from _rows_below(node, f"{path}{name}/")
-        else:
-            yield value_of(path + name, line), line, value_of(node, line), None
+            continue
+        try:
+            row = value_of(path + name, line), line, value_of(node, line), None
+        except BadInput as error:
+            raise BadInput(line, f"{json.dumps((path + name)[:200])}: {error.reason}") from None
+        yield row
 
 
 def value_of(node: Node, line: int) -> bytes:
@@ -85,7 +84,7 @@ def value_of(node: Node, line: int) -> bytes:
     try:
         return text.encode()
     except UnicodeEncodeError:
-        raise BadInput(line, NOT_UNICODE) from None
+        raise BadInput(line, "the text is not valid Unicode; save the file as UTF-8") from None
 
 
 def _as_json(node: Node, line: int) -> str:
@@ -108,21 +107,16 @@ def _bare(text: str) -> Bare:
 
 
 def json_documents(text: str, first_line: int = 1) -> list[Node]:
-    """Parse any number of JSON values, as `jq` prints them. Comments and a comma before a bracket are allowed."""
+    """Parse any number of JSON values, as `jq` prints them."""
     try:
-        try:
-            values = list(_json_values(text))
-        except json.JSONDecodeError:
-            for pattern in (_JSON_COMMENT, _JSON_LAST_COMMA):
-                text = pattern.sub(lambda found: found[1] or " " + "\n" * found[0].count("\n"), text)
-            values = list(_json_values(text))
+        return [_from_json(value, 0) for value in _json_values(text)]
     except json.JSONDecodeError as error:
         line = first_line + text.count("\n", 0, min(error.pos, len(text.rstrip())))
-        raise BadInput(line, f"invalid JSON: {error.msg.removesuffix(' at').removesuffix(' starting')}") from None
+        causes = (f"; {cause}" for pattern, cause in _JSON_CAUSES.items() if re.match(pattern, text[error.pos :]))
+        reason = error.msg.removesuffix(" at").removesuffix(" starting") + next(causes, "")
+        raise BadInput(line, f"invalid JSON: {reason}") from None
     except RecursionError:
         raise BadInput(first_line, TOO_DEEP) from None
-    lines = _lines_of_names(text, first_line)
-    return [_from_json(value, lines, first_line, 0) for value in values]
 
 
 def _json_values(text: str) -> Iterator[Any]:
@@ -133,24 +127,15 @@ def _json_values(text: str) -> Iterator[Any]:
         yield value
 
 
-def _lines_of_names(text: str, line: int) -> Iterator[int]:
-    """Yield the line of each name in valid JSON, which the parser does not report."""
-    at = 0
-    for found in _JSON_NAME.finditer(text):
-        if found[1]:
-            line, at = line + text.count("\n", at, found.start()), found.start()
-            yield line
-
-
-def _from_json(value: Any, lines: Iterator[int], line: int, depth: int) -> Node:
+def _from_json(value: Any, depth: int) -> Node:
     if depth > DEPTH_MAX:
-        raise BadInput(line, TOO_DEEP)
+        raise RecursionError
     if isinstance(value, str | Bare):
         return value
     if isinstance(value, tuple):
-        return Table([(name, at := next(lines), _from_json(item, lines, at, depth + 1)) for name, item in value])
+        return Table([(name, 0, _from_json(item, depth + 1)) for name, item in value])
     if isinstance(value, list):
-        return [_from_json(item, lines, line, depth + 1) for item in value]
+        return [_from_json(item, depth + 1) for item in value]
     return NULL if value is None else _bare(json.dumps(value))
 
 
@@ -159,6 +144,12 @@ def _from_json(value: Any, lines: Iterator[int], line: int, depth: int) -> Node:
 
 def yaml_document(text: str) -> Node:
     """Parse YAML without constructing objects. Aliases and `<<` are expanded."""
+    root = yaml_root(text)
+    return Table([]) if root is None else _YamlTree().convert(root, 1, 0)
+
+
+def yaml_root(text: str) -> yaml.Node | None:
+    """Return PyYAML's node for the only document; None if there is none. Raises BadInput."""
     import yaml
 
     loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -181,7 +172,7 @@ def yaml_document(text: str) -> Node:
         raise BadInput(line, f"invalid YAML: {error.reason}") from None
     if len(roots) > 1:
         raise BadInput(roots[1].start_mark.line + 1, "a second YAML document begins here; allowed: one")
-    return _YamlTree().convert(roots[0], 1, 0) if roots else Table([])
+    return roots[0] if roots else None
 
 
 class _YamlTree:
@@ -263,7 +254,7 @@ def toml_document(text: str) -> Node:
     from tomlkit.exceptions import TOMLKitError
 
     try:
-        return _from_toml(tomlkit.parse(text), _lines_of_toml(text), (), 1, 0)
+        return _from_toml(tomlkit.parse(text), 0)
     except RecursionError:
         raise BadInput(0, TOO_DEEP) from None
     except TOMLKitError as error:
@@ -278,47 +269,13 @@ def toml_document(text: str) -> Node:
     raise BadInput(line, f"invalid TOML: {reason[: place.start()] if place else reason}")
 
 
-def _lines_of_toml(text: str) -> dict[Names, int]:
-    """Return the line of each header and assignment in valid TOML, which the parsers do not report."""
-    lines: dict[Names, int] = {}
-    table: Names = ()
-    line, start, depth, is_value = 1, 0, 0, False
-    for found in _TOML_TOKEN.finditer(text):
-        part = found[0]
-        depth += (part in "[{") - (part in "]}")
-        line += part.count("\n")
-        if depth:
-            continue
-        if part == "\n":
-            start, is_value = found.end(), False
-        elif part == "=":
-            lines[table + _toml_names(text[start : found.start()])], is_value = line, True
-        elif part == "]" and not is_value:
-            table = _toml_names(text[start : found.start()].strip("[] \t"))
-            lines.setdefault(table, line)
-    return lines
-
-
-def _toml_names(dotted: str) -> Names:
-    import tomllib
-
-    names: list[str] = []
-    with suppress(tomllib.TOMLDecodeError):  # tomlkit accepts the escapes of a newer TOML.
-        found = tomllib.loads(f"{dotted}=0")
-        while found:
-            ((name, found),) = found.items()
-            names.append(name)
-    return tuple(names)
-
-
-def _from_toml(value: Any, lines: dict[Names, int], path: Names, line: int, depth: int) -> Node:
+def _from_toml(value: Any, depth: int) -> Node:
     if depth > DEPTH_MAX:
-        raise BadInput(line, TOO_DEEP)
+        raise RecursionError
     if isinstance(value, Mapping):
-        fields = ((str(name), lines.get((*path, name), line), item) for name, item in value.items())
-        return Table([(name, at, _from_toml(item, lines, (*path, name), at, depth + 1)) for name, at, item in fields])
+        return Table([(str(name), 0, _from_toml(item, depth + 1)) for name, item in value.items()])
     if isinstance(value, list):
-        return [_from_toml(item, {}, path, line, depth + 1) for item in value]
+        return [_from_toml(item, depth + 1) for item in value]
     if isinstance(value, str):
         return str(value)
     text = json.dumps(value) if isinstance(value, bool) else value.as_string()

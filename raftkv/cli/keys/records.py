@@ -11,12 +11,14 @@ from __future__ import annotations
 
 import json
 from base64 import b64decode
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Any, Final
 
 from raftkv.cli.keys.documents import NULL, Bare, Node, Table, json_documents, value_of
 from raftkv.cli.keys.rows import BadInput, Row
 from raftkv.cli.options import TTL_MAX_S
+from raftkv.cli.text_input import likely_cause
 
 INCOMPLETE: Final = "incomplete_export"
 """The only field of the last line of an export that has failed."""
@@ -51,9 +53,9 @@ def _nodes_of(line: str, number: int) -> list[Node]:
     try:
         return json_documents(line, number)
     except BadInput as error:
-        if line.endswith("\n"):
-            raise
-        raise BadInput(number, f"{error.reason}; the file ends in this line, so it might be cut off") from None
+        is_last = not line.endswith("\n")
+        cause = likely_cause(line, 1) or ("; the file ends in this line, so it might be cut off" if is_last else "")
+        raise BadInput(number, error.reason + cause) from None
 
 
 def is_record(node: Node) -> bool:
@@ -68,7 +70,7 @@ def rows_of_dump(documents: list[Node], namespaces: set[bytes]) -> Iterable[Row]
     """Return the rows of JSON that lists whole keys, or None for one document with nested names."""
     root = documents[0]
     if len(documents) > 1 or is_record(root):
-        return [_row_of(node, 0, namespaces) for node in documents]
+        return _rows_of_entries(documents, partial(_row_of, line=0, namespaces=namespaces))
     if isinstance(root, Table):
         fields = _fields(root, 1)
         header = fields.get("header")
@@ -77,12 +79,13 @@ def rows_of_dump(documents: list[Node], namespaces: set[bytes]) -> Iterable[Row]
     if not isinstance(root, list):
         return None
     if root and isinstance(root[0], Table) and {"key", "flags"} <= _fields(root[0], 1).keys():
-        return map(_row_of_consul, root)
-    return [_row_of(node, 0, namespaces) for node in root] if not root or is_record(root[0]) else None
+        return _rows_of_entries(root, _row_of_consul)
+    if root and not is_record(root[0]):
+        return None
+    return _rows_of_entries(root, partial(_row_of, line=0, namespaces=namespaces))
 
 
 def _row_of(node: Node, line: int, namespaces: set[bytes]) -> Row:
-    line = line or _line_of(node)
     fields = _fields(node, line)
     if INCOMPLETE in fields:
         raise BadInput(line, "the export that wrote this file has failed here; export again")
@@ -103,28 +106,38 @@ def _row_of(node: Node, line: int, namespaces: set[bytes]) -> Row:
 
 
 def _row_of_consul(node: Node) -> Row:
-    line = _line_of(node)
-    fields = _fields(node, line)
+    fields = _fields(node, 0)
     if not {"key", "value"} <= fields.keys():
-        raise BadInput(line, 'an entry of Consul needs "key" and "value"')
-    return value_of(fields["key"], line), line, _base64(fields, "value", line), None
+        raise BadInput(0, 'an entry of Consul needs "key" and "value"')
+    return value_of(fields["key"], 0), 0, _base64(fields, "value", 0), None
 
 
-def _rows_of_etcdctl(response: dict[str, Node]) -> Iterator[Row]:
+def _rows_of_etcdctl(response: dict[str, Node]) -> list[Row]:
     kvs = response.get("kvs", [])
     if not isinstance(kvs, list) or value_of(response.get("count", "0"), 1) != b"%d" % len(kvs):
         raise BadInput(1, "etcdctl has printed only a part of the keys; run it without --limit and --count-only")
     if kvs and not any("value" in _fields(node, 1) for node in kvs):
         raise BadInput(1, "etcdctl has printed no values; run it without --keys-only")
-    for node in kvs:
-        line = _line_of(node)
-        fields = _fields(node, line)
-        has_lease = value_of(fields.get("lease", "0"), line) != b"0"  # Its TTL is not in the file.
-        yield _base64(fields, "key", line), line, None if has_lease else _base64(fields, "value", line), None
+    return _rows_of_entries(kvs, _row_of_etcdctl)
 
 
-def _line_of(node: Node) -> int:
-    return node.fields[0][1] if isinstance(node, Table) and node.fields else 0
+def _row_of_etcdctl(node: Node) -> Row:
+    fields = _fields(node, 0)
+    has_lease = value_of(fields.get("lease", "0"), 0) != b"0"  # Its TTL is not in the file.
+    return _base64(fields, "key", 0), 0, None if has_lease else _base64(fields, "value", 0), None
+
+
+def _rows_of_entries(entries: list[Node], row_of: Callable[[Node], Row]) -> list[Row]:
+    """Convert the entries of a dump. They have no lines, so an error names the entry."""
+    rows = []
+    for number, entry in enumerate(entries, 1):
+        try:
+            rows.append(row_of(entry))
+        except BadInput as error:
+            key = _fields(entry, 0).get("key") if isinstance(entry, Table) else None
+            named = f" with the key {json.dumps(key[:200])}" if isinstance(key, str) else ""
+            raise BadInput(0, f"entry {number}{named}: {error.reason}") from None
+    return rows
 
 
 def _fields(node: Node, line: int) -> dict[str, Any]:

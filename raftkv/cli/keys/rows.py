@@ -16,18 +16,3 @@ class BadInput(Exception):
         super().__init__(reason)
         self.line = line
         self.reason = reason
-
-
-def utf8(text: str, line: int) -> bytes:
-    """Encode a text that was decoded with `surrogateescape`.
-
-    Raises:
-        BadInput: the file had bytes that are not UTF-8, or an escape for half of a character.
-    """
-    try:
-        return text.encode()
-    except UnicodeEncodeError as error:
-        raise BadInput(line + text.count("\n", 0, error.start), NOT_UNICODE) from None
-
-
-NOT_UNICODE = "the text is not valid Unicode; save the file as UTF-8"

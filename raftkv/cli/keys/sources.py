@@ -1,8 +1,7 @@
-"""Opens the file or folder of an import, and finds its encoding and format."""
+"""Opens the file or folder of an import, and finds its format."""
 
 from __future__ import annotations
 
-import io
 import os
 import re
 import shutil
@@ -16,14 +15,16 @@ from pathlib import Path
 from typing import Final, TextIO
 
 from raftkv.cli.keys import documents, records
-from raftkv.cli.keys.rows import NOT_UNICODE, BadInput, Row, utf8
+from raftkv.cli.keys.rows import BadInput, Row
 from raftkv.cli.progress import Progress, bar
-from raftkv.cli.text_input import encoding_of
+from raftkv.cli.text_input import NOT_UTF8, as_text, bad_line, likely_cause
 
 BYTES_MAX: Final = {"json": 32 << 20, "yaml": 2 << 20, "toml": 2 << 20, "env": 2 << 20}
 """Limits of the formats that are read whole. Their parsers need up to a hundred times as much memory."""
 FILE_BYTES_MAX: Final = 32 << 20
 """Limit of a file in a folder. The servers' limit for a value is usually lower, and is checked later."""
+BEGINNING_CHARACTERS: Final = 100
+"""They are checked before the format is detected, which would fail with a less useful error."""
 _FORMAT_BY_SUFFIX: Final = {".yaml": "yaml", ".yml": "yaml", ".toml": "toml"}
 _SUFFIXES_REFUSED: Final = (".properties", ".ini")
 """These look like .env or TOML, but have other escapes and comments."""
@@ -33,10 +34,6 @@ _FORMAT_BY_FIRST_LINE: Final = {
     r"(export\s+)?[\w.-]+=": "env",
     r"[\w.\"'-]+\s+=": "toml",
     r"---|%YAML|[^=]+?:(\s|$)": "yaml",
-}
-_LIKELY_CAUSES: Final = {
-    "^```": "remove the ``` of Markdown",
-    "[:=]\xa0|\xa0[:=]|^ *\xa0": "replace the no-break space (U+00A0) with a space",
 }
 _PARSERS: Final = {"yaml": documents.yaml_document, "toml": documents.toml_document, "env": documents.env_document}
 
@@ -75,13 +72,15 @@ def opened(name: str, file_format: str, progress: Progress) -> Iterator[Source]:
             file = copy
         size = file.seek(0, os.SEEK_END)
         file.seek(0)
-        encoding = encoding_of(file.read(4))
-        file.seek(0)
-        text = stack.enter_context(io.TextIOWrapper(file, encoding, errors="surrogateescape"))
-        try:
-            yield _source(text, file_format or _format_of(name, text), size, progress, is_forced=bool(file_format))
-        except UnicodeDecodeError:
-            raise BadInput(0, NOT_UNICODE) from None
+        text = stack.enter_context(as_text(file))
+        _check_text(text.read(BEGINNING_CHARACTERS))
+        text.seek(0)
+        yield _source(text, file_format or _format_of(name, text), size, progress, is_forced=bool(file_format))
+
+
+def _check_text(text: str) -> None:
+    if line := bad_line(text):
+        raise BadInput(line, NOT_UTF8)
 
 
 def _source(file: TextIO, file_format: str, size: int, progress: Progress, *, is_forced: bool) -> Source:
@@ -95,13 +94,13 @@ def _source(file: TextIO, file_format: str, size: int, progress: Progress, *, is
         raise BadInput(0, f"the file is too large; allowed: {limit} of {file_format}, or JSON Lines of any size")
     progress.show("reading")
     text = file.read()
-    utf8(text, 1)
+    _check_text(text)
     try:
         if file_format != "json":
             return Source(documents.rows_of(_PARSERS[file_format](text)))
         roots = documents.json_documents(text)
     except BadInput as error:
-        raise BadInput(error.line, error.reason + _likely_cause(text, error.line)) from None
+        raise BadInput(error.line, error.reason + likely_cause(text, error.line)) from None
     if not roots:
         return Source(())
     is_document = is_forced and len(roots) == 1 and records.is_record(roots[0])
@@ -111,13 +110,6 @@ def _source(file: TextIO, file_format: str, size: int, progress: Progress, *, is
         if dump is None
         else Source(dump, has_whole_keys=True, namespaces=namespaces)
     )
-
-
-def _likely_cause(text: str, line: int) -> str:
-    """Name a character in or just before the line of an error, which is easy to overlook."""
-    lines = text.split("\n", line)[max(0, line - 2) : line]
-    causes = (cause for pattern, cause in _LIKELY_CAUSES.items() if any(re.search(pattern, one) for one in lines))
-    return next((f"; {cause}" for cause in causes), "")
 
 
 def _lines(file: TextIO, size: int, progress: Progress) -> Iterator[str]:

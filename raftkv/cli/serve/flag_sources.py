@@ -24,7 +24,7 @@ import click
 from raftkv.cli.options import GLOBAL_OPTIONS, NAMESPACE, Duration
 from raftkv.cli.serve.etcd_flags import FALSE, Given, is_on
 from raftkv.cli.serve.protection import first_lost, refuse_bitnami_login, refuse_misspelt
-from raftkv.cli.text_input import text_of
+from raftkv.cli.text_input import NO_BREAK_SPACE, NOT_UTF8, as_text, bad_line, likely_cause
 from raftkv.errors import ConfigError
 
 PREFIXES = ("RAFTKV_", "ETCD_")
@@ -68,7 +68,7 @@ Source: `securityConfig` in etcd's embed/config.go. Up to 3.3, `ca-file` is anot
 NUMERIC_TYPES = ("integer", "duration", "retention")
 """Names of the flag types that accept numbers."""
 WHOLE_DIGITS_MAX = 30
-_AROUND_VALUES = re.compile(r"^([ \t]*(?:- *)?[\w-]+:)[ \t]+|[ \t]+$", re.MULTILINE)
+
 _MARK = "\N{ZERO WIDTH NO-BREAK SPACE}"
 """The byte-order mark of an environment file can become part of the name of its first variable."""
 _QUOTED = re.compile(r"""^(["'])(.*)\1$""", re.DOTALL)
@@ -281,25 +281,9 @@ def _without_exponent(text: str) -> str:
 
 def _entries(file: Given) -> Iterator[tuple[str, str, list[str], int]]:
     """Yield the section (or an empty string), the key, the values and the line number of each entry in the file."""
-    import yaml  # Most nodes have no configuration file, and do not need this import.
-
-    called = file.where or file.name
     path = Path(file.value)
-    try:
-        text = text_of(path.read_bytes())
-        root = yaml.compose(_without_tabs(text), Loader=yaml.SafeLoader)
-    except OSError as error:
-        raise ConfigError(f"{called}: {path}: {error.strerror or error}") from None
-    except UnicodeDecodeError as error:
-        raise ConfigError(f"{called}: {path}: is not valid {error.encoding.upper()}; save it as UTF-8") from None
-    except yaml.MarkedYAMLError as error:
-        line = f", line {error.problem_mark.line + 1}" if error.problem_mark else ""
-        raise ConfigError(f"{path}{line}: {error.problem or error.context}; expected lines such as name: n1") from None
-    except yaml.YAMLError as error:
-        raise ConfigError(f"{path}: {' '.join(str(error).split())}") from None
+    root = _parsed(path, file.where or file.name)
     if root is None:
-        if not text.strip():  # An empty file is probably a mistake, and must not start a new, empty store.
-            raise ConfigError(f"{called}: {path}: is empty; expected lines such as name: n1")
         return
     for key, node in _pairs(root, path):
         if key.value in SECTIONS:
@@ -312,13 +296,27 @@ def _entries(file: Given) -> Iterator[tuple[str, str, list[str], int]]:
             yield "", key.value, _values(key, node, path), key.start_mark.line + 1
 
 
-def _without_tabs(text: str) -> str:
-    """Replace tabs and non-breaking spaces, which the YAML parser rejects in indentations and around values."""
-    text = _AROUND_VALUES.sub(lambda found: f"{found[1]} " if found[1] else "", text.replace("\N{NO-BREAK SPACE}", " "))
-    indents = [len(found) for found in re.findall(r"^( +)\S", text, re.MULTILINE)]
-    return re.sub(
-        r"^ *\t[ \t]*", lambda found: " " * min(indents, default=2) * found[0].count("\t"), text, flags=re.MULTILINE
-    )
+def _parsed(path: Path, called: str) -> Any:
+    """Return the YAML node of the file; None if it has only comments."""
+    from raftkv.cli.keys.documents import yaml_root  # Most nodes have no configuration file.
+    from raftkv.cli.keys.rows import BadInput
+
+    try:
+        with as_text(path.open("rb")) as file:
+            text = file.read()
+    except OSError as error:
+        raise ConfigError(f"{called}: {path}: {error.strerror or error}") from None
+    if bad_line(text):
+        raise ConfigError(f"{called}: {path}: {NOT_UTF8}")
+    if not text.strip():  # An empty file is probably a mistake, and must not start a new, empty store.
+        raise ConfigError(f"{called}: {path}: is empty; expected lines such as name: n1")
+    for number, line in enumerate(text.split("\n"), 1):
+        if "\N{NO-BREAK SPACE}" in line.partition("#")[0]:  # YAML would take it for a part of a name or a value.
+            raise ConfigError(f"{path}, line {number}: {NO_BREAK_SPACE}")
+    try:
+        return yaml_root(text)
+    except BadInput as error:
+        raise ConfigError(f"{path}, line {error.line}: {error.reason}{likely_cause(text, error.line)}") from None
 
 
 def _pairs(node: Any, path: Path) -> list[tuple[Any, Any]]:

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftkv.lab.bench.workloads import WORKLOADS, Plan
+from raftkv.wording import size_text
 
 FULL_SHARE: Final = 0.7
 """At 80 % of its limit, raftkv can drop history and evictable keys."""
@@ -133,11 +134,3 @@ def revisions_warning(retained_revisions: int) -> str:
 
 def _state(size_bytes: int, limit_bytes: int) -> str:
     return f"the database had {size_text(size_bytes)} of its limit of {size_text(limit_bytes)}"
-
-
-def size_text(size_bytes: int) -> str:
-    """Spell a size as --space takes it."""
-    if size_bytes < 2**20:
-        return f"{size_bytes / 1024:.0f}KiB"
-    mebibytes = size_bytes / 2**20
-    return f"{mebibytes:.1f}MiB" if mebibytes < 100 else f"{mebibytes:.0f}MiB"

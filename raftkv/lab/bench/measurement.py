@@ -11,7 +11,6 @@ from datetime import UTC, datetime
 
 from raftkv.client import bulk
 from raftkv.lab.bench import caveats
-from raftkv.lab.bench.allowance import size_text
 from raftkv.lab.bench.generator import Lap
 from raftkv.lab.bench.inspection import Inspection
 from raftkv.lab.bench.keyspace import Keyspace, new_prefix, write_keys
@@ -24,6 +23,7 @@ from raftkv.lab.bench.workloads import WORKLOADS, Plan
 from raftkv.lab.errors import LabError
 from raftkv.net.endpoints import SECURE
 from raftkv.version import __version__
+from raftkv.wording import size_text
 
 OnProgress = Callable[[str, int, int, str], None]
 """Gets the present step, the amount that is done, the total, and their unit."""

@@ -141,9 +141,9 @@ def read_login(file: Path) -> tuple[str, str]:
     if isinstance(content, str):
         raise ConfigError(f"{where}: {content}")
     try:
-        name, colon, password = content.decode().strip().partition(":")
+        name, colon, password = content.decode("utf-8-sig").strip().partition(":")
     except UnicodeDecodeError:
-        raise ConfigError(f"{where}: not a text file") from None
-    if not colon:
-        raise ConfigError(f"{where}: expected one line, NAME:PASSWORD")
+        raise ConfigError(f"{where}: is not UTF-8 text; save it as UTF-8") from None
+    if not colon or "\0" in name + password:
+        raise ConfigError(f"{where}: expected one line, NAME:PASSWORD, in UTF-8")
     return name, password

@@ -14,8 +14,8 @@ from raftkv.cli.keys.spool import Spool
 from raftkv.cli.progress import Progress, bar
 
 SAMPLES = {
-    "a.jsonl": '# note\n{"key": "db/host", "value": "é $X"}\n\n{"value": 1.10, "key": "v"}\n',
-    "a.json": '// note\n{\n  "db": {"host": "é $X"}, /* a, } */\n  "v": 1.10,\n}\n',
+    "a.jsonl": '\n{"key": "db/host", "value": "é $X"}\n\n{"value": 1.10, "key": "v"}\n',
+    "a.json": '\n{\n  "db": {"host": "é $X"},\n  "v": 1.10\n}\n',
     "a.yaml": "# note\n---\ndb:\n  host: é $X  # note\n\nv: 1.10\n",
     "a.toml": '# note\nv = 1.10\n\n[db]\nhost = "é $X"\n',
     ".env.local": '# note\nv=0\n\nexport db/host="é $X"  # note\nv = 1.10\n',
@@ -36,15 +36,21 @@ def read(path: Path, content: str | bytes | None = None) -> dict[str, str | None
 
 
 @pytest.mark.parametrize("name", SAMPLES)
-@pytest.mark.parametrize(
-    ("encoding", "newline"), [("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-16", "\r\n"), ("utf-16-be", "\r")]
-)
-def test_every_format_is_read_in_every_encoding_also_without_its_name(
+@pytest.mark.parametrize(("encoding", "newline"), [("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-8", "\r")])
+def test_every_format_is_read_with_any_mark_and_line_ending_also_without_its_name(
     tmp_path: Path, name: str, encoding: str, newline: str
 ) -> None:
     content = SAMPLES[name].replace("\n", newline).encode(encoding)
 
     assert read(tmp_path / name, content) == read(tmp_path / "data", content) == {"db/host": "é $X", "v": "1.10"}
+
+
+@pytest.mark.parametrize("name", SAMPLES)
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_another_encoding_is_refused_with_its_cause(tmp_path: Path, name: str, encoding: str) -> None:
+    for path in (tmp_path / name, tmp_path / "data"):
+        with pytest.raises(BadInput, match="redirects as UTF-16"):
+            read(path, SAMPLES[name].encode(encoding))
 
 
 @pytest.mark.parametrize(
@@ -63,7 +69,6 @@ def test_every_format_is_read_in_every_encoding_also_without_its_name(
         ("a.env", "a=  # note", b""),
         ("a.toml", "a = [0x10, 1.10, 07:00:00, true, inf]", '[16,1.10,"07:00:00",true,"inf"]'),
         ("a.toml", "[[a]]\nb = 1\n[[a]]\nb = 2", '[{"b":1},{"b":2}]'),
-        ("a.json", '{"a": "http://x/*,]", // c\n}', "http://x/*,]"),
         *(("a.env", f"a={typed}", r"C:\new") for typed in (r"C:\new", r"'C:\new'", r'"C:\\new"')),
         ("a.env", r'a="C:\Users"', r"C:\Users"),
         ("a.env", r'a="\\\\host\\new"', r"\\host\new"),
@@ -91,7 +96,11 @@ def test_yaml_merges_do_not_replace_own_or_earlier_names(tmp_path: Path) -> None
         ("a.jsonl", '{"key": "a", "value_base64": "é"}\n', 1, "not base64"),
         ("a.jsonl", '{"key": "a"}\n', 1, 'either "value" or'),
         ("a.jsonl", b'\n{"key": "a", "value": "\xe9"}\n', 2, "UTF-8"),
-        ("a.json", '{"a": [{"b": 1}],\n"c": "d\\":",\n"e": "\\ud800"}', 3, "Unicode"),
+        ("a.json", '{"a": [{"b": 1}],\n"c": "d\\":",\n"e": "\\ud800"}', 0, '"e": .* Unicode'),
+        ("a.json", '{"a": 1, // c\n"b": 2}', 1, "no comments"),
+        ("a.json", '{"a": 1,\n}', 2, "comma before the bracket"),
+        ("a.json", '[{"key": "a", "value": ""}, {"key": "b", "value": "", "ttl": 0}]', 0, 'entry 2 with the key "b"'),
+        ("a.jsonl", b'{"key": "a", "value": ""}\n' * 9 + '{"key": "b"}'.encode("utf-16"), 10, "UTF-16"),
         ("a.json", '{"a": 1\n"b": 2}', 2, "invalid JSON"),
         ("a.json", "[1]", 1, "a list at the top"),
         ("a.json", '{"header":{"cluster_id":1,"revision":3},"count":2}', 1, "--count-only"),
@@ -128,19 +137,6 @@ def test_an_error_names_its_line(tmp_path: Path, name: str, content: str | bytes
         read(tmp_path / name, content)
 
     assert caught.value.line == line
-
-
-def test_each_row_of_toml_has_its_line(tmp_path: Path) -> None:
-    text = [
-        *('a = """', '[no] = \\"', '"""""  # [', "b = [", "  [1], {c = ']'},", "]", "[t . 'x]']", "d.e = {f = 1}"),
-        *("[[list]]", "g = 1", "[[list]]", "[t]", "\"h=\\u00e9\" = '''", "'''", "[empty]"),
-    ]
-    (tmp_path / "a.toml").write_text("\n".join(text))
-
-    with opened(str(tmp_path / "a.toml"), "", Progress()) as source:
-        lines = {key.decode(): line for key, line, _, _ in source.rows}
-
-    assert lines == {"a": 1, "b": 4, "t/x]/d/e/f": 8, "list": 9, "t/h=é": 13, "empty": 15}
 
 
 def test_a_folder_gives_its_files_unchanged_without_hidden_ones(tmp_path: Path) -> None:

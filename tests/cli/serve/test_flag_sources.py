@@ -57,11 +57,7 @@ SAVED = {
     "a byte-order mark": codecs.BOM_UTF8 + FILE.encode(),
     "CR LF": FILE.replace("\n", "\r\n").encode(),
     "no newline at the end": FILE.rstrip("\n").encode(),
-    "UTF-16": FILE.encode("utf-16"),
-    "UTF-16 without a mark": FILE.encode("utf-16-le"),
-    "tabs before keys": FILE.replace("\n  ", "\n\t").encode(),
-    "a tab before one key": FILE.replace("  key-file", "\tkey-file").encode(),
-    "spaces of a web page": FILE.replace(": ", ":\N{NO-BREAK SPACE}").encode(),
+    "CR": FILE.replace("\n", "\r").encode(),
     "tabs before values": FILE.replace(": ", ":\t").encode(),
     "tabs and spaces behind values": FILE.replace("\n", " \t\n").encode(),
     "empty lines": FILE.replace("\n", "\n\n").encode(),
@@ -171,7 +167,7 @@ def test_environment_variables_of_other_programs_are_ignored() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("saved", SAVED)
-def test_a_configuration_file_is_read_alike_in_every_text_encoding(tmp_path: Path, saved: str) -> None:
+def test_a_configuration_file_is_read_alike_however_it_was_saved(tmp_path: Path, saved: str) -> None:
     given, notes = read(tmp_path / "etcd.yml", SAVED[saved])
 
     assert ([(one.name, one.value) for one in given], notes) == (FLAGS, [])
@@ -227,8 +223,12 @@ def test_flags_and_variables_beside_a_configuration_file_are_reported_as_ignored
         (b"just words\n", ", line 1: expected lines such as name: n1"),
         (b"name: [n1\n", ", line 2: "),
         (b" \n", ": is empty; expected lines such as name: n1"),
-        (b"name: caf\xe9\n", ": is not valid UTF-8; save it as UTF-8"),
-        (b"name: \x07\n", "unacceptable character"),
+        (b"name: caf\xe9\n", ": is not UTF-8 text; save it as UTF-8"),
+        (FILE.encode("utf-16"), "redirects as UTF-16"),
+        (FILE.encode("utf-16-le"), "redirects as UTF-16"),
+        (b"peer-transport-security:\n\tauto-tls: true\n", "line 2: invalid YAML: indent with spaces, not tabs"),
+        ("name: n1\N{NO-BREAK SPACE}\n".encode(), "line 1: replace the no-break space"),
+        (b"name: \x07\n", "line 1: invalid YAML: "),
     ],
 )
 def test_a_malformed_configuration_file_is_refused_with_the_line(tmp_path: Path, data: bytes, expected: str) -> None:
