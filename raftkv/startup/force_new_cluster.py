@@ -38,7 +38,7 @@ from raftkv.startup.bootstrap import ask_members, dial_address_of
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.state.machine.application import own_batch
-from raftkv.state.machine.jumps import Fencing, revision_by_clock, term_by_clock
+from raftkv.state.machine.jumps import Fencing, term_by_clock
 from raftkv.state.machine.members import after_entries
 from raftkv.state.machine.replay import replay_entries
 from raftkv.state.machine.skipping import Skips
@@ -80,7 +80,8 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
         bump_revision=config.bump_revision,
         marks_compacted=config.mark_compacted,
     )
-    fencing.check_clock(data_dir.state_path / DATA_FILE)
+    jump = fencing.jump()
+    jump.revision_by_clock = fencing.check_clock(data_dir.state_path / DATA_FILE)
     member = data_dir.identity.member_id
     wal, found = Wal.open(data_dir.wal_path)
     with closing(wal), closing(StateMachine.open(data_dir.state_path)) as machine:
@@ -99,7 +100,7 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
         term = max(raft.term, record_term, term_by_clock(wall_clock_ms())) + 1
         noop = Entry(wal.last_index + 1, term, EntryKind.NOOP, mark_data(data_dir.mark.run_id))
         entries: tuple[Entry, ...] = (noop, *_membership_entries(noop, member, _changes(table, member)))
-        entries += (_jump_entry(entries[-1], fencing, table, machine.records.cluster_id),)
+        entries += (_jump_entry(entries[-1], jump, table, machine.records.cluster_id),)
         _commit(wal, member, entries)
         replay_entries(machine, (*unapplied, *entries))
         if others:
@@ -110,10 +111,9 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
         sync_directory(data_dir.path)
 
 
-def _jump_entry(after: Entry, fencing: Fencing, table: MemberTable, cluster_id: int) -> Entry:
+def _jump_entry(after: Entry, jump: store_pb2.Jump, table: MemberTable, cluster_id: int) -> Entry:
     """No older member is left, so the entry can raise the cluster version, which a jump needs."""
-    jump = fencing.jump(revision_min=table.pending_jump.revision_min if table.pending_jump else 0)
-    jump.revision_by_clock = revision_by_clock(wall_clock_ms())
+    jump.revision_min = table.pending_jump.revision_min if table.pending_jump else 0
     jump.parent = timeline_of(cluster_id, table.branches)
     jump.timeline = secrets.randbits(64) or 1
     data = own_batch(store_pb2.Command(raise_version=CLUSTER_VERSION), store_pb2.Command(jump=jump))

@@ -14,10 +14,12 @@ from raftkv.backup.errors import Mismatch
 from raftkv.backup.places import Directory
 from raftkv.backup.replay import Target
 from raftkv.embedded.directory import Home
-from raftkv.pb import rpc_pb2
+from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import StateMachine
 from tests.backup.make_archive import KEY
 from tests.backup.world import EVERYTHING, FORMAT_1, Result, keys_at, raftkv
+from tests.state.machine.support import apply
 
 pytestmark = pytest.mark.long
 
@@ -56,6 +58,10 @@ def test_a_restore_fences_old_clients_by_default(
     assert json.loads(result.out)["restored_revision"] == 3
     assert revision == 3 if flags else revision > 10**11
     with closing(StateMachine.open(tmp_path / "new/state")) as machine:
+        jump = machine.records.table.pending_jump
+        assert jump.revision_min == 25, "the last revision of the archive"
+        jump.revision_by_clock = revision
+        apply(machine, store_pb2.Command(jump=jump), caller=THE_NODE)  # As the first leader does.
         assert (machine.revision, list(machine.records.users.users)) == (revision, ["bob"])
         assert [kv.mod_revision for kv in machine.range(EVERYTHING).kvs] == [2, 3]
         assert machine.leases.time_to_live(rpc_pb2.LeaseTimeToLiveRequest(ID=7)).grantedTTL == ttl_s

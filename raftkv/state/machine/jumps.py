@@ -22,6 +22,7 @@ from typing import Final
 from raftkv.errors import ConfigError
 from raftkv.pb import store_pb2
 from raftkv.replicated_limits import JUMP_BASE, JUMP_MARGIN
+from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.lease.commands import end_renewals
 from raftkv.state.mvcc.gaps import Gap
 from raftkv.state.mvcc.store import Store
@@ -65,18 +66,23 @@ class Fencing:
             revision_min=revision_min,
         )
 
-    def check_clock(self, data: Path | None = None) -> None:
-        """Raises ConfigError if a jump needs this host's clock, and it is certainly wrong. `data` is the file to restore."""
+    def check_clock(self, data: Path | None = None) -> int:
+        """Return the revision by this host's clock. `data` is the file to restore.
+
+        Raises:
+            ConfigError: the jump needs the clock, and it is certainly wrong.
+        """
+        now_ms = wall_clock_ms()
+        revision, today = revision_by_clock(now_ms), time.strftime("%Y-%m-%d", time.gmtime(now_ms // 1000))
         if self.keeps_revision:
-            return
-        now = time.time()
-        shown = time.strftime("%Y-%m-%d", time.gmtime(now))
-        if not revision_by_clock(int(1000 * now)):
-            raise ConfigError(f"{WRONG_CLOCK}: today is not {shown}; set the clock of this host")
-        if data is not None and data.exists() and data.stat().st_mtime > now + FILE_AHEAD_MAX_S:
+            return revision
+        if not revision:
+            raise ConfigError(f"{WRONG_CLOCK}: today is not {today}; set the clock of this host")
+        if data is not None and data.exists() and data.stat().st_mtime > now_ms / 1000 + FILE_AHEAD_MAX_S:
             raise ConfigError(
-                f"{WRONG_CLOCK}: {data} was written after today, {shown}; set the clock, or touch the file if its time is wrong"
+                f"{WRONG_CLOCK}: {data} was written after today, {today}; set the clock, or touch the file if its time is wrong"
             )
+        return revision
 
 
 def revision_by_clock(wall_ms: int) -> int:

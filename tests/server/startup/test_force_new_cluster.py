@@ -111,7 +111,7 @@ async def test_a_force_of_old_data_raises_the_version_and_jumps(tmp_path: Path) 
 async def test_a_force_with_a_wrong_clock_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     voters = Membership(voters=frozenset({1, 2}))
     data_dir = data_of(tmp_path / "data", [member(1), member(2)], voters)
-    monkeypatch.setattr("time.time", lambda: 0.0)
+    monkeypatch.setattr("time.time_ns", lambda: 0)
 
     with pytest.raises(ConfigError, match="set the clock"):
         await force_new_cluster(ServerConfig(), data_dir, None)

@@ -93,7 +93,7 @@ def test_three_nodes_restored_from_one_snapshot_serve_its_data(saved: Path, node
             for api in apis:
                 found = api.kv(rpc_pb2.RangeRequest(key=b"\0", range_end=b"\0"))
                 assert found.kvs == wanted.kvs
-                assert found.header.revision == wanted.header.revision
+                assert found.header.revision > wanted.header.revision
                 assert found.header.cluster_id != wanted.header.cluster_id
                 older = api.kv(rpc_pb2.RangeRequest(key=b"restored/000", revision=wanted.header.revision - 1))
                 assert older.kvs[0].value == b"again"

@@ -45,8 +45,8 @@ def etcdctl(endpoint, *arguments):
     return done.stdout
 
 
-def restore(hosts, file, number, *members):
-    flags = ("--name", f"n{number}", "--initial-advertise-peer-urls", hosts.peer_urls[number])
+def restore(hosts, file, number, *members, flags=()):
+    flags += ("--name", f"n{number}", "--initial-advertise-peer-urls", hosts.peer_urls[number])
     cluster = ("--initial-cluster", hosts.members(*members or (number,)))
     hosts.cli("snapshot", "restore", file, "--data-dir", hosts.disk(number), *flags, *cluster)
 
@@ -109,7 +109,7 @@ def test_a_cluster_from_a_snapshot_of_etcd_has_its_history_and_its_leases(etcd, 
     etcdctl(etcd.endpoint, "snapshot", "save", file)
 
     for number in (1, 2, 3):
-        restore(hosts, file, number, 1, 2, 3)
+        restore(hosts, file, number, 1, 2, 3, flags=("--keep-revision", "--keep-leases"))
     hosts.up((1, 2, 3), *hosts.three)
 
     with closing(Api(hosts.nodes[2].endpoint)) as ours:
@@ -127,6 +127,21 @@ def test_a_cluster_from_a_snapshot_of_etcd_has_its_history_and_its_leases(etcd, 
             api.put(KEYS[0], b"later")
             api.kv(rpc_pb2.CompactionRequest(revision=last, physical=True))
         assert all_revisions(ours) == all_revisions(etcd)
+
+
+def test_a_plain_restore_of_etcds_snapshot_jumps_and_lets_a_watch_continue(etcd, hosts):
+    saved = etcd.put(b"k", b"saved").header.revision
+    etcdctl(etcd.endpoint, "snapshot", "save", hosts.directory / "etcd.db")
+    lost = [etcd.put(b"k", b"lost").header.revision for _ in range(2)]
+
+    restore(hosts, hosts.directory / "etcd.db", 1, 1)
+    hosts.up(1)
+
+    with raftkv.connect(hosts.client_urls[1], timeout=30) as kv:
+        assert (kv.get("k").mod_revision, kv.put("k", "new").revision > lost[-1]) == (saved, True)
+        assert [event.text for event in kv.watch("k", revision=saved + 1).next(timeout=30)] == ["new"]
+        with pytest.raises(raftkv.errors.Compacted):
+            kv.watch("k", revision=lost[-1]).next(timeout=30)
 
 
 def test_users_of_etcd_log_in_with_their_passwords_also_at_a_member_that_joins(etcd, hosts):

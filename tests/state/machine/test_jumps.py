@@ -197,7 +197,7 @@ def test_revisions_by_the_clock_have_14_digits_until_2054():
 
 @pytest.mark.parametrize("year", [1970, 2024, 2055, 2200])
 def test_a_clock_that_cannot_be_right_is_refused_unless_the_revision_stays(monkeypatch, year):
-    monkeypatch.setattr(time, "time", lambda: (year - 1970) * 365.25 * 86_400 + 10**7)
+    monkeypatch.setattr(time, "time_ns", lambda: ((year - 1970) * 31_557_600 + 10**7) * 10**9)
 
     with pytest.raises(ConfigError, match=f"today is not {year}-.*; set the clock"):
         Fencing().check_clock()
