@@ -194,7 +194,6 @@ PARTS: Final = {
         f"job_queue {each('--many', 'backlog idle lock')}",
         "--seconds=2",
         "--seconds=1",
-        shared=("many-workers",),
     ),
     "sustained": Part(
         _sustained,

@@ -2,6 +2,10 @@
 
 Each round has a new cluster in network namespaces. Its clients need a namespace, too, so a round runs in a process of
 its own: this module, which gets the round as JSON, and prints its figures as JSON.
+
+The share counts from 2 s after the fault begins, and that of the patient callers from 6 s on. Further callers share one
+Go client with all endpoints. etcdctl renews twelve leases, and twelve keys have a TTL of an hour. A case *needs an
+operator* if some member accepts no put within 20 s after the fault, although ended processes are restarted.
 """
 
 from __future__ import annotations

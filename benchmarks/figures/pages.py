@@ -48,13 +48,11 @@ BLOCKS: Final = {
     "latency": Block(DISTANCES, tables.latency),
     "cpu-time": Block(DISTANCES, tables.cpu_time, shows_commands=False),
     "workers": Block(("workers",), tables.workers),
-    "worker-ratios": Block(("workers",), tables.worker_ratios, shows_commands=False),
     "sustained": Block(("sustained",), tables.sustained),
     "throughput": Block(("throughput",), tables.throughput),
     "mixes": Block(("mixes",), tables.mixes),
     "keys": Block(("keys",), tables.keys),
     "jobs": Block(("jobs",), tables.jobs),
-    "many-workers": Block(("many-workers",), tables.many_workers),
     "fires": Block(("fires",), tables.fires),
 }
 

@@ -100,9 +100,6 @@ PARTS: Final = {
         "--callers=2 --seconds=1 --warm-up=0.5",
     ),
     "jobs": Part(20, "job_queue --finished=0 --backlog=0 --repeats=1", "--seconds=2", "--seconds=0.2"),
-    "many-workers": Part(
-        40, f"job_queue {each('--many', 'backlog idle lock semaphore')}", "--seconds=2", "--seconds=0.5"
-    ),
     "fires": Part(15, "disaster fires --with-backup --seconds=1 --count=1", "--rate=2000", "--rate=100"),
     "keys": Part(85, "growth --against=etcd --seconds=1", "--keys=300000", "--keys=1000"),
 }
@@ -110,7 +107,7 @@ PARTS: Final = {
 _ON_REQUEST: Final = ("sustained", "lasting", "fleet", "fleet-faults", "zone-outage", "zone-latency")
 DEFAULT_PARTS: Final = [name for name in PARTS if name not in _ON_REQUEST]
 """These fit into an hour."""
-PAIRED_PARTS: Final = ("outages", "steady", "zones", "sustained", "workers", "many-workers")
+PAIRED_PARTS: Final = ("outages", "steady", "zones", "sustained", "workers")
 """In a series, the last release also runs these. The fleet, hiccups and mixes have a column for it instead."""
 DISTANCES: Final = ("steady", "near-zones", "zones")
 """These share their tables. They take turns, so that a drift of the host does not look like an effect of distance."""

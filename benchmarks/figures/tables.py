@@ -203,12 +203,6 @@ def workers(results: Json) -> Rows:
             yield call, *own, rows.get(f"{call} (Redis)", {}).get("client_us")
 
 
-def worker_ratios(results: Json) -> Rows:
-    (rows,) = results["workers"]["processes"].values()
-    yield "in the same runs", "ratio"
-    yield from ((title, row["ratio"]) for title, row in rows.items() if "ratio" in row and "p99" not in title)
-
-
 def sustained(results: Json) -> Rows:
     medians, late = results["sustained"]["medians"]["put"], f"over {results['sustained']['plan']['wait_s']:g}"
     yield "", *SYSTEMS
@@ -271,14 +265,6 @@ def jobs(results: Json) -> Rows:
     yield "8 processes", rates["processes"]
     yield "the same, finishing and adding in one transaction", rates["combined"]
     yield "64 tasks in one process", rates["tasks"]
-
-
-def many_workers(results: Json) -> Rows:
-    yield "32 workers", "raftkv"
-    for title, value in results["many-workers"]["raftkv"].items():
-        if not title.startswith(("ms ", "turns/s")) or ", to " in title:
-            plain = title.replace("ms of processor", "CPU time").replace("ms until", "time until")
-            yield plain.replace(", to one worker", ", divided by that with one worker"), value
 
 
 def fires(results: Json) -> Rows:

@@ -6,7 +6,11 @@
     python -m benchmarks.soak --minutes 0.3 --trial flood --flood-seconds 10     a trial after the load
 
 etcd is the first program of that name on the PATH. A compaction removes the history before the previous compaction, so
-the second compaction is the first that has work to do. docs/benchmarks.md describes the method.
+the second compaction is the first that has work to do. Rates describe the second half of the run. The check
+for growth needs a quiet host and `--minutes 8`, because a shorter run can end before the index levels off.
+
+After a flood, the cluster is *normal* again when no call fails, with at least half of the sustained rate and at most
+twice its p99.
 """
 
 from __future__ import annotations
