@@ -8,6 +8,9 @@ Members and clients look up names only here. `getaddrinfo` has no timeout, so it
 lookup continues when its caller gives up, and the next caller waits for the same one. Its result stays valid for as long
 as it took: a slow name server is asked less often, and the answers of a fast one are never outdated.
 
+With a slow name server, a name that has just moved leads to its previous address. A member can then bind that address, a
+copy of its disk can stop as a clone, and a new client in a running process can reach the previous cluster.
+
 The state belongs to the process. It has no lock, which a fork or a signal handler could leave locked: if two threads
 begin the same lookup, both run.
 

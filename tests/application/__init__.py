@@ -11,4 +11,7 @@ In a *calm* run, there is only maintenance, and any error of a call is a violati
 leases may be lost, but every step must succeed again after the repair.
 
 The application uses no thread, and only the event loop's clock and seeded random numbers.
+
+It also sends random requests and watches, as users whose rights change, and a model must give the same responses.
+Workers and lock holders act after another one has replaced them, and must change nothing.
 """

@@ -1,4 +1,9 @@
-"""What a client knows about the identity of its cluster. `raftkv.net.same_cluster` has the rule."""
+"""What a client knows about the identity of its cluster. `raftkv.net.same_cluster` has the rule.
+
+The check adds a round trip to a failover, and two for the watches of a client with a lease. etcd names its cluster only
+after a login, so if one endpoint is down, a client whose password was changed can get a timeout instead of the login
+error.
+"""
 
 from __future__ import annotations
 
