@@ -59,14 +59,18 @@ def write(kv, count):
     return [kv.put("other", str(number)) for number in range(count)][-1].revision
 
 
+def token_of(application, contender):
+    wait_for(lambda: application.state(contender) != WAITING, f"{contender} of {application.name}")
+    token = application.state(contender)
+    assert token != LOST, f"{contender} of {application.name}"
+    return token
+
+
 def hold(application, contender, kind="lock", *, name=None, ttl=LASTING_TTL):
     """Return the fencing token."""
     application.prepare(contender, kind, name or f"{application.name}-{contender}", ttl)
     application.acquire(contender)
-    wait_for(lambda: application.state(contender) != WAITING, f"{contender} of {application.name}")
-    token = application.state(contender)
-    assert token != LOST
-    return token
+    return token_of(application, contender)
 
 
 def expect_state(application, contender, state):
@@ -224,11 +228,12 @@ def contend(store, applications):
     return tokens
 
 
-def keys_in_line(store, applications):
-    """The keys of each lock and election with their leases, the holder's first."""
+def holders(store, applications):
+    """The oldest key of each lock and election, with its lease."""
     with store.connect() as kv:
         lines = [kv.range(prefix=f"{one.name}-{kind}/") for one, kind in product(applications, KINDS)]
-        return [[(one.key, one.lease) for one in sorted(line, key=lambda one: one.create_revision)] for line in lines]
+        oldest = [min(line, key=lambda item: item.create_revision) for line in lines]
+    return [(item.key, item.lease) for item in oldest]
 
 
 @pytest.mark.parametrize("system", ["raftkv"])
@@ -250,5 +255,31 @@ def test_a_restart_a_failover_or_a_planned_move_ends_nothing(store, start_applic
         waiter = f"waiter-{kind}"
         assert (one.state(kind), one.state(waiter)) == (tokens[one.name, kind], WAITING)
         one.release(kind)
-        wait_for(lambda one=one, waiter=waiter: one.state(waiter) != WAITING, f"{waiter} of {one.name}")
-        assert tokens[one.name, kind] < one.state(waiter) < 1000
+        assert tokens[one.name, kind] < token_of(one, waiter) < 1000, "the revision must not jump"
+
+
+@pytest.mark.parametrize("system", ["etcd", "raftkv"])
+def test_a_migration_changes_no_holder_and_lowers_no_token(store, start_applications):
+    applications = start_applications()
+    contend(store, applications)
+    follow(store, applications, "cache/")
+    before = holders(store, applications)
+    with store.connect() as kv:
+        last_revision = write(kv, LOST_COUNT)
+
+    store.migrate()
+
+    assert holders(store, applications) == before
+    with store.connect() as kv:
+        assert LASTING_TTL / 2 < kv.time_to_live("temporary") <= 1.1 * LASTING_TTL
+        kv.put("cache/b", "new")
+    expect_caches(applications, "cache/", {"a": "saved", "b": "new"}, was_compacted=True)
+    for one, kind in product(applications, KINDS):
+        waiter = f"waiter-{kind}"
+        if one.name == "go":  # Its call fails as compacted, and it calls again.
+            expect_state(one, waiter, LOST)
+            one.acquire(waiter)
+        assert token_of(one, kind)
+        assert one.state(waiter) == WAITING
+        one.close(kind)
+        assert token_of(one, waiter) > last_revision

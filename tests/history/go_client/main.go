@@ -63,11 +63,15 @@ func (c *contender) take() (int64, error) {
 	return c.mutex.Header().Revision, nil
 }
 
+// acquire returns at once. No earlier attempt may still run.
 func (c *contender) acquire() {
-	token, err := c.take()
-	guard.Lock()
-	defer guard.Unlock()
-	c.token, c.failed = token, err != nil
+	c.token, c.failed = 0, false
+	go func() {
+		token, err := c.take()
+		guard.Lock()
+		defer guard.Unlock()
+		c.token, c.failed = token, err != nil
+	}()
 }
 
 func (c *contender) release(ctx context.Context) error {
@@ -150,7 +154,7 @@ func run(command, name string, arguments []string) interface{} {
 	case "prepare":
 		contenders[name] = newContender(arguments[0], arguments[1], arguments[2])
 	case "acquire":
-		go contenders[name].acquire()
+		contenders[name].acquire()
 	case "release":
 		check(contenders[name].release(ctx))
 	case "close":
