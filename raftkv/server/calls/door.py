@@ -161,13 +161,14 @@ def submit_then(
     connection: str = "",
     renewal: Renewal | None = None,
     calls: Sequence[PendingCall] = (),
+    answer_one: Callable[[int, Any], None] | None = None,
 ) -> Reply:
     """Like `submit`, but pass the responses or the error to `respond`, possibly before this call returns.
 
-    `calls` has the call of each command, if they can come from several connections.
+    `calls` has the call of each command, if they can come from several connections. See `Reaches` for `answer_one`.
     """
     data, count, found = commands
-    reaches = _reaches_of(found, calls) if found else None
+    reaches = _reaches_of(found, calls, answer_one) if found else None
     return node.submit_then(
         data,
         count,
@@ -180,9 +181,13 @@ def submit_then(
     )
 
 
-def _reaches_of(found: Mapping[int, Reach], calls: Sequence[PendingCall]) -> Reaches:
+def _reaches_of(
+    found: Mapping[int, Reach], calls: Sequence[PendingCall], answer_one: Callable[[int, Any], None] | None
+) -> Reaches:
     def has_left(position: int) -> bool:
         call = calls[position]
         return isinstance(call, Served) and call.is_over
 
-    return Reaches(found, lambda position: calls[position].connection, has_left) if calls else Reaches(found)
+    return (
+        Reaches(found, lambda position: calls[position].connection, has_left, answer_one) if calls else Reaches(found)
+    )

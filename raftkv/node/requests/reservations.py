@@ -1,0 +1,69 @@
+"""Takes the memory for the response to a write before the write is proposed, because afterwards it is too late to wait.
+
+Only the member that has received a write builds its response, so this changes no result of the log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, Protocol
+
+from raftkv.pb.txns import Deletion, Txn
+from raftkv.state.machine.write_cost import BYTES_PER_KEY, Reach
+from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Share, Use
+
+RESPONSE_COPIES: Final = 3
+"""A value is read, becomes a part of a message, and is serialized."""
+RESPONSE_BYTES_MAX: Final = 64 << 20
+VALUE_BYTES_MAX: Final = 3 << 19
+ROOM_PART_MAX: Final = 0.5
+"""A larger reservation is reduced to this part of the budget, so that the write runs alone instead of never."""
+
+
+class Done(Protocol):
+    """The reply to a write."""
+
+    def done(self) -> bool: ...
+
+
+def response_bytes(reaches: Mapping[int, Reach], cost: float) -> int:
+    """Return how large the responses to a write of this cost can be; 0 if they are small, and need no room."""
+    count = sum(map(returns_values, reaches.values()))
+    size = int(min(BYTES_PER_KEY * cost, count * RESPONSE_BYTES_MAX))
+    return size if size > SMALL_BYTES * count else 0
+
+
+def returns_values(reach: Reach) -> bool:
+    if isinstance(reach, Txn):
+        return reach.answer_reads > 0
+    return reach.prev_kv if isinstance(reach, Deletion) else isinstance(reach, bytes)
+
+
+class Reservations:
+    """The memory for the responses to writes, from their turn until their caller has them. By default, it is unlimited."""
+
+    def __init__(self) -> None:
+        self.budget = MemoryBudget()
+        self._shares: dict[Done, Share] = {}
+
+    def __contains__(self, reply: Done) -> bool:
+        return reply in self._shares
+
+    @property
+    def free_bytes(self) -> int:
+        """The size of the responses for which there is room now, without a reservation."""
+        return (self.budget.room.size_bytes - self.budget.used_bytes) // RESPONSE_COPIES
+
+    def try_add(self, reply: Done, user: str, size_bytes: int) -> bool:
+        """Take memory until `reply` is done, if there is room. Only a first reservation may be reduced."""
+        share = self._shares.get(reply) or self.budget.share(Use.READS, user)
+        room_bytes = int(ROOM_PART_MAX * self.budget.room.size_bytes)
+        more = min(RESPONSE_COPIES * size_bytes, room_bytes)
+        if share.bytes + more > room_bytes or not share.try_add(more):
+            return False
+        self._shares[reply] = share
+        return True
+
+    def drop_ended(self) -> None:
+        for reply in [reply for reply in self._shares if reply.done()] if self._shares else ():
+            self._shares.pop(reply).release()
