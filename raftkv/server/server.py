@@ -570,7 +570,7 @@ class Server:
         )
         others = (
             Listener(http_urls, flag="--listen-client-http-urls", answer=answers.clients, tls=tls, memory=memory),
-            Listener(metrics_urls, flag="--listen-metrics-urls", answer=answers.monitors, tls=tls),
+            Listener(metrics_urls, flag="--listen-metrics-urls", answer=answers.monitors, tls=tls, memory=memory),
         )
         return [clients, *others]
 

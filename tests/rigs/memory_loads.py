@@ -8,6 +8,7 @@ import json
 import re
 import socket
 import sys
+import threading
 import urllib.error
 import urllib.request
 from collections import Counter
@@ -36,9 +37,11 @@ runpy.run_module("raftkv", run_name="__main__")
 """
 
 
-def serve_with_limit(limit_bytes: int) -> tuple[str, ...]:
-    """Return `raftkv serve` for a member that takes this for its memory limit. Nothing enforces it."""
-    return sys.executable, "-c", _WITH_LIMIT, str(limit_bytes), "serve"
+def serve_with_limit(limit_bytes: int, patch: str = "") -> tuple[str, ...]:
+    """Return `raftkv serve` for a member that takes this for its memory limit. Nothing enforces it. The
+    code in `patch` runs first.
+    """
+    return sys.executable, "-c", patch + _WITH_LIMIT, str(limit_bytes), "serve"
 
 
 def under(prefix: bytes) -> dict[str, bytes]:
@@ -59,11 +62,11 @@ class Target:
     def caller(self) -> Caller:
         return Caller([self.endpoint], Timeouts(call_s=WAIT_S, dial_s=WAIT_S), token=self.token)
 
-    def metric(self, name: str) -> float:
+    def metric(self, name: str, *, is_optional: bool = False) -> float:
         """Return the sum over all labels."""
         with urllib.request.urlopen(f"http://{self.endpoint}/metrics", timeout=WAIT_S) as response:
             values = re.findall(rf"^{name}\b\S* (\S+)$", response.read().decode(), re.MULTILINE)
-        assert values, name
+        assert values or is_optional, name
         return sum(map(float, values))
 
     def connect(self, stack: ExitStack) -> socket.socket:
@@ -139,6 +142,25 @@ class Target:
                 await asyncio.gather(*(channel.close() for channel in channels))
 
         return asyncio.run(call_all())
+
+
+def keep_reading(stack: ExitStack, connection: socket.socket) -> None:
+    """Discard the responses to the first call of a connection, until the stack ends."""
+
+    def read() -> None:
+        with suppress(OSError):
+            connection.sendall(frames.window_update(0, 1 << 30) + frames.window_update(1, 1 << 30))
+            while connection.recv(1 << 16):
+                pass
+
+    def stop() -> None:
+        with suppress(OSError):
+            connection.shutdown(socket.SHUT_RDWR)
+        reader.join()
+
+    reader = threading.Thread(target=read)
+    reader.start()
+    stack.callback(stop)
 
 
 def enable_users(target: Target, *others: str) -> Target:

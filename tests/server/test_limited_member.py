@@ -245,7 +245,7 @@ def test_the_budget_returns_to_zero_after_cancelled_failed_and_abandoned_calls(t
     [(paths.WATCH, False), ("/grpc.health.v1.Health/Watch", False), (paths.WATCH, True), (paths.LOCK, True)],
 )
 def test_the_open_calls_of_one_caller_leave_room_for_a_watch(empty: Target, path: str, is_signed_in: bool) -> None:
-    refused = metric(empty, "refusals_total")
+    started = empty.metric("grpc_server_started_total")
     with client_of(empty) as kv, kv.lock("taken"), kv.lease(60) as lease, ExitStack() as stack:
         request = lock_pb2.LockRequest(name=b"taken", lease=lease.id) if path == paths.LOCK else None
         body = framed(request.SerializeToString() if request else b"")
@@ -253,24 +253,24 @@ def test_the_open_calls_of_one_caller_leave_room_for_a_watch(empty: Target, path
 
         greedy.call_without_reading(stack, path, body, calls=1200)
 
-        wait_for(lambda: metric(empty, "refusals_total") >= refused + 600, "refusals")
+        wait_for(lambda: empty.metric("grpc_server_started_total") >= started + 600, "the calls")
         with kv.watch("lasting", revision=kv.put("lasting", path).revision) as watch:
             assert [event.value for event in next(iter(watch)).events] == [path.encode()]
 
 
 async def test_the_lock_waiters_of_a_connection_leave_room_for_its_renewals(empty: Target) -> None:
-    refused = metric(empty, "refusals_total")
+    started = empty.metric("grpc_server_started_total")
     with client_of(empty) as kv, kv.lock("taken"), kv.lease(60) as lease:
         request = lock_pb2.LockRequest(name=b"taken", lease=lease.id).SerializeToString()
         async with grpc.aio.insecure_channel(empty.endpoint) as channel:
             waiters = [channel.unary_unary(paths.LOCK)(request, metadata=empty.metadata) for _ in range(600)]
-            await eventually(lambda: any(waiter.done() for waiter in waiters))
+            await eventually(lambda: empty.metric("grpc_server_started_total") >= started + 600)
             renewal = rpc_pb2.LeaseKeepAliveRequest(ID=lease.id).SerializeToString()
 
             renewals = channel.stream_stream(paths.LEASE_KEEP_ALIVE)([renewal], metadata=empty.metadata)
 
             assert rpc_pb2.LeaseKeepAliveResponse.FromString(await renewals.read()).TTL == 60
-    assert metric(empty, "refusals_total") > refused
+            assert not any(waiter.done() for waiter in waiters)
 
 
 async def test_many_lock_calls_with_an_expired_token_are_all_told_so(empty: Target) -> None:

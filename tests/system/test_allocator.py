@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -39,3 +41,28 @@ def test_closed_watches_are_freed_without_a_garbage_collection(tmp_path):
     done = subprocess.run(command, capture_output=True, text=True, timeout=120)
 
     assert done.returncode == 0, (done.stdout, done.stderr)
+
+
+_PINNED = """
+import os, sys
+from raftkv.system.allocator import SmallObjects, trim
+from tests.rigs.gauges import heap_bytes
+objects, before, older = SmallObjects(), heap_bytes(os.getpid()), [bytes(100) for _ in range(1000)]
+objects.use_malloc(sys.argv[1] == "True")
+survivors = [bytes(100) for _ in range(400_000)][::2000]
+del older
+objects.use_malloc(False)
+del survivors[::2]
+trim()
+print(heap_bytes(os.getpid()) - before)
+"""
+
+
+@pytest.mark.parametrize("uses_malloc", [True, False])
+def test_a_few_survivors_keep_the_memory_of_small_objects_only_in_pythons_arenas(uses_malloc: bool) -> None:
+    environment = os.environ | {"PYTHONMALLOC": "pymalloc"}
+    command = [sys.executable, "-c", _PINNED, str(uses_malloc)]
+
+    kept_bytes = int(subprocess.check_output(command, env=environment, cwd=Path(__file__).parents[2]))
+
+    assert (kept_bytes < 10 << 20) == uses_malloc

@@ -23,11 +23,11 @@ def budget_of(size_bytes: int = 400 * MIB) -> MemoryBudget:
 def test_a_flood_of_one_use_leaves_room_for_the_others() -> None:
     budget = budget_of()
 
-    while budget.share(Use.STRANGERS).try_add(MIB):
+    while budget.share(Use.JSON).try_add(MIB):
         pass
 
-    assert budget.used_bytes == 12 * MIB
-    assert all(budget.has_room(use, 50 * MIB) for use in (Use.UPLOADS, Use.WRITES, Use.JSON, Use.READS))
+    assert budget.used_bytes == 100 * MIB
+    assert all(budget.has_room(use, 50 * MIB) for use in (Use.UPLOADS, Use.WRITES, Use.READS))
 
 
 def test_small_work_and_one_large_request_pass_while_the_budget_is_used_up() -> None:
@@ -73,7 +73,7 @@ def test_shares_that_are_taken_in_advance_do_not_count_as_allocated(monkeypatch:
 
 
 async def test_close_to_the_limit_only_small_work_passes_and_a_long_read_ends() -> None:
-    budget = MemoryBudget(lambda _: Room(0, 400 * MIB, is_critical=True))
+    budget = MemoryBudget(lambda _: Room(0, 400 * MIB, excess_bytes=1))
     read = budget.share(Use.READS)
     assert read.try_add(40 * MIB)
 
@@ -82,11 +82,6 @@ async def test_close_to_the_limit_only_small_work_passes_and_a_long_read_ends() 
 
     assert not budget.has_room(Use.UPLOADS, MIB)
     assert budget.has_room(Use.UPLOADS, SMALL_BYTES)
-    assert [budget.is_crowded(count) for count in (499, 500)] == [False, True]
-
-
-def test_connections_are_refused_before_their_stalls_could_exceed_the_budget() -> None:
-    assert [budget_of(32 * MIB).is_crowded(count) for count in (2048, 2049)] == [False, True]
 
 
 async def test_waiting_requests_get_room_in_the_order_of_their_arrival() -> None:
@@ -164,11 +159,3 @@ async def test_a_stalled_client_ends_early_only_while_memory_is_short(monkeypatc
     with pytest.raises(TimeoutError):
         await stalled
     assert steady.cancel()
-
-
-@pytest.mark.parametrize(("response_mib", "is_kept"), [(390, True), (450, False)])
-def test_a_finished_response_does_not_count_twice(response_mib: int, is_kept: bool) -> None:
-    budget = MemoryBudget(lambda allocated_bytes: Room(0, (400 - response_mib) * MIB + allocated_bytes))
-
-    assert budget.can_keep(response_mib * MIB) == is_kept
-    assert budget.used_bytes == 0

@@ -50,7 +50,7 @@ def _client_memory(report: NodeReport) -> Iterator[Finding]:
         yield Finding(
             check="client memory",
             level=Level.WARNING,
-            what=f"{report.name} has recently refused requests for lack of memory",
+            what=f"{report.name} has recently refused requests or closed connections for lack of memory",
             why=f"it last {report.storage.memory_refusal}",
             mend=f"change that client, or give {report.name} more memory (the limit of the container, or MemoryMax)",
         )

@@ -94,6 +94,7 @@ OUR_HELP = {
     "raftkv_client_memory_bytes": "Memory that the requests and responses of clients hold, by use.",
     "raftkv_client_memory_waits_total": "Times that a request or a watch has waited for memory, by use.",
     "raftkv_client_memory_refusals_total": "Requests and watches that were refused for lack of memory, by use.",
+    "raftkv_client_memory_closed_connections_total": "Connections that were closed for lack of memory, by cause.",
     "raftkv_slow_writes_total": "Writes that took longer than --warning-apply-duration to apply, by cause.",
     "raftkv_peer_round_trip_seconds": "Shortest round-trip time to another member in the last few minutes.",
     "raftkv_remembered_names": "Host names whose last addresses are in use, because the name servers do not answer.",

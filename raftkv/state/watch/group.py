@@ -21,6 +21,7 @@ class WatcherGroup:
         self.is_live = is_live
         self._all: dict[Watcher, None] = {}
         self._by_key: dict[bytes, dict[Watcher, None]] = {}
+        self._count_max = 0
         self._by_range: IntervalIndex[Watcher] = IntervalIndex()
         self._range_counts: dict[KeyRange, int] = {}
         self.previous_count = 0
@@ -42,6 +43,7 @@ class WatcherGroup:
         assert watcher.group is None, f"watch {watcher.watch_id} is in a group already"
         watcher.group = self
         self._all[watcher] = None
+        self._count_max = max(self._count_max, len(self._all))
         self.previous_count += watcher.previous
         self._count_range(watcher, 1)
         if watcher.end is None:
@@ -54,6 +56,9 @@ class WatcherGroup:
         assert watcher.group is self, f"watch {watcher.watch_id} is not in this group"
         del self._all[watcher]
         self._forget(watcher)
+        if self._count_max > 8 * len(self._all) + 1000:  # A dictionary keeps its memory when it becomes empty.
+            self._all, self._by_key = dict(self._all.items()), dict(self._by_key.items())
+            self._count_max = len(self._all)
 
     def take(self) -> Watcher | None:
         """Remove and return any watcher of the group, or return None if the group is empty."""

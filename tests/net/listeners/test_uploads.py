@@ -5,33 +5,40 @@ from __future__ import annotations
 import asyncio
 import gzip
 import json
+import socket
+import ssl
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager
-from http.client import HTTPResponse
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from http.client import HTTPConnection, HTTPResponse
 from types import SimpleNamespace
+from typing import Any
 
 import grpc
 import pytest
 
-from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
+from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted, Unauthenticated
 from raftkv.net.grpc_messages import framed, prefix
 from raftkv.net.http2 import Connection, Limits, Stream, frames, hpack
-from raftkv.net.listeners import http2_protocol, uploads
+from raftkv.net.listeners import http2_protocol, listener, uploads
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.request_stream import HEAD_BYTES, Dropped, RequestStream
 from raftkv.net.listeners.rpc import MethodCounts, Rpc, Streaming, Unary
+from raftkv.net.listeners.served import CALL_BYTES
+from raftkv.net.listeners.tls_server import TlsServer
 from raftkv.net.listeners.uploads import ClientMemory, Upload
 from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.services import methods
 from raftkv.server.gateway import rpc as gateway
 from raftkv.server.gateway.routes import api_answer
 from raftkv.server.gateway.rpc import Rpcs
-from raftkv.system import memory_budget
-from raftkv.system.memory_budget import PARTS, MemoryBudget, Room, Use
+from raftkv.system import backstop, memory_budget
+from raftkv.system.backstop import Backstop, Cause
+from raftkv.system.memory_budget import MemoryBudget, Room, Use
 from tests.rigs.memory_loads import Target, as_json
 from tests.support import eventually, free_port
 
@@ -50,29 +57,48 @@ async def read_all(requests: AsyncIterator[bytes], _call: Call) -> None:
 
 
 @asynccontextmanager
-async def served(
-    size_bytes: int = SIZE_BYTES, unary: Unary = ignore, streaming: Streaming = read_all
-) -> AsyncIterator[tuple[str, MemoryBudget]]:
+async def served(*arguments: Any, **options: Any) -> AsyncIterator[tuple[str, MemoryBudget]]:
+    async with served_with_memory(*arguments, **options) as (address, memory):
+        yield address, memory.budget
+
+
+@asynccontextmanager
+async def served_with_memory(
+    size_bytes: int = SIZE_BYTES, unary: Unary = ignore, streaming: Streaming = read_all, nobody: str | None = None
+) -> AsyncIterator[tuple[str, ClientMemory]]:
     """A port with a small budget. Each token is the name of its user."""
     budget = MemoryBudget(lambda _: Room(0, size_bytes))
-    memory = ClientMemory(budget, lambda sender: next((str(value) for _, value in sender.metadata), None))
+    memory = ClientMemory(
+        budget, lambda sender: next((str(value) for _, value in sender.metadata), nobody), Backstop(budget)
+    )
+
+    async def require_login(call: Call) -> None:
+        if memory.user_of(call) is None:
+            raise Unauthenticated("no login")
+
     rpcs = {
-        paths.PUT: Rpc(method=methods()["etcdserverpb.KV"]["Put"], counts=MethodCounts(), unary=unary),
-        paths.WATCH: Rpc(method=methods()["etcdserverpb.Watch"]["Watch"], counts=MethodCounts(), streaming=streaming),
+        paths.PUT: Rpc(
+            method=methods()["etcdserverpb.KV"]["Put"], counts=MethodCounts(), unary=unary, require_login=require_login
+        ),
+        paths.WATCH: Rpc(
+            method=methods()["etcdserverpb.Watch"]["Watch"],
+            counts=MethodCounts(),
+            streaming=streaming,
+            require_login=require_login,
+        ),
     }
     address, answer = f"127.0.0.1:{free_port()}", api_answer(Rpcs(rpcs, request_bytes_max=1 << 20, memory=memory), {})
     port = Listener([f"http://{address}"], flag="", rpcs=rpcs, answer=answer, message_bytes_max=1 << 20, memory=memory)
     port.bind()
     await port.open()
-    yield address, budget
+    yield address, memory
     await port.close(0.0)
 
 
-def stall(target: Target, stack: ExitStack, route: str) -> None:
+def stall(target: Target, stack: ExitStack, route: str) -> socket.socket:
     if route == "json":
-        target.post_without_reading(stack, "/v3/kv/put", as_json(value=REQUEST[:45_000]), missing_bytes=50_000)
-    else:
-        target.call_without_reading(stack, route, framed(REQUEST)[:10_000], is_whole=False)
+        return target.post_without_reading(stack, "/v3/kv/put", as_json(value=REQUEST[:45_000]), missing_bytes=50_000)
+    return target.call_without_reading(stack, route, framed(REQUEST)[:10_000], is_whole=False)
 
 
 @pytest.mark.parametrize("route", [paths.PUT, paths.WATCH, "json"])
@@ -94,9 +120,12 @@ async def test_uploads_without_a_login_leave_the_memory_to_users(route: str, mon
     monkeypatch.setattr(uploads, "CHECK_S", 3600.0)
     async with served() as (address, budget), grpc.aio.insecure_channel(address) as channel:
         with ExitStack() as stack:
-            for _ in range(30):
-                stall(Target(address), stack, route)
-            await eventually(lambda: budget.refusals[Use.STRANGERS] == 29)
+            for connection in [stall(Target(address), stack, route) for _ in range(30)]:
+                received = b""
+                while b"no login" not in received:
+                    received += (piece := await asyncio.to_thread(connection.recv, 4096))
+                    assert piece
+            assert budget.used_bytes == 0
 
             await channel.unary_unary(paths.PUT)(REQUEST, metadata=[("token", "ann")], timeout=WAIT_S)
             await channel.unary_unary(paths.PUT)(b"a login", timeout=WAIT_S)
@@ -116,27 +145,27 @@ def open_streams(target: Target, stack: ExitStack, path: str, count: int, *, bod
     target.connect(stack).sendall(b"".join(sent))
 
 
-@pytest.mark.parametrize(("path", "user"), [(paths.PUT, "ann"), (paths.PUT, ""), ("/v3/kv/put", "")])
-async def test_many_calls_without_a_request_are_counted_and_end(path, user, monkeypatch) -> None:
-    monkeypatch.setattr(memory_budget, "SMALL_ROOM_BYTES", 0)
-    monkeypatch.setattr(uploads, "CHECK_S", 0.01)
-    monkeypatch.setattr(uploads, "STEADY_BYTES", 0)
-    monkeypatch.setattr(uploads, "SILENT_CHECKS_MAX", 10**9)
-    use = Use.UPLOADS if user else Use.STRANGERS
-    async with served() as (address, budget):
+def overfill(memory: ClientMemory, monkeypatch: pytest.MonkeyPatch, kept_bytes: int) -> Counter[Cause]:
+    """Let the backstop find that memory is critical, and return what it has closed so far."""
+    monkeypatch.setattr(backstop, "KEPT_BYTES_MIN", kept_bytes)
+    monkeypatch.setattr(memory.budget, "measure", lambda: Room(0, SIZE_BYTES, excess_bytes=1))
+    memory.backstop.check()
+    return memory.backstop.closed_counts
+
+
+@pytest.mark.parametrize("path", [paths.PUT, paths.WATCH, "/v3/kv/put"])
+@pytest.mark.parametrize(("user", "cause"), [("ann", Cause.OPEN_CALLS), ("", Cause.NO_LOGIN)])
+async def test_many_calls_without_a_request_have_a_weight(path, user, cause, monkeypatch) -> None:
+    async with served_with_memory() as (address, memory):
         with ExitStack() as stack:
             open_streams(Target(address, user), stack, path, 400)
-            await eventually(lambda: budget.refusals[use] >= 200)
-            assert 0 < budget.used[use] <= PARTS[use] * SIZE_BYTES
 
-            monkeypatch.setattr(uploads, "SILENT_CHECKS_MAX", 1)
-
-            await eventually(lambda: budget.used_bytes == 0)
+            await eventually(lambda: overfill(memory, monkeypatch, 500_000) == {cause: 1})
 
 
 async def test_many_small_calls_at_once_need_no_memory() -> None:
     async with served() as (address, budget), grpc.aio.insecure_channel(address) as channel:
-        budget.share(Use.STRANGERS).add(SIZE_BYTES)
+        budget.share(Use.UPLOADS).add(SIZE_BYTES)
 
         responses = await asyncio.gather(*(channel.unary_unary(paths.PUT)(b"a", timeout=WAIT_S) for _ in range(300)))
 
@@ -145,52 +174,46 @@ async def test_many_small_calls_at_once_need_no_memory() -> None:
 
 async def test_thousands_of_small_calls_can_wait_for_a_client_that_pauses(monkeypatch) -> None:
     monkeypatch.setattr(http2_protocol, "UNREAD_BYTES_MAX", -1)
-    monkeypatch.setattr(memory_budget, "SMALL_ROOM_BYTES", 0)
-    async with served(8 << 20) as (address, budget):
+    async with served_with_memory() as (address, memory):
         with ExitStack() as stack:
             await asyncio.to_thread(open_streams, Target(address, "ann"), stack, paths.PUT, 3000, body=b"")
 
-            await eventually(lambda: budget.used[Use.UPLOADS] >= 2900 * uploads.CALL_BYTES)
-            assert not budget.refusals
-
-        await eventually(lambda: budget.used_bytes == 0)
+            await eventually(lambda: overfill(memory, monkeypatch, 2900 * CALL_BYTES))
+            assert not memory.budget.refusals
 
 
-async def test_small_responses_that_nobody_reads_stay_within_the_budget() -> None:
+async def test_small_responses_that_nobody_reads_have_a_weight(monkeypatch) -> None:
     async def respond(_request: bytes, _call: Call) -> bytes:
         return bytes(30_000)
 
-    async with served(unary=respond) as (address, budget):
+    async with served_with_memory(unary=respond) as (address, memory):
         with ExitStack() as stack:
             open_streams(Target(address, "ann"), stack, paths.PUT, 100, body=b"")
 
-            await eventually(lambda: budget.refusals[Use.RESPONSES] >= 50)
-            assert budget.used_bytes < 1.1 * SIZE_BYTES
-
-        await eventually(lambda: budget.used_bytes == 0)
+            await eventually(lambda: overfill(memory, monkeypatch, 2_900_000))
+            await eventually(lambda: memory.budget.used_bytes == 0)
 
 
-@pytest.mark.parametrize(("user", "use"), [("ann", Use.BUFFERS), ("", Use.STRANGERS)])
-async def test_data_behind_an_endless_response_counts_for_its_caller(user, use) -> None:
+@pytest.mark.parametrize(("user", "cause"), [("ann", Cause.OPEN_CALLS), ("", Cause.NO_LOGIN)])
+async def test_data_behind_an_endless_response_counts_for_its_caller(user, cause, monkeypatch) -> None:
     async def hang(_request: bytes, _call: Call) -> bytes:
         return await asyncio.Future()
 
-    async with served(unary=hang) as (address, budget):
+    async with served_with_memory(unary=hang) as (address, memory):
         with ExitStack() as stack:
             Target(address, user).post_without_reading(stack, "/v3/kv/put", b"{}").sendall(REQUEST)
 
-            await eventually(lambda: budget.used[use] == budget.used_bytes == len(REQUEST))
+            await eventually(lambda: overfill(memory, monkeypatch, len(REQUEST)) == {cause: 1})
 
 
-@pytest.mark.parametrize(("use", "is_short"), [(Use.UPLOADS, True), (Use.STRANGERS, False)])
-async def test_refused_callers_without_a_login_end_no_slow_streams_of_others(use, is_short) -> None:
-    budget = MemoryBudget(lambda _: Room(0, SIZE_BYTES))
-    budget.share(use).add(SIZE_BYTES)
+async def test_refused_callers_without_a_login_end_no_slow_streams_of_others() -> None:
+    async with served() as (address, budget), grpc.aio.insecure_channel(address) as channel:
+        budget.share(Use.UPLOADS).add(SIZE_BYTES)
 
-    assert not budget.share(use).try_add(len(REQUEST))
-    budget.share(use).refusal(len(REQUEST))
+        with pytest.raises(grpc.aio.AioRpcError, match="no login"):
+            await channel.unary_unary(paths.PUT)(REQUEST, timeout=WAIT_S)
 
-    assert budget.is_short == is_short
+        assert not budget.is_short
 
 
 async def test_a_refusal_has_the_text_of_etcd_and_names_the_limit_beside_it() -> None:
@@ -211,8 +234,7 @@ async def test_a_refusal_has_the_text_of_etcd_and_names_the_limit_beside_it() ->
 
 
 async def test_a_command_prints_the_limit_before_the_text_of_etcd(capfd) -> None:
-    async with served() as (address, budget):
-        budget.share(Use.STRANGERS).add(SIZE_BYTES)
+    async with served(nobody="") as (address, budget):
         budget.share(Use.UPLOADS).add(SIZE_BYTES)
         command = [sys.executable, "-m", "raftkv", "--endpoints", address, "--command-timeout", f"{WAIT_S}s"]
 
@@ -285,20 +307,33 @@ async def test_small_requests_on_streams_are_bounded_too(monkeypatch: pytest.Mon
         await requests_without_room(framed(bytes(10)) * 5000, 16_384, may_drop=True)
 
 
-@pytest.mark.parametrize(
-    ("path", "is_served"), [("/livez", True), ("/readyz?verbose", True), ("/metrics", True), ("/v3/watch", False)]
-)
-async def test_a_port_without_memory_for_connections_still_answers_probes(
-    path: str, is_served: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with served() as (address, budget):
-        monkeypatch.setattr(budget, "is_crowded", lambda _: True)
-        reader, writer = await asyncio.open_connection(*address.split(":"))
+@pytest.mark.parametrize(("user", "is_kept"), [("ann", True), ("", False)])
+async def test_when_connections_run_out_those_without_a_login_go_first(user, is_kept, monkeypatch) -> None:
+    def put(connection: HTTPConnection, token: str) -> bool:
+        with suppress(ConnectionError):
+            connection.request("POST", "/v3/kv/put", b"{}", {"Authorization": token} if token else {})
+            return connection.getresponse().read() == b"{}"
+        return False
 
-        writer.write(f"GET {path} HTTP/1.1\r\nHost: raftkv\r\n\r\n".encode())
+    monkeypatch.setattr(listener, "_connections_max", lambda: 1)
+    async with served() as (address, _):
+        with closing(HTTPConnection(address)) as first, closing(HTTPConnection(address)) as second:
+            assert await asyncio.to_thread(put, first, user)
 
-        assert (b"Connection: close" in await asyncio.wait_for(reader.read(), WAIT_S)) == is_served
-        writer.close()
+            assert await asyncio.to_thread(put, second, "bob") != is_kept
+            assert await asyncio.to_thread(put, first, user) == is_kept
+
+
+async def test_unfinished_tls_handshakes_have_a_weight(monkeypatch: pytest.MonkeyPatch) -> None:
+    budget = MemoryBudget()
+    memory, bound = ClientMemory(budget, backstop=Backstop(budget)), socket.create_server(("127.0.0.1", 0))
+    server = TlsServer(bound, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), asyncio.Protocol, "client", memory.backstop)
+    with socket.create_connection(bound.getsockname(), WAIT_S) as connection:
+        await eventually(lambda: overfill(memory, monkeypatch, 0) == {Cause.NO_LOGIN: 1})
+
+        assert await asyncio.to_thread(connection.recv, 1) == b""
+    server.close()
+    await server.end_handshakes(0.0)
 
 
 @pytest.mark.parametrize(("arrived_bytes", "is_ended"), [(1, True), (uploads.STEADY_BYTES, False)])

@@ -1,0 +1,158 @@
+"""The backstop: whose connections it closes, and when it closes none."""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass
+
+import pytest
+
+from raftkv.system import backstop
+from raftkv.system.backstop import Backstop, Cause, Party, Weight
+from raftkv.system.memory_budget import MemoryBudget, Room, Use
+
+MIB = 1 << 20
+CRITICAL_MIB = 220
+PROGRAM_MIB = 64
+
+
+@pytest.fixture(autouse=True)
+def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backstop, "ROUND_S", 0.0)
+    monkeypatch.setattr(backstop, "SURVEY_S", 0.0)
+    monkeypatch.setattr(backstop, "WEIGHING_PART", float("inf"))
+
+
+@dataclass(eq=False)
+class Client:
+    user: str
+    held_mib: float = 0.02
+    leaked_mib: float = 0
+    passed_mib: float = 0
+    is_closed: bool = False
+
+    def party(self) -> Party:
+        return Party(self.user, is_stranger=not self.user)
+
+    def weigh(self) -> Weight:
+        return Weight(int(self.held_mib * MIB), int(self.passed_mib * MIB))
+
+    def evict(self) -> None:
+        self.is_closed = True
+
+
+class Member:
+    """It has a limit of 256 MiB. The memory of a closed client returns after `check`."""
+
+    def __init__(self, *clients: Client, own_mib: int = 0) -> None:
+        self.clients: list[Client] = []
+        self.own_mib = own_mib
+        self.is_tight = False
+        self.budget = MemoryBudget(self._room)
+        self.backstop = Backstop(self.budget, trim=lambda: None, on_tight=lambda one: setattr(self, "is_tight", one))
+        for client in clients:
+            self.backstop.add(client, 0)
+        self.clients += clients
+
+    def _room(self, _used_bytes: int) -> Room:
+        mib = self.own_mib + sum(client.held_mib + client.leaked_mib for client in self.clients)
+        return Room(256 * MIB, 16 * MIB, int((PROGRAM_MIB + mib - CRITICAL_MIB) * MIB), int(mib * MIB))
+
+    def check(self) -> list[Client]:
+        """Return the clients that were closed."""
+        self.backstop.check()
+        closed = [client for client in self.clients if client.is_closed]
+        for client in closed:
+            self.clients.remove(client)
+            self.backstop.remove(client)
+        return closed
+
+
+def test_no_connection_is_closed_below_the_critical_level() -> None:
+    assert Member(Client("ann", 100), Client("", 40)).check() == []
+
+
+def test_the_heaviest_party_loses_its_heaviest_connections_and_no_more_than_needed() -> None:
+    heavy, others = Client("ann", 20), [Client("ann", 10) for _ in range(10)]
+    member = Member(Client("bob", 40), heavy, *others)
+
+    assert member.check() == [heavy]
+    assert member.check() == []
+    assert member.backstop.closed_counts == {Cause.OPEN_CALLS: 1}
+
+
+def test_light_connections_are_closed_newest_first() -> None:
+    clients = [Client("host", 0.1 + 0.1 * (number < 10)) for number in range(1600)]
+
+    closed = Member(*clients).check()
+
+    assert closed == clients[-len(closed) :]
+    assert 100 < len(closed) < 200
+
+
+def test_memory_that_is_about_to_return_costs_no_further_connection() -> None:
+    member = Member(Client("ann", 100), Client("bob", 70))
+
+    for _ in range(3):
+        member.backstop.check()
+
+    assert [client.is_closed for client in member.clients] == [True, False]
+
+
+@pytest.mark.parametrize("own_mib", [160, 185])
+def test_the_members_own_memory_costs_quiet_clients_nothing(own_mib: int) -> None:
+    member = Member(*(Client("ann", passed_mib=100) for _ in range(1000)))
+    member.check()
+
+    member.own_mib = own_mib
+
+    assert member.check() == []
+
+
+def test_growth_that_no_weight_explains_closes_the_calls_whose_traffic_came_with_it() -> None:
+    old, leaking = Client("host", passed_mib=5000), Client("host")
+    member = Member(old, leaking, *(Client("bob") for _ in range(1000)))
+    member.check()
+    old.passed_mib += 0.1
+    leaking.passed_mib = 2
+
+    leaking.leaked_mib = 140
+    assert member.check() == []
+    leaking.leaked_mib = 150
+    assert member.check() == [leaking]
+
+
+def test_strangers_go_first_as_soon_as_a_request_lacks_room() -> None:
+    member = Member(Client("ann", 60), *(Client("", 1) for _ in range(40)))
+    assert member.check() == []
+
+    member.budget.share(Use.READS).refusal(MIB)
+
+    assert [client.user for client in member.check()] == [""] * 24
+
+
+@pytest.mark.parametrize(("each_mib", "count", "closed_count"), [(1, 60, 44), (1, 40, 0), (0.1, 600, 0)])
+def test_without_a_shortage_only_many_heavy_strangers_go(each_mib: float, count: int, closed_count: int) -> None:
+    assert len(Member(*(Client("", each_mib) for _ in range(count))).check()) == closed_count
+
+
+def test_memory_is_tight_only_while_clients_hold_much() -> None:
+    client = Client("ann", 30)
+    member = Member(client)
+    member.check()
+    assert member.is_tight
+
+    client.held_mib = 1
+    member.check()
+
+    assert not member.is_tight
+
+
+def test_the_log_and_the_report_name_the_party_and_the_cause(caplog: pytest.LogCaptureFixture) -> None:
+    member = Member(*(Client("ann", 1) for _ in range(170)))
+
+    with caplog.at_level(logging.WARNING):
+        member.check()
+
+    assert ["connection of ann" in line and "about 170 MiB" in line for line in caplog.messages] == [True]
+    assert "closed a connection of ann: memory is almost used up" in member.budget.recent_refusal
