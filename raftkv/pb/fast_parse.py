@@ -11,8 +11,11 @@ from raftkv.pb.varint import varint
 _VARINT, _LENGTH_DELIMITED = 0, 2
 _FIXED_BYTES = {1: 8, 5: 4}
 """By wire type."""
-_BRANCHES, _NESTED_TXN = (2, 3), (4,)
-"""The numbers of `TxnRequest.success` and `failure`, and of `RequestOp.request_txn`."""
+_Nested = dict[int, "_Nested"]
+_TXN: _Nested = {}
+_TXN[2] = _TXN[3] = {4: _TXN}
+_BATCH: _Nested = {15: {3: _TXN, 15: {}, 26: {}}}
+"""The fields that lead to repeated ones: the branches of a txn and their nested txns; a batch's txns, locks and claims."""
 (_KEY_TAG,) = tags.REQUEST_KEY
 SERIALIZABLE = tags.RANGE_SERIALIZABLE + varint(1)
 """The serialized field `RangeRequest.serializable = true`, which follows the key."""
@@ -78,15 +81,22 @@ def split_kvs(fields: bytes, count: int) -> tuple[bytes, bytes]:
 
 
 def txn_field_count(raw: bytes, count_max: int) -> int:
-    """Count the fields of a serialized TxnRequest, of its operations, and of its nested txns, up to `count_max` + 1.
+    """Count the fields of a serialized TxnRequest, of its operations, and of its nested txns, up to `count_max` + 1."""
+    return _field_count(raw, _TXN, count_max)
 
-    Counting also stops at malformed data, which the parser then refuses.
-    """
+
+def batch_field_count(raw: bytes, count_max: int) -> int:
+    """The same for a BatchRequest and its commands."""
+    return _field_count(raw, _BATCH, count_max)
+
+
+def _field_count(raw: bytes, outermost: _Nested, count_max: int) -> int:
+    """The rest of a malformed message is skipped, because the parser stops there."""
     count = 0
-    spans = [(0, len(raw), True)]
-    with suppress(IndexError):
-        while spans:
-            position, end, is_txn = spans.pop()
+    spans = [(0, len(raw), outermost)]
+    while spans:
+        with suppress(IndexError):
+            position, end, nested = spans.pop()
             while position < end:
                 count += 1
                 if count > count_max:
@@ -95,8 +105,8 @@ def txn_field_count(raw: bytes, count_max: int) -> int:
                 number, wire_type = tag >> 3, tag & 7
                 if wire_type == _LENGTH_DELIMITED:
                     size, position = _read_varint(raw, position)
-                    if number in (_BRANCHES if is_txn else _NESTED_TXN):
-                        spans.append((position, position + size, not is_txn))
+                    if number in nested:
+                        spans.append((position, position + size, nested[number]))
                     position += size
                 elif wire_type == _VARINT:
                     _, position = _read_varint(raw, position)

@@ -16,7 +16,7 @@ import pytest
 
 import raftkv
 import raftkv.aio
-from raftkv.errors import TOO_MANY_REQUESTS, Outcome, ResourceExhausted
+from raftkv.errors import TOO_MANY_OPERATIONS, TOO_MANY_REQUESTS, Outcome, ResourceExhausted
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.grpc_messages import framed, prefix
 from raftkv.pb import lock_pb2, paths, rpc_pb2, store_pb2
@@ -307,6 +307,18 @@ def test_a_txn_is_counted_before_it_is_parsed(empty: Target, is_nested: bool) ->
     txn = rpc_pb2.TxnRequest(failure=[{"request_txn": txn}]) if is_nested else txn
     with grpc.insecure_channel(empty.endpoint) as channel, pytest.raises(grpc.RpcError, match="too many operations"):
         channel.unary_unary(paths.TXN)(txn.SerializeToString() + b"\x0a\x01\xff", metadata=empty.metadata)
+
+
+def test_a_large_batch_is_counted_before_it_is_parsed(empty: Target) -> None:
+    command = store_pb2.Command(txn=rpc_pb2.TxnRequest.FromString(b"\x0a\x00" * 700_000))
+    malformed = _numbered(command)
+    malformed.batch += b"\x7a\x01\xff"
+    valid = _numbered(*[store_pb2.Command(put={"key": b"counted", "value": bytes(320)})] * 4096, number=2)
+    with grpc.insecure_channel(empty.endpoint) as channel:
+        call = channel.stream_stream(paths.BATCHES, response_deserializer=store_pb2.NumberedResponse.FromString)
+        responses = call((one.SerializeToString() for one in (malformed, valid)), metadata=empty.metadata)
+
+        assert {one.number: one.failure.message for one in responses if one.number} == {1: TOO_MANY_OPERATIONS, 2: ""}
 
 
 def test_the_longest_valid_txn_passes_that_count(empty: Target) -> None:

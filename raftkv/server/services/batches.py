@@ -41,7 +41,7 @@ from raftkv.node.requests.proposals import BATCH_COMMANDS_MAX
 from raftkv.node.requests.reads import Read
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.encode_responses import answer_head, put_answers
-from raftkv.pb.fast_parse import plain_key
+from raftkv.pb.fast_parse import batch_field_count, plain_key
 from raftkv.server.audit import AuditLog
 from raftkv.server.calls import door
 from raftkv.server.calls.context import Context
@@ -61,6 +61,11 @@ from raftkv.system.memory_budget import SMALL_BYTES, Share, Use
 
 TOO_MANY_COMMANDS = f"raftkv: too many commands in one batch: more than {BATCH_COMMANDS_MAX}"
 VERSION_TOO_LOW = "raftkv: this command needs cluster version {version}, which this member has not applied"
+UNCOUNTED_BYTES = 1280 << 10
+FIELDS_MAX = 1 << 16
+"""A larger batch is counted before it is parsed, because a comparison of two bytes takes eighty. raftkv's client sends
+only single operations of this size.
+"""
 ANSWERS_BYTES_MAX = 64 * 1024 * 1024
 """Maximum total size of the range responses in a batch. Thousands of small requests could each return a megabyte."""
 ANSWER_COPIES = 3
@@ -387,6 +392,8 @@ def _parse(raw: bytes) -> store_pb2.BatchRequest:
 
 def _not_too_many(raw: bytes) -> store_pb2.BatchRequest:
     """Parse a batch, and check its number of commands. The size limit is not enough, as a command can be two bytes."""
+    if len(raw) > UNCOUNTED_BYTES and batch_field_count(raw, FIELDS_MAX) > FIELDS_MAX:
+        raise InvalidArgument(TOO_MANY_OPERATIONS)
     request = store_pb2.BatchRequest.FromString(raw)
     if len(request.commands) > BATCH_COMMANDS_MAX:
         raise InvalidArgument(TOO_MANY_COMMANDS)
