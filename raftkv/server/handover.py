@@ -9,6 +9,9 @@ get nothing while they wait for their TLS handshakes, and lose their leases.
 
 The ports are closed so that a balancer does not send the same clients back. A client that still dials after the last
 GOAWAY has found no other member, and is served again until the node stops.
+
+There is no handover if the other running voters are no majority, or while this member refuses requests. Connections to
+Unix sockets do not count.
 """
 
 from __future__ import annotations
