@@ -14,7 +14,6 @@ Source: RFC 7515, 7518, 7519; etcd server/auth/jwt.go and options.go.
 from __future__ import annotations
 
 import hashlib
-import logging
 import time
 from functools import lru_cache
 from pathlib import Path
@@ -29,8 +28,6 @@ from raftkv.durations import parse_duration
 from raftkv.errors import Code, ConfigError, RequestError
 from raftkv.net.pem import clean_pem
 from raftkv.state.auth import Caller, UserTable
-
-log = logging.getLogger("raftkv.server")
 
 FLAG: Final = "--auth-token"
 VERIFY_ONLY: Final = "auth: token signing attempted with verify-only key"
@@ -111,7 +108,7 @@ class JsonWebTokens:
 
 
 def tokens_of(text: str) -> JsonWebTokens:
-    """Parse a value of `--auth-token` that asks for signed tokens. As in etcd, an unknown option is only a warning.
+    """Parse a value of `--auth-token` that asks for signed tokens.
 
     Raises:
         ConfigError: the flag or a key file is invalid.
@@ -126,8 +123,8 @@ def tokens_of(text: str) -> JsonWebTokens:
         ttl_s = 0.0
     if kind != "jwt" or method not in METHODS or ttl_s <= 0:
         raise ConfigError(f"{FLAG}: {text!r}; allowed: {_ALLOWED}; METHOD is one of {', '.join(METHODS)}")
-    if options:
-        log.warning("%s: unknown options are ignored: %s", FLAG, ", ".join(options))
+    if options:  # etcd ignores them, but one such as `aud` asks for a check.
+        raise ConfigError(f"{FLAG}: unknown options: {', '.join(options)}; allowed: {_ALLOWED}")
     try:
         keys = (_secret(method, private),) * 2 if method.startswith("HS") else _key_pair(method, private, public)
         _check_keys(method, *keys)

@@ -215,14 +215,13 @@ def test_keys_that_are_no_pair_stop_the_start(tmp_path: Path) -> None:
         tokens_of(f"jwt,sign-method=ES256,pub-key={other},priv-key={private}")
 
 
-def test_the_flag_takes_every_duration_of_go_and_warns_of_unknown_options(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_the_flag_takes_every_duration_of_go_and_refuses_unknown_options(tmp_path: Path) -> None:
     before = int(time.time())
-    tokens = with_secret(tmp_path, b"secret", ",ttl=.5h,color=red")
+    tokens = with_secret(tmp_path, b"secret", ",ttl=.5h")
 
     assert before + 1800 <= tokens.read(tokens.sign("bob", 7))[1] <= time.time() + 1800
-    assert "unknown options are ignored: color" in caplog.text
+    with pytest.raises(ConfigError, match="unknown options: aud; allowed: "):
+        with_secret(tmp_path, b"secret", ",aud=shop")
 
 
 @pytest.mark.long
