@@ -14,7 +14,7 @@ from raftkv.backup.errors import Mismatch
 from raftkv.backup.places import Directory
 from raftkv.backup.replay import Target
 from raftkv.embedded.directory import Home
-from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb import store_pb2
 from raftkv.state.auth import THE_NODE
 from raftkv.state.machine import StateMachine
 from tests.backup.make_archive import KEY
@@ -64,8 +64,9 @@ def test_a_restore_fences_old_clients_by_default(
         apply(machine, store_pb2.Command(jump=jump), caller=THE_NODE)  # As the first leader does.
         assert (machine.revision, list(machine.records.users.users)) == (revision, ["bob"])
         assert [kv.mod_revision for kv in machine.range(EVERYTHING).kvs] == [2, 3]
-        assert machine.leases.time_to_live(rpc_pb2.LeaseTimeToLiveRequest(ID=7)).grantedTTL == ttl_s
         assert machine.clock.next_deadline_ms - machine.clock.clock_ms >= 599_000
+        (renewal,) = apply(machine, store_pb2.Command(lease_renew={"ID": 7}))
+        assert ttl_s == renewal.TTL
 
 
 def test_a_restore_into_a_hole_of_the_log_names_the_next_snapshot(copy, tmp_path):

@@ -303,6 +303,24 @@ def test_jobs_keep_their_attempts_and_notes(migrate: Any, here: Client, there: C
 # make-mirror
 
 
+def test_a_key_on_a_lease_that_a_force_has_ended_is_migrated_and_exported(
+    raftkv: Command, tmp_path_factory: pytest.TempPathFactory, node: Serving, there: Client
+) -> None:
+    directory = tmp_path_factory.mktemp("source")
+    with servers_in(directory) as servers:
+        source = servers.start(data_dir=directory / "data").ready()
+        with connect(source.endpoint, timeout=PATIENCE_S) as here:
+            here.put("key", "v", lease=grant(here, 7))
+        source.stop()
+        source = servers.start("--force-new-cluster", data_dir=directory / "data").ready()
+
+        migrated = raftkv("--endpoints", node.endpoint, "migrate", source.endpoint, "--once")
+        exported = raftkv("--endpoints", source.endpoint, "export")
+
+    assert (migrated.code, there.require("key").lease) == (0, 7)
+    assert b'"key": "key"' in exported.out
+
+
 def test_a_mirror_keeps_the_order_of_locks_also_after_a_restart(
     source: Any, node: Serving, here: Client, there: Client
 ) -> None:

@@ -36,11 +36,13 @@ class LeaseReads:
             header = rpc_pb2.ResponseHeader(revision=self._store.revision)
             if lease is None:
                 return rpc_pb2.LeaseTimeToLiveResponse(header=header, ID=request.ID, TTL=NO_SUCH_LEASE_TTL)
+            remaining_s = _remaining_s(lease, leases)
             return rpc_pb2.LeaseTimeToLiveResponse(
                 header=header,
                 ID=lease.id,
-                TTL=_remaining_s(lease, leases),
-                grantedTTL=lease.ttl_s,
+                TTL=remaining_s,
+                # `end_renewals` stores a TTL of 0, which clients would take for a lease that does not exist.
+                grantedTTL=lease.ttl_s or max(remaining_s, 1),
                 keys=leases.keys(lease.id) if request.keys else (),
                 countsStops=request.kind and leases.expiries.get(lease.id) is not None,
             )

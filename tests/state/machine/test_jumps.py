@@ -89,6 +89,14 @@ def test_an_ended_lease_reports_its_remaining_time_and_a_refused_renewal_does_no
     assert machine.leases.time_to_live(rpc.LeaseTimeToLiveRequest(ID=7)).TTL == 60
 
 
+def test_an_ended_lease_does_not_look_like_a_missing_one(machine):
+    jump(machine)
+
+    ended, missing = (machine.leases.time_to_live(rpc.LeaseTimeToLiveRequest(ID=lease)) for lease in (7, 8))
+
+    assert (ended.grantedTTL, missing.grantedTTL) == (60, 0)
+
+
 def test_the_endless_lease_of_a_cache_stays_endless(machine):
     apply(machine, Command(lease_grant={"ID": 8, "TTL": ENDLESS_S}))
 
