@@ -189,4 +189,7 @@ def _replay_to(target: Target, replay: Replay, archive: Archive, span: Span, pro
         return Damage(f"{error}. After the damage, a snapshot has revision {later.stamp.revision}") if later else error
     if replay.machine.revision < target.revision or replay.machine.applied_index < target.index:
         return BackupError(f"timeline {span.number} ends at revision {replay.machine.revision}")
+    for before, after, _ in replay.machine.gaps.all:
+        if before < target.revision < after:
+            return BackupError(f"timeline {span.number} jumps from revision {before} to {after}; allowed: one of them")
     return None

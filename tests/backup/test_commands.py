@@ -126,6 +126,24 @@ def test_revert_from_the_archive_puts_back_jobs_only_with_the_history_or_with_jo
     assert (at(caller, *revert, "--yes", "--with-jobs").code, len(values(caller, b"q/"))) == (0, 1)
 
 
+def test_a_revision_that_a_jump_has_skipped_cannot_be_restored(
+    caller: Caller, archive: Archive, tmp_path: Path
+) -> None:
+    with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
+        wait_restored(board)
+        before = put(caller, "before")
+        after = caller.call(paths.SKIP_REVISIONS).header.revision
+        wait_restored(board, put(caller, "after"))
+
+    done = [
+        raftkv("backup", "restore", archive, "--revision", revision, "--data-dir", tmp_path / str(revision))
+        for revision in (before, before + 1, after)
+    ]
+
+    assert [one.code for one in done] == [0, 1, 0]
+    assert f"jumps from revision {before} to {after}" in done[1].err
+
+
 def test_the_members_and_the_archive_tell_what_is_stored(caller: Caller, archive: Archive, tmp_path: Path) -> None:
     with backing_up(archive, caller.endpoints, tmp_path / "work") as board:
         wait_restored(board, revision := put(caller, "told"))
