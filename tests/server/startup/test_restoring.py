@@ -102,7 +102,7 @@ def test_three_nodes_restored_from_one_snapshot_serve_its_data(saved: Path, node
             assert hashes[0].hash == nodes["n2"].call(MAINTENANCE, "HashKV", rpc_pb2.HashKVRequest()).hash
 
             written = apis[0].put(b"new", b"life")
-            assert written.header.revision == wanted.header.revision + 1
+            assert written.header.revision == found.header.revision + 1
             assert apis[2].get(b"new").kvs[0].value == b"life"
             listed = apis[1].call("etcdserverpb.Cluster", "MemberList", rpc_pb2.MemberListRequest()).members
             assert sorted(member.name for member in listed) == cluster.names
