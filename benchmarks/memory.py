@@ -281,9 +281,17 @@ def watched_deletion(site: Site) -> Statuses:
 def all_at_once(site: Site) -> Statuses:
     loads = [load for load in LOADS.values() if load not in (all_at_once, watched_deletion)]
     with ThreadPoolExecutor(len(loads) + 1) as pool:
-        running = [pool.submit(load, site) for load in loads]
+        running = [pool.submit(_unless_refused, load, site) for load in loads]
         running.append(pool.submit(_watch_history, site))
         return sum((one.result() for one in running), Counter())
+
+
+def _unless_refused(load: Callable[[Site], Statuses], site: Site) -> Statuses:
+    """Beside the others, a load can fail while it prepares its data."""
+    try:
+        return load(site)
+    except RequestError as error:
+        return Counter([error.code.name])
 
 
 def _watch_history(site: Site) -> Statuses:
