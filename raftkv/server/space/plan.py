@@ -8,7 +8,8 @@
 A burst can pass all three between two measurements. A member above 100 % therefore first lets its writes wait, and
 compacts. The alarm follows only if that makes no room.
 
-A compaction ends long reads and lagging watches. Its gain is therefore counted first, and must be worth that.
+A compaction ends long reads and lagging watches. Its gain is therefore counted first, and must be worth that. A
+large deletion needs no room, so it stays in the history, where `raftkv revert` finds it, until later writes do.
 """
 
 from __future__ import annotations
@@ -76,6 +77,8 @@ class Facts:
     has_evictable: bool = False
     history_bytes: float | None = None
     evictable_bytes: float = 0
+    live_bytes: float = 0
+    """The size without the history when a count last found too little of it; 0 if none has since the last compaction."""
 
     @property
     def gain_bytes_min(self) -> float:
@@ -88,6 +91,13 @@ class Facts:
     def gains_too_little(self) -> bool:
         """Whether a count has shown that neither a compaction nor an eviction is worth it."""
         return self.history_bytes is not None and self.history_bytes + self.evictable_bytes < self.gain_bytes_min
+
+    @property
+    def spares_deletions(self) -> bool:
+        """Whether the history comes from deletions, and the database has hardly grown since."""
+        has_room = self.size_bytes < (1 - GAIN_OF_LIMIT) * self.limit_bytes and not self.has_alarm
+        has_grown = self.size_bytes - self.live_bytes >= self.gain_bytes_min
+        return has_room and not has_grown and self.history is History.LIMITED and not self.has_evictable
 
     @property
     def is_full(self) -> bool:
@@ -125,6 +135,8 @@ def _for_room(facts: Facts) -> Action:
         return Action.NONE
     if facts.history_bytes is None:
         return Action.COUNT
+    if facts.spares_deletions:
+        return Action.NONE
     if facts.history_bytes >= facts.gain_bytes_min:
         return Action.COMPACT | Action.HALVE if size > URGENT_AT * limit else Action.COMPACT
     return Action.EVICT if facts.leads and not facts.gains_too_little else Action.NONE

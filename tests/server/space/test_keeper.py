@@ -30,6 +30,26 @@ def compacted(kv):
     return max(0, kv.hash_kv().compact_revision)
 
 
+def test_a_deletion_in_a_nearly_full_store_stays_in_the_history_until_writes_need_its_room():
+    with raftkv.testing.cluster(1, flags=FLAGS) as cluster, cluster.connect(timeout=WAIT_S) as kv:
+
+        def let_the_keeper_measure():
+            for _ in range(4):
+                kv.increment("visits")
+                time.sleep(POLL_INTERVAL_S)
+
+        revision = [kv.put(f"{number % 3}/{number}", PERCENT).revision for number in range(84)][-1]
+        let_the_keeper_measure()
+
+        kv.delete(prefix="0/")
+        let_the_keeper_measure()
+
+        assert kv.get("0/0", revision=revision).value == PERCENT
+        for number in range(25):
+            kv.put(f"new/{number}", PERCENT)
+        assert compacted(kv) > revision
+
+
 def test_history_stays_until_its_removal_frees_space_and_then_only_the_oldest_goes():
     with (
         raftkv.testing.cluster(1, flags=FLAGS) as cluster,

@@ -30,6 +30,9 @@ def facts_of(size, more):
 CASES = {
     "room is left": (790, CACHE | LIMITED | counted(700), Action.NONE),
     "no flag": (810, counted(700), Action.COMPACT),
+    "a deletion can be undone": (855, counted(280) | {"live_bytes": 850}, Action.NONE),
+    "later writes need its room": (880, counted(280) | {"live_bytes": 850}, Action.COMPACT),
+    "a deletion in a full store": (1001, ALARM | counted(280) | {"live_bytes": 1000}, Action.COMPACT | Action.HALVE),
     "the gain is counted first": (810, CACHE, Action.COUNT),
     "history goes before keys": (810, CACHE | counted(50, 500), Action.COMPACT),
     "too little history": (810, CACHE | counted(10, 500), Action.EVICT),
