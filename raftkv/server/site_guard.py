@@ -30,6 +30,8 @@ PAGE_HEADER: Final = "raftkv-page"
 """The live page sends this header, because a proxy can change `Host`, so that it differs from `Origin`. Another origin
 could send it only after a CORS preflight, which never allows it.
 """
+PROBES: Final = ("/health", "/livez", "/readyz")
+"""Programs may ask for them at any name, or a balancer would drop every member that gets a whitelist."""
 CROSS_SITE: Final = "cross-site requests are not allowed"
 
 
@@ -81,7 +83,7 @@ class SiteGuard:
         async def guarded(exchange: Exchange) -> None:
             headers = dict(exchange.headers)
             host = headers.get("host", "")
-            if limits_programs and not _is_own(host, self._names()):
+            if limits_programs and exchange.path not in PROBES and not _is_own(host, self._names()):
                 await _refuse(exchange, HTTPStatus.MISDIRECTED_REQUEST, _foreign_name(host))
             elif why := self._api_refusal(exchange.method, headers):
                 await _refuse(exchange, HTTPStatus.FORBIDDEN, why)

@@ -187,6 +187,11 @@ def test_with_a_whitelist_programs_are_refused_at_other_names(listing, host, sta
     assert Http(f"http://{listing.endpoint}").post("/v3/kv/range", SECRET, {"Host": host}).status == status
 
 
+@pytest.mark.parametrize(("path", "status"), [("/health?serializable=true", 200), ("/livez", 200), ("/metrics", 421)])
+def test_with_a_whitelist_balancers_check_the_health_at_any_name(listing, path, status):
+    assert Http(f"http://{listing.endpoint}").ask("GET", path, None, {"Host": "any.test"}).status == status
+
+
 def test_a_star_in_cors_allows_every_origin_except_at_the_pages_own_paths(servers):
     http = Http(f"http://{start(servers, 'open', '--cors', '*').endpoint}")
 
