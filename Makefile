@@ -75,7 +75,7 @@ format: $(STAMP) ## Format the code
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
-# ARGS without BENCH are flags of benchmarks.throughput, as in release 0.8.
+# ARGS without BENCH are flags of benchmarks.throughput.
 BENCH ?= $(if $(ARGS),throughput,local) $(if $(shell command -v etcd),--against etcd)
 bench: $(STAMP) ## Run `raftkv bench` on a new local cluster, also on etcd if it is installed; BENCH="local --workload e" passes flags, and BENCH="growth --keys 10000,100000" runs another benchmark
 	$(BIN)/python -m benchmarks.$(BENCH) $(ARGS)

@@ -14,15 +14,12 @@ from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.job_keys import TAKEN
 from raftkv.pb.key_queue_requests import key_of
 from raftkv.pb.txns import OPERATION_WEIGHT, Txn
-from raftkv.version import COMPOUND_COMMANDS, JOB_CLAIMS
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ClientCommand:
     """A command that clients can send in a batch. The functions take its request, such as a PutRequest."""
 
-    first_version: int
-    """The cluster version from which all members can apply it; 0: every release can."""
     is_applied_once: bool
     """Whether a repetition in a client session gets the first response, instead of being applied again."""
     changes_data: bool
@@ -61,7 +58,6 @@ def _lock_fields(request: store_pb2.LockRequest) -> dict[str, Any]:
 
 COMMANDS: Final[Mapping[str, ClientCommand | MemberCommand]] = {
     "put": ClientCommand(
-        first_version=0,
         is_applied_once=True,
         changes_data=True,
         adds_data=lambda _: True,
@@ -70,7 +66,6 @@ COMMANDS: Final[Mapping[str, ClientCommand | MemberCommand]] = {
         audited_fields=lambda _: {},
     ),
     "delete_range": ClientCommand(
-        first_version=0,
         is_applied_once=True,
         changes_data=True,
         adds_data=lambda _: False,
@@ -79,7 +74,6 @@ COMMANDS: Final[Mapping[str, ClientCommand | MemberCommand]] = {
         audited_fields=lambda _: {},
     ),
     "txn": ClientCommand(
-        first_version=0,
         is_applied_once=True,
         changes_data=True,
         adds_data=lambda txn: bool(Txn(txn).put_keys),
@@ -88,7 +82,6 @@ COMMANDS: Final[Mapping[str, ClientCommand | MemberCommand]] = {
         audited_fields=lambda txn: {"keys": list(_txn_keys(txn))},
     ),
     "increment": ClientCommand(
-        first_version=COMPOUND_COMMANDS,
         is_applied_once=True,
         changes_data=True,
         adds_data=lambda _: True,
@@ -97,7 +90,6 @@ COMMANDS: Final[Mapping[str, ClientCommand | MemberCommand]] = {
         audited_fields=lambda _: {},
     ),
     "lock": ClientCommand(
-        first_version=COMPOUND_COMMANDS,
         is_applied_once=True,
         changes_data=True,
         adds_data=lambda lock: not lock.leaves,
@@ -106,7 +98,6 @@ COMMANDS: Final[Mapping[str, ClientCommand | MemberCommand]] = {
         audited_fields=_lock_fields,
     ),
     "claim": ClientCommand(
-        first_version=JOB_CLAIMS,
         is_applied_once=True,
         changes_data=True,
         adds_data=lambda _: True,
@@ -115,7 +106,6 @@ COMMANDS: Final[Mapping[str, ClientCommand | MemberCommand]] = {
         audited_fields=lambda claim: {"keys": [claim.prefix + name for name in (TAKEN, *claim.finishes)]},
     ),
     "compaction": ClientCommand(
-        first_version=0,
         is_applied_once=False,
         changes_data=False,
         adds_data=lambda _: False,
@@ -124,7 +114,6 @@ COMMANDS: Final[Mapping[str, ClientCommand | MemberCommand]] = {
         audited_fields=lambda _: {},
     ),
     "range": ClientCommand(
-        first_version=0,
         is_applied_once=False,
         changes_data=False,
         adds_data=lambda _: False,

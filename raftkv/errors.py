@@ -330,7 +330,6 @@ NOT_A_LEARNER = "etcdserver: can only promote a learner member"
 LEARNER_NOT_READY = "etcdserver: can only promote a learner member which is in sync with leader"
 TOO_MANY_LEARNERS = "etcdserver: too many learner members in cluster"
 UNHEALTHY = "etcdserver: unhealthy cluster"
-TIE_BREAKER_TOO_EARLY = "raftkv: a tie-breaker needs cluster version 6: allowed when all members run this release"
 AUTH_NOT_ENABLED = "etcdserver: authentication is not enabled"
 AUTH_REVISION_OLD = "etcdserver: revision of auth store is old"
 UNKNOWN_LOGIN = "etcdserver: invalid auth token"
@@ -373,9 +372,6 @@ BATCH_ANSWERS_TOO_LARGE = (
     "raftkv: the answers to one batch are too large together: ask for fewer at a time, or for each by itself"
 )
 KEY_TOO_LONG = "etcdserver: key is longer than {limit} bytes, the limit of raftkv's storage engine"
-LONG_KEYS_UNDECIDED = (
-    "etcdserver: keys longer than {limit} bytes cannot be stored until all members have said which version they support"
-)
 
 _CLASS_BY_CODE: dict[Code, type[RequestError]] = {
     cls.code: cls

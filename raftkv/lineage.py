@@ -14,7 +14,7 @@ Members exchange a `Claim`, which describes their log. `conflict` decides whethe
 `contains_writes` decides whether a member may replace its data by that of another member. Claims travel apart
 from heartbeats, so they slow down neither requests nor failovers.
 
-Releases before 0.4 write no marks and keep no lineage, so a part of a lineage can be unknown. An unknown part is
+Older data has no marks and no lineage, so a part of a lineage can be unknown. An unknown part is
 neither a conflict nor a proof.
 """
 
@@ -112,7 +112,7 @@ class Claim:
             last entries are committed.
         is_serving: whether the member knows a leader, and accepts the data of a quorum.
         voters: number of voters.
-        can_yield: whether the member stops if members that it has removed outlast it. Release 0.4 does not.
+        can_yield: always True in a member's own claim. Only release 0.13 reads it.
     """
 
     lineage: Lineage = Lineage()

@@ -43,8 +43,8 @@ async def revision_of(store):
 
 @pytest.mark.parametrize("name", sorted(CLIENT_COMMANDS.keys() - {"range", "compaction"}))
 async def test_a_write_is_applied_once_obeys_the_quota_and_is_audited(tmp_path, name):
-    def service(limits=LIMITS, audit=None, version=CLUSTER_VERSION):
-        return StoreService(leader.node, limits, LongReadLimit(), audit, cluster_version=lambda: version)
+    def service(limits=LIMITS, audit=None):
+        return StoreService(leader.node, limits, LongReadLimit(), audit, cluster_version=lambda: CLUSTER_VERSION)
 
     async with member(tmp_path) as leader:
         leader.campaign()
@@ -59,11 +59,9 @@ async def test_a_write_is_applied_once_obeys_the_quota_and_is_audited(tmp_path, 
             assert answer.HasField(name)
             assert await revision_of(store) == before + new_revisions
         (in_full_store,) = await ask(service(replace(LIMITS, is_full=lambda: True)), command)
-        (in_old_cluster,) = await ask(service(version=1), command)
         audit.close(TIMEOUT_S)
 
     assert CLIENT_COMMANDS[name].changes_data
     assert in_full_store.failure.message == ("" if name == "delete_range" else NO_SPACE)
-    assert in_old_cluster.HasField(name) is (name in ("put", "delete_range", "txn"))
     lines = map(json.loads, (tmp_path / "audit").read_text().splitlines())
     assert [(line.get("key") or line["keys"][0])[:2] for line in lines] == ["q/", "q/"]

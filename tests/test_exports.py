@@ -92,7 +92,6 @@ def test_the_client_imports_no_dependency_of_the_server_or_the_command() -> None
         "net.blocking_channel",
         "net.tcp_info",
         "replicated_limits",
-        "version",
         "aio",
         "client",
         "system",

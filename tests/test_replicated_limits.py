@@ -42,21 +42,13 @@ LIMITS = {
 }
 FIRST_VERSIONS = {
     "LONG_KEYS": 2,
-    "USERS": 3,
     "EQUAL_WORK": 4,
-    "ETCD_3_7": 5,
     "SELF_REPAIR": 6,
     "ONE_HISTORY": 7,
     "MEMORY_INDEX": 8,
-    "EXPIRY_TIMES": 8,
     "OWN_ANSWERS": 8,
-    "PROFILES": 9,
-    "COMPOUND_COMMANDS": 9,
-    "JOB_CLAIMS": 10,
-    "WAITING_FOR_TURNS": 10,
     "EXISTING_KEYS": 11,
     "MEMBER_COMMANDS": 12,
-    "CLOCK_AHEAD": 12,
     "JUMPS": 13,
 }
 STORED_ERROR_LENGTHS = {

@@ -58,9 +58,8 @@ BLOCKS: Final = {
 
 
 def saved_results(directory: Path) -> Json:
-    """Return the runs of each part. Release 0.5 saved single objects of other sizes, which are left out."""
-    saved = {name: json.loads(path.read_text()) for name in PARTS if (path := directory / f"{name}.json").exists()}
-    return {name: runs for name, runs in saved.items() if isinstance(runs, list)}
+    """Return the runs of each part."""
+    return {name: json.loads(path.read_text()) for name in PARTS if (path := directory / f"{name}.json").exists()}
 
 
 def write(results: Json, source: Path, target: Path, parts: Collection[str] = PARTS) -> list[Path]:

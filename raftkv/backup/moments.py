@@ -25,7 +25,7 @@ NARROW_S: Final = 2 * IDLE_S
 LACK_MAX_S: Final = 5.0
 """The state for a time may lack the writes of this many seconds before it, which allows for an election."""
 AROUND: Final = 64
-"""Number of segments that are read on each side of a crossing. Release 0.4 did not record jumps of the clock."""
+"""Number of segments that are read on each side of a crossing. Older archives do not record jumps of the clock."""
 
 
 @dataclass(frozen=True)

@@ -47,7 +47,7 @@ UNMEASURED_MAX_S: Final = 2 * DAY_S
 
 
 def stored_in(archive: Archive) -> Retention | None:
-    """Return the retention of an archive; None if it has none, like those of release 0.4. Raises Damage."""
+    """Return the retention of an archive; None if it has none, like older archives. Raises Damage."""
     return archive.read(RETENTION, Retention) if archive.has(RETENTION) else None
 
 

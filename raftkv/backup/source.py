@@ -132,7 +132,7 @@ def ask(caller: Caller, endpoint: str, path: str, request: Message, timeout_s: f
 def _reason_of(error: RequestError) -> str:
     if error.code is Code.PERMISSION_DENIED:
         return f"{error.message}; the user needs the role raftkv-backup"
-    return "its raftkv is too old for a backup" if error.code is Code.UNIMPLEMENTED else error.message
+    return "it is not a raftkv server" if error.code is Code.UNIMPLEMENTED else error.message
 
 
 def differ(one: Position, other: Position) -> bool:

@@ -44,8 +44,8 @@ def locks_list(settings: Settings, arguments: tuple[str, ...]) -> None:
     """List locks, semaphores and elections with their holders, and their waiters in order. A free lock has no keys, and
     is not listed.
 
-    FOR is how long a process has held or waited, by its host's clock and this one's. Go programs and releases up to
-    0.6 record neither their process, nor the time, nor the slots of a semaphore.
+    FOR is how long a process has held or waited, by its host's clock and this one's. Go programs record neither their
+    process, nor the time, nor the slots of a semaphore.
     """
     is_json = wants_json(settings)
 

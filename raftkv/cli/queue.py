@@ -162,7 +162,7 @@ def queue_delete(settings: Settings, arguments: tuple[str, ...], state: JobState
 def queue_schedules(settings: Settings) -> None:
     """List the schedules of kv.every with their last and next run. A schedule without processes does not run.
 
-    The next run is unknown for a schedule that only release 0.3 has run, and for a cron expression if the extra
+    The next run is unknown for a schedule whose period is not stored, and for a cron expression if the extra
     `cron` is not installed here. Among more than 50,000 keys, the schedules of a namespace need --namespace.
     """
     is_json = wants_json(settings)

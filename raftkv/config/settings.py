@@ -172,7 +172,7 @@ class ServerConfig:
             )
         if self.corrupt_check_time_s and not round(self.corrupt_check_time_s * 1000):
             raise ConfigError("--corrupt-check-time must be at least 1 ms, or 0 for no comparison")
-        if self.warning_apply_duration_s < 0:  # No upper limit, because release 0.11 started with any value.
+        if self.warning_apply_duration_s < 0:
             raise ConfigError(f"--warning-apply-duration: {self.warning_apply_duration_s:g} s; allowed: 0 or more")
         retention = "--auto-compaction-retention"
         Range(0, 2**62, "revisions").check(retention, self.auto_compaction_revisions)
@@ -309,7 +309,7 @@ class ServerConfig:
 
     @property
     def cluster_id_of_urls(self) -> int:
-        """The cluster ID computed from the peer URLs and the token alone. Releases before 0.4 use it even if the URLs
+        """The cluster ID computed from the peer URLs and the token alone. Older data has it even if the URLs
         contain wildcards.
         """
         return cluster_id([member_id(urls, self.initial_cluster_token) for urls in self.members_by_name.values()])

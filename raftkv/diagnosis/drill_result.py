@@ -1,7 +1,7 @@
 """The result of the last drill. `raftkv drill` stores it under one key, where nodes and the status page read it.
 
 Drills of the leader and of zones have separate results. The outer one is the last that failed, or else the last one, and
-contains the other. Metrics and releases up to 0.10 read only the outer one, so neither kind hides a failure from them.
+contains the other. Metrics read only the outer one, so neither kind hides a failure from them.
 
 Any client with permission can write this key, so readers accept the valid parts of its value and ignore the rest.
 """
@@ -19,7 +19,7 @@ BYTES_MAX: Final = 512 * 1024
 """Stored results larger than this are ignored."""
 SUMMARY_MAX: Final = 500
 _TITLE: Final = re.compile(r"([a-z-]+)(?: \(zone (.+?)\))?, ")
-"""The beginning of a summary. In results of 0.10, nothing else names the fault and the zone."""
+"""The beginning of a summary. In older results, nothing else names the fault and the zone."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

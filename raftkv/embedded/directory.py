@@ -172,11 +172,10 @@ class Home:
 
     def _has_alias(self, alias: Path) -> bool:
         """Return whether `alias` belongs to this user and leads to this directory. If the directory is a copy, `alias`
-        leads to the original instead. A real directory at `alias` is accepted too, because release 0.3 put
-        the sockets there.
+        leads to the original instead.
         """
         try:
-            return alias.lstat().st_uid == os.geteuid() and (not alias.is_symlink() or alias.samefile(self.directory))
+            return alias.lstat().st_uid == os.geteuid() and alias.samefile(self.directory)
         except OSError:
             return False
 

@@ -1,7 +1,7 @@
 """Kills a member that hangs, so that a worker starts a new one. Acknowledged writes survive this like any crash.
 
-The member's event loop sends heartbeats to the workers. Silence proves nothing about a member that is still starting,
-or one of release 0.4 or earlier. A worker therefore kills only the process that is named in the file `member.ready`.
+The member's event loop sends heartbeats to the workers. Silence proves nothing about a member that is still starting.
+A worker therefore kills only the process that is named in the file `member.ready`.
 Unlike a message, this file also reaches a worker that connects after the member has begun to hang.
 """
 

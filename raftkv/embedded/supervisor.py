@@ -39,7 +39,7 @@ from raftkv.embedded.hanging import HEARTBEAT_S, Silence, kill_if_ready
 from raftkv.embedded.upgrading import KEY, end_turn, is_newer, take_turn
 from raftkv.errors import MemberStartError, PermissionDenied, RequestError
 from raftkv.system.logs import tail
-from raftkv.version import __version__
+from raftkv.version import OLDEST_RELEASE, __version__
 
 if TYPE_CHECKING:
     from raftkv.system.process import ProcessRef
@@ -249,6 +249,16 @@ class Supervisor:
         version, name = self._told["version"], self._told["name"]
         if not is_newer(__version__, version):
             return
+        if is_newer(OLDEST_RELEASE, version):  # A new member would find no peers, and the old ones would lack a voter.
+            settings_log.warning(
+                "%s keeps running raftkv %s, which is too old for an upgrade to %s while it runs. Deploy raftkv %s "
+                "first, or stop all processes that use the member on all hosts, and start them with the new release",
+                name,
+                version,
+                __version__,
+                OLDEST_RELEASE,
+            )
+            return
         environment = _environment()
         if self._login is not None:
             environment |= {"RAFTKV_USER": self._login.user, "RAFTKV_PASSWORD": self._login.password}
@@ -360,9 +370,9 @@ class Supervisor:
 
     def _compare_settings(self) -> None:
         """Warn if the member was started with other settings. This is no error, because the old and the new workers of
-        a deployment share the member. Members of release 0.3 do not send their settings.
+        a deployment share the member.
         """
-        if "settings" not in self._told:
+        if "settings" not in self._told:  # The member has failed, or is ending.
             return
         differences = self._settings.differences(Settings.from_json(self._told["settings"]))
         if differences and differences != self._differences:

@@ -128,7 +128,7 @@ def _identify(caller: Caller, endpoint: str) -> tuple[int, bool]:
         except (Unavailable, DeadlineExceeded):
             raise
         except RequestError:
-            continue  # An older release, or etcd, which can require a login.
+            continue  # etcd lacks the first method, and can require a login.
         return status.header.cluster_id, bool(status.leader)
     caller.login = None
     with caller.stream(endpoint, paths.WATCH) as call:  # etcd names its cluster even when it denies a watch.

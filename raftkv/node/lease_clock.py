@@ -19,7 +19,6 @@ from raftkv.pb import store_pb2
 from raftkv.raft import ProposalDropped, Raft, RoleName
 from raftkv.raft.types import NO_NODE, EntryKind, NodeId, Proposal
 from raftkv.state.lease.clock import ADVANCE_EVERY_MS, Advance, ClockView, LeaderClock, wall_clock_ms
-from raftkv.version import CLOCK_AHEAD, PROFILES
 
 REPORTS_LATE_MS = 2000
 """Time after a stall in which a peer's last report of its clock might have waited in the socket."""
@@ -48,8 +47,6 @@ class LeaseClock:
         self._time = StoreTime(raft.node_id)
         self.peer_clocks_ms: Callable[[], Mapping[NodeId, int]] = dict
         """Returns the time of each peer's wall clock."""
-        self.cluster_version: Callable[[], int] = lambda: self._view.cluster_version
-        """After a start, the state has it long before the first entry of a backlog is applied."""
 
     def applied(self, view: ClockView) -> None:
         """Record the value that the replicated clock has after the last applied entry."""
@@ -97,13 +94,12 @@ class LeaseClock:
 
     @property
     def _may_run_ahead(self) -> bool:
-        """A member of release 0.12 would find the renewals of its clients uncertain behind the further advances."""
-        return self._stepless_ms < STEP_MAX_MS and self.cluster_version() >= CLOCK_AHEAD
+        return self._stepless_ms < STEP_MAX_MS
 
     def _committed_view(self) -> ClockView:
         """Return the view with the clock that the backlog will leave. A renewal that arrives now gets at least that."""
         raft, view = self._raft, self._view
-        if self._term != raft.term or self.cluster_version() < CLOCK_AHEAD:
+        if self._term != raft.term:
             return view
         if self._advance_term == raft.term and self._advance_index <= raft.commit_index:
             self._committed_ms = max(self._committed_ms, self._advance_ms)
@@ -146,9 +142,6 @@ class LeaseClock:
         self._advance_ms = 0 if advance.coarse else advance.now_ms
 
     def _add_time(self, advance: store_pb2.ClockAdvance) -> None:
-        if self._view.cluster_version < PROFILES:
-            advance.wall_ms = wall_clock_ms()  # A leader of release 0.4 would compare it with its own clock.
-            return
         membership = self._raft.membership
         clocks_ms = {**self.peer_clocks_ms(), self._raft.node_id: wall_clock_ms()}
         advance.wall_ms = self._time.propose(self._view, uptime_ms(), clocks_ms, membership)

@@ -10,10 +10,9 @@ import logging
 import statistics
 from collections.abc import Iterable
 
+from raftkv.node.leader_entry import LeaderEntry
 from raftkv.pb import store_pb2
-from raftkv.raft import ProposalDropped, Raft, RoleName
-from raftkv.raft.types import Proposal
-from raftkv.state.machine.application import own_batch
+from raftkv.raft import Raft
 from raftkv.state.machine.jumps import WRONG_CLOCK, revision_by_clock
 
 log = logging.getLogger("raftkv.node")
@@ -23,15 +22,13 @@ class PendingJump:
     """A jump that a restore has stored, and that this member has not applied yet."""
 
     def __init__(self, raft: Raft, jump: store_pb2.Jump) -> None:
-        self._raft = raft
+        self._entry = LeaderEntry(raft)
         self._jump = jump
-        self._proposed_term = 0
         self._has_complained = False
 
     def propose(self, wall_clocks_ms: Iterable[int]) -> None:
         """Propose the jump once in each term of this leader. It takes the median of the members' clocks."""
-        raft = self._raft
-        if raft.role is not RoleName.LEADER or self._proposed_term == raft.term:
+        if not self._entry.is_due:
             return
         revisions = [revision for revision in map(revision_by_clock, wall_clocks_ms) if revision]
         if not revisions and not self._jump.keeps_revision:
@@ -42,8 +39,4 @@ class PendingJump:
         command = store_pb2.Command(jump=self._jump)
         command.jump.is_pending = True
         command.jump.revision_by_clock = statistics.median_high(revisions or [0])
-        try:
-            raft.propose([Proposal(own_batch(command))])
-        except ProposalDropped:
-            return  # The next tick tries again.
-        self._proposed_term = raft.term
+        self._entry.append(command)

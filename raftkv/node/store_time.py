@@ -53,7 +53,7 @@ class StoreTime:
         """Follow the time in the log. `clock_ms` is this host's wall clock. `is_of_leader` means that the time is from
         the leader of the current term.
         """
-        advance = view.wall_ms, view.clock_ms  # A leader of release 0.5 can repeat one `wall_ms` for hours.
+        advance = view.wall_ms, view.clock_ms  # Old entries can repeat one `wall_ms` for hours.
         if not view.wall_ms or advance == self._last_advance:
             return
         self._last_advance = advance

@@ -149,7 +149,7 @@ def refuse_start_beside_etcd(name: str) -> None:
 
 
 def _marks_of(target: Path) -> list[Path]:
-    """Return the scratch directories of unfinished restores. Those of releases before 0.4 have a random suffix."""
+    """Return the scratch directories of unfinished restores. Older ones have a random suffix."""
     beside = f".{glob.escape(target.name)}{RESTORING}"
     patterns = (
         (target, RESTORING),

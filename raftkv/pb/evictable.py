@@ -1,6 +1,6 @@
 """The leases whose keys the servers may evict; see `raftkv.server.space.eviction`.
 
-The ID of a lease is its only mark, so earlier releases, snapshots and backups keep it. These IDs are negative, and all
+The ID of a lease is its only mark, so snapshots and backups keep it. These IDs are negative, and all
 others that etcd or raftkv generate are positive.
 """
 

@@ -12,7 +12,7 @@ from typing import Final
 
 LAG_MAX_S: Final = 1.0
 LAG_ENTRIES_MAX: Final = 10_000
-"""The limit if the time is unknown: the leader is too old to report it, or has only just started."""
+"""The limit if the time is unknown: the leader has only just started."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

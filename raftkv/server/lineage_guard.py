@@ -159,7 +159,7 @@ class LineageGuard:
         return self._records.mark_of(hello.sender) == _mark_of(hello)
 
     def check(self, hello: peer_pb2.Hello) -> str:
-        why = self.conflict(hello.claim) if hello.HasField("claim") else ""
+        why = self.conflict(hello.claim)
         known = self._records.mark_of(hello.sender)
         outdated = why_outdated(known, _mark_of(hello), hello.earlier_run_ids) if known else ""
         if outdated and not why and hello.HasField("receiver_data"):
@@ -184,7 +184,7 @@ class LineageGuard:
         """
         raft, claim = self._node.raft, Claim.of(hello.claim)
         follower = raft.status().followers.get(hello.sender)
-        if follower is None or not hello.HasField("claim") or claim.term > raft.term:
+        if follower is None or claim.term > raft.term:
             return False
         index = follower.match_index
         ours, theirs = self._own().lineage.term_at(index).number, claim.lineage.term_at(index).number
@@ -202,14 +202,13 @@ class LineageGuard:
         differs = checksum and other.commit_checksum and checksum != other.commit_checksum
         return conflict(own, other) or (f"their committed entries {other.commit_index} differ" if differs else "")
 
-    def accepted(self, peer: NodeId, claim: peer_pb2.Claim | None) -> None:
+    def accepted(self, peer: NodeId, claim: peer_pb2.Claim) -> None:
         self._refusals.pop(peer, None)
         self._refused_by.pop(peer, None)
         self._diverged.pop(peer, None)
         self._serving_until.pop(peer, None)
-        if claim is not None:
-            term = Claim.of(claim).lineage.term_at(claim.commit_index).number
-            self._committed[peer] = (term, claim.commit_index)
+        term = Claim.of(claim).lineage.term_at(claim.commit_index).number
+        self._committed[peer] = (term, claim.commit_index)
         self._require_log()
 
     def answered(self, peer: NodeId, claim: peer_pb2.Claim) -> None:

@@ -198,9 +198,9 @@ def _outlasts(cluster: Claim, single: Claim) -> bool:
     """Whether a cluster continues, although a single voter has removed its members with `--force-new-cluster`.
 
     The flag is meant for a cluster that is lost. If it still serves, the side that is ahead continues, and otherwise the
-    one with more voters. A voter that cannot yield always continues, because both sides would serve otherwise.
+    one with more voters.
     """
-    if not (cluster.is_serving and single.can_yield) or single.voters != 1 or is_ahead(single, cluster):
+    if not cluster.is_serving or single.voters != 1 or is_ahead(single, cluster):
         return False
     return cluster.voters > 1 or is_ahead(cluster, single)
 

@@ -4,7 +4,7 @@ Every member sends its *profile* to its peers when it connects, and then once a 
 on its disk, its flags for upkeep, and its wall clock. The leader acts on the values that a quorum of the voters
 supports. Members without a vote do not count, and a voter that is down counts with its last profile.
 
-Profiles are not in the log, so they need no cluster version. Releases before 0.5 send none.
+Profiles are not in the log, so they need no cluster version.
 """
 
 from __future__ import annotations

@@ -8,7 +8,6 @@ from contextlib import suppress
 from raftkv.errors import RequestError
 from raftkv.node import Node
 from raftkv.node.membership.voter_watch import VoterWatch
-from raftkv.server.background.versions import ClusterVersion
 from raftkv.state.machine.promised_votes import has_promised_vote
 
 ANSWER_S = 5.0
@@ -19,12 +18,9 @@ ANNOUNCE_POLL_INTERVAL_S = 0.01
 READ_AGAIN_S = 0.1
 
 
-async def wait_until_ready(
-    node: Node, publishing: asyncio.Future[None], versions: ClusterVersion, voters: VoterWatch
-) -> None:
+async def wait_until_ready(node: Node, publishing: asyncio.Future[None], voters: VoterWatch) -> None:
     """Wait until the member is ready, or has stopped. `publishing` writes its URLs to the member table."""
     await voters_kept(node)  # The settings are current after this read.
-    await versions.wait_for_first_raise()  # Until then, a new cluster refuses long keys.
     now = asyncio.get_running_loop().time
     end = now() + ANNOUNCE_S
     while not node.stopped.done() and now() < end:

@@ -79,7 +79,6 @@ from raftkv.system.shield import shielded
 from raftkv.transport import PeerTransport
 from raftkv.transport.clones import CloneError
 from raftkv.transport.peer_calls import client_rpc, hash_rpc, peer_rpc, shared_rpc
-from raftkv.version import SELF_REPAIR
 
 log = logging.getLogger("raftkv.server")
 
@@ -289,11 +288,10 @@ class Server:
         self._opened.push_async_callback(self._transport.close)
         self.node.lease_clock.peer_clocks_ms = self._transport.wall_clocks_ms
         profiles = self._profiles = Profiles(self.node.raft, own=own_profile, peers=self._transport.profiles)
-        versions = self._versions = ClusterVersion(
+        versions = ClusterVersion(
             self.node,
             present=lambda: self._machine.records.cluster_version,
-            peers=lambda: dict.fromkeys(self.members.rebuilding, SELF_REPAIR) | self._transport.versions_known(),
-            former_peers=self._transport.versions_last_known,
+            peers=self._transport.versions_known,
             wait_s=lambda: profiles.agreed(lambda one: one.version_wait_s),
         )
         voters = VoterKeeper(
@@ -341,8 +339,7 @@ class Server:
         `--voters` must be stored first. Otherwise, setting up the tie-breaker would store the current number of voters
         as the cluster's setting, and the flag would be ignored.
         """
-        is_settled = self._config.voters is None or self._machine.records.settings.HasField("voters")
-        return is_settled and self._machine.records.cluster_version >= SELF_REPAIR
+        return self._config.voters is None or self._machine.records.settings.HasField("voters")
 
     def _open_monitor(self, data_dir: DataDir, log_write_since: Callable[[], float | None]) -> HealthMonitor:
         """Create the monitor that decides whether this node is healthy enough to be the leader."""
@@ -441,7 +438,7 @@ class Server:
 
     async def wait_until_ready(self) -> None:
         """See `raftkv.server.readiness`."""
-        await wait_until_ready(self.node, self._publishing, self._versions, self.voters)
+        await wait_until_ready(self.node, self._publishing, self.voters)
 
     async def wait_for_voters_flag(self) -> None:
         """See `raftkv.server.background.settings`."""

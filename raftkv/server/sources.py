@@ -22,7 +22,7 @@ from raftkv.server.space.capacity import Capacity
 from raftkv.state.machine import StateMachine
 from raftkv.storage import WalWriter
 from raftkv.transport import PeerTransport
-from raftkv.version import etcd_cluster_version
+from raftkv.version import ETCD_CLUSTER_VERSION
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -57,8 +57,8 @@ class Sources:
 
     @property
     def cluster_version(self) -> str | None:
-        """The cluster's version of etcd's API, such as `3.4`; None until this node knows it."""
-        return etcd_cluster_version(self.machine.records.cluster_version) if self.node.raft.commit_index else None
+        """The cluster's version of etcd's API, such as `3.7`; None until this node knows it."""
+        return ETCD_CLUSTER_VERSION if self.node.raft.commit_index else None
 
     @property
     def json_urls(self) -> dict[NodeId, Sequence[str]]:

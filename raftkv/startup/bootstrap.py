@@ -105,8 +105,6 @@ def replace_command(config: ServerConfig, *, other_voter_count: int) -> str:
 
 def has_run(roster: peer_pb2.Roster) -> bool:
     """Return whether the sender's cluster has had a leader, or has restored data."""
-    if not roster.HasField("claim"):  # A release before 0.4, or a node without data.
-        return bool(roster.index)
     return roster.claim.is_serving or bool(roster.claim.commit_index) or roster.claim.has_writes
 
 

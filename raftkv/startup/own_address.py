@@ -1,7 +1,7 @@
 """Finds out whether a starting node runs at its member's address, or is a clone (`raftkv.transport.clones`).
 
-Peers refuse a clone, but that is not enough: a clone could still take over through the tie-breaker's record, ask for the
-replacement of its member, or connect to a peer of a release before 0.5.
+Peers refuse a clone, but that is not enough: a clone could still take over through the tie-breaker's record, or ask for
+the replacement of its member.
 """
 
 from __future__ import annotations

@@ -58,7 +58,6 @@ from raftkv.startup.bootstrap import (
 )
 from raftkv.startup.own_address import moved_urls, runs_at
 from raftkv.state.machine import MemberTable
-from raftkv.state.machine.members import OLD_MEMBERS
 from raftkv.state.machine.successors import current_member, rebuilding
 from raftkv.storage import DataDir
 from raftkv.storage.peer_records import PeerUrls, peer_urls_of
@@ -94,7 +93,6 @@ ADVICE = {
     NO_ANSWER: START_OTHERS,
     NO_LEADER: START_OTHERS,
     REMOVED: f"run {JOIN_AGAIN}",
-    OLD_MEMBERS: f"start all other members, so that the cluster learns their versions. If that does not help, {REMOVE_AND_JOIN}",
     OTHER_FLAGS: (
         "to return as that member, start this node with --join. To create a new cluster, run raftkv member remove for "
         "that member, and start this node with an empty --data-dir"
@@ -198,7 +196,9 @@ class _Replacement:
             is_late = now() > end - QUORUM_WAIT_S + TELL_AFTER_S
             if is_late and reason in (NO_ANSWER, NO_LEADER) and not waits_for_quorum:
                 raise NoQuorum
-            has_conflict = any(_serves(one) and conflict(self._claim, Claim.of(one.claim)) for one in ours.values())
+            has_conflict = any(
+                one.claim.is_serving and conflict(self._claim, Claim.of(one.claim)) for one in ours.values()
+            )
             if reason in (REMOVED, STILL_RUNS) or (reason == OTHER_HISTORY and has_conflict) or now() > end:
                 raise _with_advice(damage, reason, self._config)
             if is_late and not is_told:
@@ -212,7 +212,7 @@ class _Replacement:
             return REMOVED
         if not rosters:
             return NO_ANSWER
-        return OTHER_HISTORY if any(map(_serves, rosters)) else NO_LEADER
+        return OTHER_HISTORY if any(one.claim.is_serving for one in rosters) else NO_LEADER
 
     async def _ask_for_rosters(self) -> dict[str, peer_pb2.Roster]:
         """Return the member tables of this member's cluster, by the address of the sender. All members in these tables
@@ -246,8 +246,6 @@ class _Replacement:
         if isinstance(damage, MemberRemovedError) and any(map(self._is_this, roster.table.members)):
             return False  # `--force-new-cluster` might have removed the sender, too, so that it is about to stop.
         other = Claim.of(roster.claim)
-        if not roster.HasField("claim"):  # A release before 0.4 does not describe its log.
-            other = replace(other, commit_index=self._claim.commit_index)
         return contains_writes(other, self._claim, needs_marks=isinstance(damage, DivergedError))
 
     def _member_in(self, roster: peer_pb2.Roster) -> rpc_pb2.Member | None:
@@ -287,10 +285,6 @@ class _Replacement:
         except RequestError as error:
             return str(error)
         return ""
-
-
-def _serves(roster: peer_pb2.Roster) -> bool:
-    return roster.claim.is_serving or not roster.HasField("claim")
 
 
 def _with_advice(damage: RaftkvError, reason: str, config: ServerConfig) -> RaftkvError:

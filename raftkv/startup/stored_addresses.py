@@ -1,6 +1,6 @@
 """Keeps a member's remembered addresses current, and stores them, so that it can restart without a name server.
 
-The file is only a cache. Its name is hidden, so earlier releases ignore it, and it does not count as data.
+The file is only a cache. Its name is hidden, so it does not count as data.
 """
 
 from __future__ import annotations

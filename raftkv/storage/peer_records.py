@@ -126,7 +126,7 @@ class PeerRecords:
             peers = fields["peers"]
             if fields["checksum"] != checksum(peers):
                 raise ValueError("the checksum does not match")
-            # Files of releases before 0.3 contain no URLs.
+            # An older file has no URLs.
             urls = {str(name): [str(url) for url in known] for name, known in fields.get("urls", {}).items()}
             marks = {int(member, 16): DataMark(**mark) for member, mark in peers.items()}
             lists = fields.get("lists", {})  # Missing up to release 0.13.
@@ -141,8 +141,7 @@ def why_outdated(known: DataMark, mark: DataMark, earlier_run_ids: Sequence[int]
     Args:
         known: the mark that was recorded when the peer was last accepted.
         mark: the mark that the peer presents now.
-        earlier_run_ids: the ids of the peer's runs before its current run, oldest first. Empty if the peer runs a
-            release before 0.4.
+        earlier_run_ids: the ids of the peer's runs before its current run, oldest first.
     """
     if mark.data_id != known.data_id:
         return "it has lost its data: it was a member with another data directory"

@@ -11,7 +11,7 @@ new run ID is checked by a call to the member's address:
 
 The last row is for networks in which only one side can open connections, and for outdated peer URLs. A member counts as
 moved if its address has not answered for `MOVED_AFTER_S`, and the caller has all entries that the member last reported
-as committed. A caller of release 0.4 or earlier does not say where it listens, and is assumed to listen at the address.
+as committed.
 A caller without an address of its own does not wait if the member has a host name: pods move faster than their names.
 
 A clone is refused before its data is compared or recorded, so the member stays valid. A clone that finds out what it is
@@ -82,13 +82,13 @@ class CloneCheck:
             if is_stream and await _is_alive(link):
                 raise PeerError(_another_runs(link))
             return
-        listens_there = not hello.HasField("place") or not set(link.peer.urls).isdisjoint(hello.place.peer_urls)
+        listens_there = not set(link.peer.urls).isdisjoint(hello.place.peer_urls)
         is_moved_pod = awaits_name(link.peer.urls, hello.place.peer_urls)
         timeout_s = DOUBT_S if listens_there or is_moved_pod else ANSWER_S
         answer = await ask_member(link, hello.cluster_id, self._tls, timeout_s, founder_of(hello.claim))
-        if answer is not None and answer.sender and answer.run_id == hello.run_id:
+        if answer is not None and answer.run_id == hello.run_id:
             return
-        is_other = answer is not None and (bool(answer.sender) or hello.HasField("place"))
+        is_other = answer is not None
         if hello.run_id not in self._clones and (is_other or (await _is_alive(link) and link.run_id != hello.run_id)):
             self._clones.append(hello.run_id)
         if hello.run_id in self._clones or (link.is_connected and link.run_id != hello.run_id):
@@ -140,7 +140,7 @@ async def ask_who_runs(
     with suppress(PeerError, RequestError, TimeoutError):
         async with asyncio.timeout(timeout_s):
             answer: peer_pb2.Roster = await call_peer(address, "Meet", peer_pb2.Roster(), timeout_s=timeout_s, tls=tls)
-        if answer.cluster_id == cluster_id and answer.sender in (0, member) and not is_stranger(answer.claim, founder):
+        if answer.cluster_id == cluster_id and answer.sender == member and not is_stranger(answer.claim, founder):
             return answer
     return None
 

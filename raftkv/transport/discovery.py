@@ -276,7 +276,7 @@ class Discovery:
         self._histories.met(roster)
         why = self._histories.conflict(roster.claim)
         is_foreign = bool(why) or is_stranger(roster.claim, founder_of(self._histories.claim(is_short=True)))
-        is_called = roster.sender in (0, link.node)  # Releases before 0.5 do not name themselves.
+        is_called = roster.sender == link.node
         is_survivor = _is_survivor(roster, self._own(), link)
         if is_foreign and not (is_called or is_survivor):  # A stale name has led to another installation.
             return
@@ -358,7 +358,7 @@ def _is_survivor(theirs: peer_pb2.Roster, own: peer_pb2.Roster, link: PeerLink) 
     """
     members = {one.ID for one in own.table.members}
     kept = members & {one.ID for one in theirs.table.members}
-    is_called = theirs.sender in (0, link.node)
+    is_called = theirs.sender == link.node
     has_same_url = not _urls_of(theirs, theirs.sender).isdisjoint(_urls_of(own, link.node))
     has_taken_place = has_same_url and link.node in theirs.table.removed
     is_forced = (is_called or has_taken_place) and kept <= {link.node}

@@ -11,18 +11,23 @@ from raftkv.errors import PeerDataError, PeerDiverged, PeerError, PeerTooOld
 from raftkv.pb import peer_pb2
 from raftkv.raft.types import NodeId
 from raftkv.transport.events import Removed
-from raftkv.version import CLUSTER_VERSION
+from raftkv.version import CLUSTER_VERSION, CLUSTER_VERSION_MIN, OLDEST_RELEASE
 
 PROTOCOL_VERSION = 1
-"""Value of the field `protocol_version` in every `Hello`: released versions of raftkv refuse any other value."""
-PROTOCOL_LOWEST, PROTOCOL_HIGHEST = 1, 5
+"""Value of the field `protocol_version` in every `Hello`. Peers refuse any other value."""
+PROTOCOL_LOWEST, PROTOCOL_HIGHEST = 5, 5
 """Lowest and highest version of the peer protocol that this node supports."""
-PACKED_FIELD = 3
-"""From this protocol on, a node reads the field `Frame.packed` (`raftkv.transport.packed`)."""
-PACED = 4
-"""From this protocol on, a node reads frames in pieces, and takes part in `raftkv.transport.pace`."""
-PACKED_FORWARDING = 5
-"""From this protocol on, a node also reads packed proposals and messages of ReadIndex."""
+
+
+class UnsupportedRelease(PeerError):
+    """A peer is older than `OLDEST_RELEASE`. `PeerTooOld` would stop it, although its cluster can go on without this node."""
+
+    def __init__(self, member: NodeId) -> None:
+        super().__init__(
+            f"member {member:x} runs a release before {OLDEST_RELEASE}, which cannot share a cluster with releases after "
+            f"{OLDEST_RELEASE}; upgrade all members to {OLDEST_RELEASE} first, or stop all members and start them with "
+            "the new release"
+        )
 
 
 class PeerIdentities(Protocol):
@@ -58,8 +63,8 @@ class Histories(Protocol):
     def conflict(self, claim: peer_pb2.Claim) -> str:
         """Return why a claim shows another history; otherwise an empty string."""
 
-    def accepted(self, peer: NodeId, claim: peer_pb2.Claim | None) -> None:
-        """Report that a connected peer has this member's history. Releases before 0.4 send no claim."""
+    def accepted(self, peer: NodeId, claim: peer_pb2.Claim) -> None:
+        """Report that a connected peer has this member's history."""
 
     def answered(self, peer: NodeId, claim: peer_pb2.Claim) -> None:
         """Report that a verified peer with this member's history has answered a request, but is not connected."""
@@ -135,11 +140,6 @@ class Handshake:
             raise PeerError(
                 f"unsupported peer protocol version {hello.protocol_version} (expected: {PROTOCOL_VERSION})"
             )
-        lowest, highest = hello.protocol_lowest or 1, hello.protocol_highest or 1
-        if lowest > PROTOCOL_HIGHEST or highest < PROTOCOL_LOWEST:
-            raise PeerError(
-                f"the peer supports protocols {lowest} to {highest}, this node {PROTOCOL_LOWEST} to {PROTOCOL_HIGHEST}"
-            )
         if not self.is_of_cluster(hello):
             raise PeerError(other_cluster(hello.cluster_id, self._cluster_id))
         if hello.receiver != self._node_id:
@@ -150,6 +150,13 @@ class Handshake:
             raise PeerError(f"member {hello.sender:x} is not in this cluster's member list")
         if not hello.data_id:
             raise PeerError(f"member {hello.sender:x} sent no data ID")
+        if hello.cluster_version_highest < CLUSTER_VERSION_MIN:
+            raise UnsupportedRelease(hello.sender)
+        lowest, highest = hello.protocol_lowest, hello.protocol_highest
+        if lowest > PROTOCOL_HIGHEST or highest < PROTOCOL_LOWEST:
+            raise PeerError(
+                f"the peer supports protocols {lowest} to {highest}, this node {PROTOCOL_LOWEST} to {PROTOCOL_HIGHEST}"
+            )
 
     def is_of_cluster(self, hello: peer_pb2.Hello) -> bool:
         return hello.cluster_id == self._cluster_id
@@ -162,7 +169,7 @@ class Handshake:
             PeerDataError: the peer's data was lost or replaced.
             PeerTooOld: the peer's program does not support the current cluster version.
         """
-        needed, known = self._cluster_version(), version_known(hello)
+        needed, known = self._cluster_version(), hello.cluster_version_highest
         if known < needed and not self.histories.conflict(hello.claim):  # Another history has its own version.
             raise PeerTooOld(
                 f"the cluster is at version {needed}, but this member supports only version {known}: upgrade raftkv"
@@ -183,11 +190,6 @@ class Handshake:
     def close(self) -> None:
         """Stop without waiting for a disk operation in progress."""
         self._writer.shutdown(wait=False, cancel_futures=True)
-
-
-def version_known(hello: peer_pb2.Hello) -> int:
-    """Return the highest cluster version that a peer supports."""
-    return hello.cluster_version_highest or 1
 
 
 def other_cluster(caller: int, receiver: int) -> str:

@@ -61,20 +61,13 @@ class Distance(NamedTuple):
 
 
 class Pace:
-    """The measurements of one stream. They end with the stream.
+    """The measurements of one stream. They end with the stream."""
 
-    Args:
-        is_mutual: whether the peer answers pings and reads reports of progress. Otherwise, TCP's round trip is used.
-    """
-
-    def __init__(
-        self, node: NodeId, stream: PeerStream, report: Callable[[TransportEvent], None], *, is_mutual: bool
-    ) -> None:
+    def __init__(self, node: NodeId, stream: PeerStream, report: Callable[[TransportEvent], None]) -> None:
         self._loop = asyncio.get_running_loop()
         self._node = node
         self._stream = stream
         self._report = report
-        self._is_mutual = is_mutual
         self._samples_s: deque[float] = deque(maxlen=SAMPLES_KEPT)
         self._lasting_samples_s = deque([0.0], maxlen=LASTING_SAMPLES)
         self._lasting_s = 0.0
@@ -100,8 +93,7 @@ class Pace:
 
     def start(self) -> None:
         self._publish()
-        if self._is_mutual:
-            self._ping()
+        self._ping()
 
     def stop(self) -> None:
         if self._timer is not None:
@@ -115,8 +107,7 @@ class Pace:
         elif now - self._reported_at >= PROGRESS_EVERY_S:
             self._reported_at = now
             self._report_count += 1
-            if self._is_mutual:
-                self._send(peer_pb2.Frame(progress=self._report_count))
+            self._send(peer_pb2.Frame(progress=self._report_count))
             self._progressed(self._report_count)
 
     def arrived(self) -> None:
@@ -133,13 +124,11 @@ class Pace:
         if frame.progress:
             self._progressed(frame.progress)
 
-    def ping(self, size_bytes: int, done: Callable[[float], None]) -> bool:
-        """Send a ping with padding, and pass its duration to `done`. Returns False if the peer answers no pings."""
-        if self._is_mutual:
-            self._pings.append((self._loop.time(), done))
-            # The padding is random, because a tunnel might compress it.
-            self._send(peer_pb2.Frame(ping=True, padding=random.Random(0).randbytes(size_bytes) if size_bytes else b""))
-        return self._is_mutual
+    def ping(self, size_bytes: int, done: Callable[[float], None]) -> None:
+        """Send a ping with padding, and pass its duration to `done`."""
+        self._pings.append((self._loop.time(), done))
+        # The padding is random, because a tunnel might compress it.
+        self._send(peer_pb2.Frame(ping=True, padding=random.Random(0).randbytes(size_bytes) if size_bytes else b""))
 
     def _ping(self) -> None:
         self.ping(0, self._measured)
@@ -157,7 +146,7 @@ class Pace:
         self._timer = self._loop.call_later(pause_s, self._ping)
 
     def _progressed(self, report_count: int) -> None:
-        if report_count >= SLOW_AFTER_REPORTS and self._is_mutual:
+        if report_count >= SLOW_AFTER_REPORTS:
             if not self.is_slow:
                 self._limit_unsent(SLOW_UNSENT_BYTES)
             self._slow_until = self._loop.time() + SLOW_FOR_S

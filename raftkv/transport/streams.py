@@ -32,12 +32,11 @@ from raftkv.transport.events import (
     TransportEvent,
 )
 from raftkv.transport.failure_detection import has_died
-from raftkv.transport.handshake import PACED, Handshake, version_known
+from raftkv.transport.handshake import Handshake, UnsupportedRelease
 from raftkv.transport.link import PeerLink, Pieces
 from raftkv.transport.pace import Pace
 from raftkv.transport.packed import packed_in, unpack
 from raftkv.transport.peer_stream import CLOSED, NotConnected, PeerStream, StreamRefused
-from raftkv.version import PROFILES
 
 log = logging.getLogger("raftkv.transport")
 
@@ -114,6 +113,9 @@ class Streams:
                 await self._dial(link)
                 wait_s, said = REDIAL_S, ""
                 continue
+            except UnsupportedRelease as error:
+                reason, wait_s = str(error), REFUSED_REDIAL_S
+                self._log_once(log, f"refused {link.name} at {link.address}", reason)
             except StreamRefused as error:
                 reason, wait_s = str(error), REFUSED_REDIAL_S
                 if reason != said:
@@ -205,7 +207,7 @@ class Streams:
     def _is_late_call_back(self, hello: peer_pb2.Hello) -> bool:
         """Whether the caller's stream has crossed the one that this node opened to the same process."""
         link = self._links.get(hello.sender)
-        return link is not None and link.node > self._node_id and link.is_connected and 0 != hello.run_id == link.run_id
+        return link is not None and link.node > self._node_id and link.is_connected and hello.run_id == link.run_id
 
     async def admit(self, hello: peer_pb2.Hello, *, is_stream: bool = False) -> None:
         """Check a caller, and record its data. Raises PeerError if it is refused."""
@@ -251,16 +253,14 @@ class Streams:
     async def _run(self, link: PeerLink, stream: PeerStream, hello: peer_pb2.Hello) -> None:
         """Send and receive messages until the stream ends, and then report an event to the node."""
         reason = CLOSED
-        pace = Pace(link.node, stream, self._report, is_mutual=hello.protocol_highest >= PACED)
-        link.attach(stream, pace, protocol=hello.protocol_highest)
+        pace = Pace(link.node, stream, self._report)
+        link.attach(stream, pace)
         has_restarted = bool(link.run_id) and link.run_id != hello.run_id
         link.run_id = hello.run_id
-        link.version_known = version_known(hello)
+        link.version_known = hello.cluster_version_highest
         link.json_urls = hello.json_urls
         link.zone = hello.zone
-        if link.version_known < PROFILES:  # An upgrade might have been undone.
-            link.profile = None
-        link.claim = hello.claim if hello.HasField("claim") else None
+        link.claim = hello.claim
         self.announce([link])  # The logs might have changed during the handshake.
         self._report(PeerConnected(link.node, has_restarted))
         log.debug("connected with %s", link.name)
@@ -282,7 +282,7 @@ class Streams:
         """
         frame = peer_pb2.Frame(claim=self._histories.claim(is_short=True), profile=self._profile()).SerializeToString()
         for link in links:
-            if link.stream is not None and self._compare(link, link.stream) and link.claim is not None:
+            if link.stream is not None and self._compare(link, link.stream):
                 link.stream.send(frame)
 
     def _compare(self, link: PeerLink, stream: PeerStream) -> bool:
@@ -291,7 +291,8 @@ class Streams:
         If they are, report this to `Histories`. If not, close the stream. The next handshake then compares the complete
         lineages, and decides which member must stop.
         """
-        if link.claim is not None and (why := self._histories.conflict(link.claim)):
+        assert link.claim is not None, f"{link.name} is connected without a handshake"
+        if why := self._histories.conflict(link.claim):
             log.warning("closing the stream with %s: %s", link.name, why)
             stream.close(why)
             return False

@@ -53,7 +53,7 @@ def listed(call: Command, name: str) -> Any:
 
 
 def enter_unsigned(kv: Client, name: str, lease: int, value: bytes = b"") -> None:
-    """Enter the queue as etcd's Go client and release 0.6 do."""
+    """Enter the queue as etcd's Go client does."""
     kv.put(f"{name}/{lease:x}", value, lease=lease)
 
 

@@ -344,7 +344,7 @@ class FakeQueue:
 
     is_closed = False
     has_compound_commands = False
-    cluster_version = 0
+    has_batches = False
 
     def __init__(self) -> None:
         self.history = SeenHistory()

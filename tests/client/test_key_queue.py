@@ -9,9 +9,7 @@ import raftkv.aio
 from raftkv.client.transport.outcomes import CallFailed, Failure
 from raftkv.client.watches.watch_pool import WatchPool
 from raftkv.errors import Code, Outcome
-from raftkv.version import WAITING_FOR_TURNS
-from tests.support import WAIT_S, eventually, wait_for
-from tests.versions.clusters import cluster_versions
+from tests.support import WAIT_S, eventually
 
 pytestmark = pytest.mark.usefixtures("patient_leaving", "patient_single_endpoint")
 
@@ -20,7 +18,6 @@ pytestmark = pytest.mark.usefixtures("patient_leaving", "patient_single_endpoint
 @pytest.mark.parametrize("slots", [1, 2])
 @pytest.mark.parametrize("refusal", [None, Code.RESOURCE_EXHAUSTED, Code.UNIMPLEMENTED, Code.UNAVAILABLE])
 async def test_a_release_wakes_only_the_next_waiter_even_if_a_node_refuses_one(node, monkeypatch, slots, refusal):
-    wait_for(lambda: min(cluster_versions([node])) >= WAITING_FOR_TURNS, "the cluster version")
     name, wait, asked, answered, owners = uuid.uuid4().hex, WatchPool.wait, [], [], []
     releases = asyncio.Semaphore(0)
 

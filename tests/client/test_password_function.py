@@ -297,7 +297,7 @@ def test_a_pickled_client_calls_the_function(vault, tmp_path):
             assert copy.get("none") is None
 
 
-def test_a_login_that_release_0_11_has_pickled_still_works(vault):
+def test_a_login_that_was_pickled_without_a_source_still_works(vault):
     login = pickle.loads(
         b"\x80\x02craftkv.client.transport.login\nLogin\n)\x81N}(Vuser\nVroot\nVpassword\nVroots-password\nVtoken\nNu\x86b."
     )

@@ -52,15 +52,6 @@ def test_short_paths_do_not_depend_on_the_login_session(
     assert deep.socket("member").parent.samefile(deep.directory)
 
 
-def test_the_socket_directory_of_an_older_version_stays_in_use(deep: Home, tmp_path: Path) -> None:
-    (tmp_path / "raftkv-1").mkdir()
-    (deep.directory / "sockets").symlink_to(tmp_path / "raftkv-1")
-
-    deep.shorten_paths()
-
-    assert deep.socket("kv") == tmp_path / "raftkv-1" / "kv.sock"
-
-
 @pytest.mark.long
 def test_a_copy_of_a_directory_does_not_use_the_sockets_of_the_original(deep: Home) -> None:
     deep.shorten_paths()

@@ -16,7 +16,7 @@ from raftkv.embedded.directory import Home, Settings
 from raftkv.embedded.supervisor import Supervisor
 from raftkv.embedded.upgrading import is_newer
 from raftkv.system.process import ProcessRef
-from raftkv.version import __version__
+from raftkv.version import OLDEST_RELEASE, __version__
 from tests.embedded.conftest import Applications, member_of
 from tests.embedded.test_member import WORKER
 from tests.support import WAIT_S, wait_for
@@ -26,9 +26,13 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture
 def older(tmp_path: Path) -> str:
-    """The code of a worker with raftkv 0.0.1."""
+    return worker_of(OLDEST_RELEASE, tmp_path)
+
+
+def worker_of(version: str, tmp_path: Path) -> str:
+    """The code of a worker with this version of raftkv."""
     package = shutil.copytree(Path(raftkv.__file__).parent, tmp_path / "old" / "raftkv")
-    (package / "build_version.py").write_text("def build_version():\n    return '0.0.1'\n")
+    (package / "build_version.py").write_text(f"def build_version():\n    return {version!r}\n")
     return f"import sys; sys.path.insert(0, {str(package.parent)!r})\n{WORKER}"
 
 
@@ -43,6 +47,20 @@ def test_a_newer_worker_replaces_the_member_of_an_older_one(home: Path, applicat
 
     assert [old_worker.ask(), new_worker.ask()] == ["1", "2"]
     assert b"/old" not in Path(f"/proc/{member_of(home).pid}/environ").read_bytes()
+
+
+def test_the_member_of_an_unsupported_release_keeps_running_and_the_worker_names_the_remedy(
+    home, applications, tmp_path, caplog
+):
+    old_worker = applications.start(worker_of("0.12.0", tmp_path), home, 5)
+    assert old_worker.line() == "ready"
+    old_member = member_of(home)
+
+    with raftkv.member(home) as kv:
+        wait_for(lambda: "Deploy raftkv 0.13 first" in caplog.text, "the remedy")
+        kv.put("k", "v")
+
+    assert (old_worker.ask(), member_of(home)) == ("1", old_member)
 
 
 def test_an_older_worker_uses_a_newer_member(home: Path, applications: Applications, older: str) -> None:
@@ -83,7 +101,7 @@ def test_a_worker_starts_a_member_again_after_a_failed_upgrade(tmp_path: Path, m
     def run_members() -> None:
         """An older member, a newer one that fails, and another one."""
         with listener.accept()[0] as older:
-            older.send(b'{"state": "ready", "name": "app", "version": "0.0.1"}\n')
+            older.send(b'{"state": "ready", "name": "app", "version": "%s"}\n' % OLDEST_RELEASE.encode())
             is_replaced.wait()
         with listener.accept()[0] as failing:
             failing.send(b'{"state": "failed", "text": "the disk is full"}\n')

@@ -234,7 +234,6 @@ async def test_a_member_is_blank_while_auth_enable_is_only_in_its_log(tmp_path, 
         ("", [], [Access.BACKUP, Access.MONITOR]),
         ("", [False, False], []),
         ("founder", [False, True], [Access.BACKUP, Access.MONITOR]),
-        ("", [False, None], [Access.BACKUP]),
     ],
 )
 def test_what_an_empty_member_withholds_depends_on_whether_its_peers_have_users(name, peers, withheld):

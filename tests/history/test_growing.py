@@ -91,7 +91,6 @@ def test_a_cluster_of_one_serves_and_restarts_until_its_second_voter_starts(host
 
 
 def test_without_the_strict_check_voters_that_never_start_do_not_cost_the_quorum(hosts):
-    """Without n3, the cluster also keeps the first cluster version, as it would with a member of an old release."""
     hosts.up((1, 2), *hosts.three, "--strict-reconfig-check=false")
 
     printed = add(hosts, 4)

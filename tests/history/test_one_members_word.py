@@ -197,7 +197,7 @@ def test_both_sides_report_a_stale_name_that_leads_to_a_copy_of_the_cluster(monk
 
 
 async def record_clones(confused, originals) -> None:
-    """Release 0.4 records a clone as a later run of its member."""
+    """Older data can have a clone recorded as a later run of its member."""
     await confused.stop()
     records = PeerRecords(confused.disk)
     for host in originals:

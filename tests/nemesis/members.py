@@ -114,7 +114,7 @@ class Slots:
 
     def _add(self, name: str, *, learner: bool) -> None:
         url = self._cluster.peer_url(name)
-        is_second = len(self._table(CHANGE_S)) == 1  # Older releases accept a second voter only as a learner.
+        is_second = len(self._table(CHANGE_S)) == 1  # A second voter that fails to start would cost the quorum.
         with self._connect() as kv:
             kv.add_member(url, learner=learner or is_second, timeout=CHANGE_S)
 

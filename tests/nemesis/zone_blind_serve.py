@@ -1,4 +1,4 @@
-"""`tests.small_limits` with a planted bug: as in release 0.9, zones only choose among the spares that are ready."""
+"""`tests.small_limits` with a planted bug: zones only choose among the spares that are ready."""
 
 from raftkv.node.membership import spares
 from tests.small_limits import serve

@@ -42,6 +42,7 @@ from raftkv.raft.types import NodeId
 from raftkv.state.auth import NOBODY
 from raftkv.state.machine import StateMachine
 from raftkv.transport.events import PeerCondition, PeerLoad, Received, SnapshotReceived
+from raftkv.version import CLUSTER_VERSION_MIN
 from tests.state.machine.support import BOOTSTRAP, CLUSTER, Clock, get, open_machine, put
 from tests.support import eventually
 
@@ -251,7 +252,7 @@ class Link:
         """These members exchange no claims."""
 
     def send_load(self, load: PeerLoad) -> None:
-        """These members report no load, like those of the first releases."""
+        """These members report no load."""
 
     def send_condition(self, own: PeerCondition) -> None:
         """Nor do they report their condition."""
@@ -285,6 +286,7 @@ class Member:
         config: NodeConfig = STILL,
         is_threaded: bool = False,
         record: TieBreakerPort | None = None,
+        cluster_version: int = CLUSTER_VERSION_MIN,
     ) -> None:
         self.path = path / f"n{node}"
         self.path.mkdir()
@@ -292,6 +294,7 @@ class Member:
         self.network.members[node] = self
         self.clock = Clock()
         self.machine = open_machine(self.path / "state", clock=self.clock)
+        self.machine.records.cluster_version = cluster_version  # Without an entry, so the first write has index 2.
         self.raft = new_raft(node, voters=voters)
         self.log = HeldLog()
         self.link = Link(self.network)
@@ -397,11 +400,11 @@ async def member(path: Path, node: int = 1, **options: Any) -> AsyncIterator[Mem
 
 @asynccontextmanager
 async def cluster(
-    path: Path, *, voters: Sequence[int] = (1, 2, 3), config: NodeConfig = TICKING
+    path: Path, *, voters: Sequence[int] = (1, 2, 3), config: NodeConfig = TICKING, **options: Any
 ) -> AsyncIterator[dict[int, Member]]:
     """Three members, or other voters; 1 leads."""
     network = Network()
-    members = {node: Member(node, path, network=network, voters=voters, config=config) for node in voters}
+    members = {node: Member(node, path, network=network, voters=voters, config=config, **options) for node in voters}
     for this in members.values():
         this.start()
     try:

@@ -14,7 +14,6 @@ from raftkv.pb import store_pb2
 from raftkv.replicated_limits import LEAD_MAX_MS
 from raftkv.state.auth import NOBODY
 from raftkv.state.lease.clock import ADVANCE_EVERY_MS
-from raftkv.version import CLOCK_AHEAD
 from tests.node.support import STILL, TIMEOUT_S, Member, cluster, commands, member, settled
 from tests.state.lease.support import HOUR_MS, NOON_MS, grant, grant_at, ids, renew
 from tests.state.machine.support import everything, put
@@ -89,21 +88,18 @@ async def test_only_one_clock_entry_is_in_progress(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("version", "makes_steps", "is_cut_off", "clock_ms"),
+    ("makes_steps", "is_cut_off", "clock_ms"),
     [
-        (CLOCK_AHEAD, True, False, 3000),
-        (CLOCK_AHEAD, False, False, ADVANCE_EVERY_MS),
-        (CLOCK_AHEAD, True, True, ADVANCE_EVERY_MS),
-        (CLOCK_AHEAD - 1, True, False, ADVANCE_EVERY_MS),
+        (True, False, 3000),
+        (False, False, ADVANCE_EVERY_MS),
+        (True, True, ADVANCE_EVERY_MS),
     ],
-    ids=["progress", "hanging", "no quorum", "beside 0.12"],
+    ids=["progress", "hanging", "no quorum"],
 )
-async def test_the_clock_runs_during_a_backlog_if_holders_can_renew(
-    tmp_path, version, makes_steps, is_cut_off, clock_ms
-):
+async def test_the_clock_runs_during_a_backlog_if_holders_can_renew(tmp_path, makes_steps, is_cut_off, clock_ms):
     async with cluster(tmp_path, config=STILL) as members:
         leader = members[1]
-        await applied(leader, store_pb2.Command(raise_version=version), grant(7, 100))
+        await applied(leader, grant(7, 100))
         duty = LeaseClock(leader.raft, tick_ms=50)
         duty.applied(leader.machine.clock)
         leader.applier.is_held = True

@@ -15,7 +15,7 @@ from raftkv.node.store_time import StoreTime
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
 from raftkv.state.machine import StateMachine
-from raftkv.version import PROFILES
+from raftkv.version import CLUSTER_VERSION_MIN
 from tests.raft.cluster import voters
 from tests.state.lease.support import HOUR_MS, NOON_MS, batch_of_term, grant, ids, left
 from tests.state.machine.support import BOOTSTRAP, batch
@@ -53,7 +53,7 @@ class Hosts:
 
     def elect(self, leader: int, *commands: store_pb2.Command) -> None:
         self.leader, self.term = leader, self.term + 1
-        self.proposed += [store_pb2.Command(raise_version=PROFILES), *commands]
+        self.proposed += [store_pb2.Command(raise_version=CLUSTER_VERSION_MIN), *commands]
         self.run(0)
 
     def commit(self) -> None:
@@ -62,6 +62,7 @@ class Hosts:
         self.machine.apply([batch_of_term(entry, self.term)])
         for node, (raft, clock) in self.running.items():
             raft.term, raft.leader, raft.last_index = self.term, self.leader, entry.index
+            raft.commit_index = entry.index
             raft.role = RoleName.LEADER if node == self.leader else RoleName.FOLLOWER
             clock.applied(self.machine.clock)
 
@@ -191,8 +192,8 @@ def test_a_hang_counts_although_the_last_advance_is_applied_after_it(hosts: Host
 def test_no_leader_makes_up_for_time_that_stood_still(hosts: Hosts, monkeypatch, hangs: bool) -> None:
     hosts.elect(1, with_ttl(7))
     hanging = {2: hosts.running.pop(2)} if hangs else {}
-    with monkeypatch.context() as as_in_release_0_5:
-        as_in_release_0_5.setattr(StoreTime, "propose", lambda _, view, *__: view.wall_ms)
+    with monkeypatch.context() as standing_still:
+        standing_still.setattr(StoreTime, "propose", lambda _, view, *__: view.wall_ms)
         hosts.run(10 * MINUTE_MS)
         hosts.proposed.append(with_ttl(8))
         hosts.run(0)

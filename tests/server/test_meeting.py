@@ -28,7 +28,6 @@ def side(voters: int = 3, *, term: int = 2, serves: bool = True, writes: bool = 
         has_writes=True,
         is_serving=serves,
         voters=voters,
-        can_yield=True,
     )
 
 
@@ -49,8 +48,6 @@ STRANGER = peer(founder=9)
 LOST_STRANGER = peer(founder=9, serves=False)
 HOMELESS = Differs(other_leaderless_s=LONG_S)
 SURVIVOR = Removes(is_survivor=True)
-RELEASE_0_3 = Claim()
-"""It sends no claim."""
 
 CASES = {
     # Two quorums
@@ -85,12 +82,10 @@ CASES = {
     "the other half calls": (meet(side(1), peer(1)), Misses(is_only_voter=True), FOR_GOOD),
     # Removals and --force-new-cluster
     "removed": (meet(side(), side(), conflict=""), Removes(), FOR_GOOD),
-    "removed, says release 0.3": (meet(side(), RELEASE_0_3, conflict=""), Removes(), STOP),
     "removed, says a leftover member": (meet(WAITING, peer(1, serves=False)), Removes(), CONTINUE),
     "a forced member": (meet(side(), peer(1)), Removes(), CONTINUE),
     "a forced member, nothing committed since": (meet(IDLE, peer(1, writes=False), conflict=""), Removes(), PROVE),
     "only the forced member has written": (meet(IDLE, peer(1)), Removes(), FOR_GOOD),
-    "a forced member of release 0.4": (meet(side(), replace(peer(1), can_yield=False)), Removes(), FOR_GOOD),
     "a forced member without writes, no leader here": (meet(WAITING, peer(1, writes=False)), Removes(), STOP),
     "a forced copy has grown": (meet(side(), peer(2)), Removes(), CONTINUE),
     "the same, at a start": (meet(WAITING, peer(2), has_had_leader=False), Removes(), FOR_GOOD),

@@ -37,5 +37,5 @@ def voters_that_answer_are_replaced(plant: Planter) -> None:
 
 @bug(0, seed=FIRST_ZONED_SEED)
 def votes_gather_in_one_zone(plant: Planter) -> None:
-    """The rule up to release 0.9: zones only choose among the spares that are ready when a voter is needed."""
+    """Zones only choose among the spares that are ready when a voter is needed."""
     plant(spares, "survives_any_zone", lambda *_, **__: False)

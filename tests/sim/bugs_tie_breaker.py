@@ -38,7 +38,7 @@ def half_is_counted_by_an_uncommitted_membership(plant: Planter) -> None:
         return half if is_half(self.membership, half) and self.node_id in half else frozenset()
 
     plant(State, "half_among", half_among)
-    # These are no bugs. The seed needs the timing of release 0.4, with more saves and heartbeats.
+    # These are no bugs. The seed needs a timing with more saves and heartbeats.
     plant(saves, "COMMIT_SAVE_TICKS", 1)
     plant(Leader, "_confirms_itself", lambda *_: False)
 

@@ -11,13 +11,11 @@ from tests.sim.planting import Planter, bug
 
 @bug(0, tier=9)
 def the_verdict_counts_voters_whatever_their_links(plant: Planter) -> None:
-    """As in release 0.10."""
     plant(VoterWatch, "unreached", ())
 
 
 @bug(0, tier=9, seed=1)
 def the_verdict_takes_a_readable_record_for_writable(plant: Planter) -> None:
-    """As in release 0.10."""
     original = VoterWatch.electorate
 
     def electorate(watch):
@@ -29,7 +27,6 @@ def the_verdict_takes_a_readable_record_for_writable(plant: Planter) -> None:
 
 @bug(0, tier=9, seed=1)
 def the_verdict_expects_logs_of_equal_length(plant: Planter) -> None:
-    """As `--may-stop` did in release 0.10."""
 
     def survives(electorate, lost):
         rest = electorate.working.difference(lost)

@@ -26,8 +26,8 @@ def quick_redials(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @asynccontextmanager
-async def second_run(of: Peer, to: Peer, place: peer_pb2.Place | None, run_id: int = 10) -> AsyncIterator[Peer]:
-    """Another process of a member, at a new port. Without a place, it stands for an earlier release."""
+async def second_run(of: Peer, to: Peer, place: peer_pb2.Place, run_id: int = 10) -> AsyncIterator[Peer]:
+    """Another process of a member, at a new port."""
     peer = Peer(of.node, free_port(), of.directory, run_id=run_id, place=place)
     await peer.transport.listen([peer.url])
     peer.transport.set_peers([to.member()])
@@ -45,9 +45,9 @@ def runs_met(peer: Peer) -> set[int]:
     return {run_id for *_, run_id in peer.met}
 
 
-@pytest.mark.parametrize("kind", ["elsewhere", "same address", "earlier release"])
+@pytest.mark.parametrize("kind", ["elsewhere", "same address"])
 async def test_a_clone_is_refused_while_its_member_runs_and_afterwards(tmp_path: Path, kind: str) -> None:
-    place_of = {"elsewhere": ELSEWHERE, "earlier release": None}
+    place_of = {"elsewhere": ELSEWHERE}
     snapshot = InstallSnapshot(sender=1, receiver=2, term=1, snapshot=SnapshotMeta(1, 1, Membership(frozenset({1}))))
     (tmp_path / "state").write_bytes(b"state")
     async with peers(tmp_path) as (one, two):
@@ -102,10 +102,9 @@ async def test_a_clone_that_opens_no_stream_is_told_what_it_is(tmp_path: Path) -
         assert not two.histories.cloned_for
 
 
-@pytest.mark.parametrize("is_earlier_release", [False, True])
-async def test_a_member_that_cannot_be_called_back_connects(tmp_path: Path, is_earlier_release: bool) -> None:
+async def test_a_member_that_cannot_be_called_back_connects(tmp_path: Path) -> None:
     async with peers(tmp_path) as (one, two):
         await one.transport.close()
 
-        async with second_run(one, two, None if is_earlier_release else peer_pb2.Place(peer_urls=[one.url])) as again:
+        async with second_run(one, two, peer_pb2.Place(peer_urls=[one.url])) as again:
             await connected(again, two)

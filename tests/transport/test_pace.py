@@ -7,13 +7,10 @@ from pathlib import Path
 import pytest
 
 from raftkv.errors import PeerError
-from raftkv.pb import peer_pb2
 from raftkv.transport import link, pace
-from raftkv.transport.handshake import PACED
 from raftkv.transport.link import Pieces
 from raftkv.transport.pace import SLOW_AFTER_REPORTS, SLOW_ROUND_TRIP_S
 from tests.support import eventually
-from tests.transport.test_peer_stream import stream_to_a_member
 from tests.transport.test_transport import append, connected, heartbeat, peers
 
 
@@ -37,14 +34,6 @@ async def test_both_nodes_learn_that_a_message_arrives_slowly(tmp_path: Path, mo
 
         await eventually(lambda: one.progress and two.progress)
         await eventually(lambda: all(max(peer.round_trips_s, default=0) >= SLOW_ROUND_TRIP_S for peer in (one, two)))
-
-
-async def test_a_peer_of_protocol_3_gets_a_large_entry_in_one_frame(tmp_path: Path) -> None:
-    async with stream_to_a_member(tmp_path, protocol=PACED - 1) as (two, stream):
-        entry = append(1, 2 * link.PIECE_BYTES)
-        two.transport.send([type(entry)(2, 1, 1, 0, 0, 0, entries=entry.entries)])
-
-        assert len(peer_pb2.Frame.FromString(await stream.receive()).packed) > 2 * link.PIECE_BYTES
 
 
 def test_pieces_beyond_the_size_of_a_message_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -64,13 +64,6 @@ def test_a_frame_with_a_packed_message_is_the_same_as_from_protobuf(size):
     assert packed_in(frame) == packed
 
 
-@pytest.mark.parametrize("message", PACKED)
-def test_a_message_is_packed_only_for_a_peer_that_can_read_it(message):
-    protocols = [protocol for protocol in range(1, 6) if pack(message, protocol)]
-
-    assert protocols == ([5] if message in FORWARDING else [3, 4, 5])
-
-
 def test_the_layout_of_a_packed_append_request_does_not_change():
     numbers = b"".join(number.to_bytes(8, "little") for number in (3, 7, 2, 6))
 

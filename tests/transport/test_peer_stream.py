@@ -19,10 +19,10 @@ from raftkv.raft import Entry, EntryKind
 from raftkv.raft.messages import AppendRequest
 from raftkv.transport import streams
 from raftkv.transport.dialing import STREAM_PATH, dial
-from raftkv.transport.packed import pack
+from raftkv.transport.packed import pack, unpack
 from raftkv.transport.peer_stream import NotConnected, PeerStream, StreamRefused
 from tests.support import eventually, free_port
-from tests.transport.test_transport import Peer, connected, heartbeat, peers, served
+from tests.transport.test_transport import Peer, connected, heartbeat, hello_of, peers, served
 
 SIZES = [0, 1, 16_383, 16_384, 16_385, 70_000, 3_000_000, 5]
 
@@ -55,14 +55,15 @@ async def test_a_peer_that_uses_grpcs_library_can_connect(tmp_path: Path) -> Non
     """Its streams run on gRPC's library."""
     two = Peer(2, free_port(), tmp_path)
     await two.transport.listen([two.url])
-    two.transport.set_peers([Peer(1, free_port(), tmp_path).member()])
+    one = Peer(1, free_port(), tmp_path)
+    two.transport.set_peers([one.member()])
     async with grpc.aio.insecure_channel(f"127.0.0.1:{two.port}") as channel:
         call = channel.stream_stream(
             STREAM_PATH,
             request_serializer=peer_pb2.Frame.SerializeToString,
             response_deserializer=peer_pb2.Frame.FromString,
         )()
-        hello = peer_pb2.Hello(protocol_version=1, cluster_id=7, sender=1, receiver=2, data_id=1)
+        hello = hello_of(1, 2, place={"peer_urls": [one.url]})
         await call.write(peer_pb2.Frame(hello=hello))
         assert (await call.read()).hello.sender == 2
         sent = peer_pb2.Message(sender=1, receiver=2, term=1, heartbeat_request=peer_pb2.HeartbeatRequest())
@@ -71,24 +72,25 @@ async def test_a_peer_that_uses_grpcs_library_can_connect(tmp_path: Path) -> Non
 
         two.transport.send([heartbeat(2, 1, index) for index in range(5)])
 
-        heard: list[peer_pb2.Message] = []
+        heard = []
         while len(heard) < 5:
-            heard += (await call.read()).messages
-        assert [message.heartbeat_request.commit_index for message in heard] == list(range(5))
+            frame = await call.read()
+            heard += map(wire.decode_message, frame.messages)
+            heard += [unpack(frame.packed, 2, 1)] if frame.packed else []
+        assert [message.commit_index for message in heard] == list(range(5))
     await two.transport.close()
 
 
 @asynccontextmanager
-async def stream_to_a_member(tmp_path: Path, *, protocol: int) -> AsyncIterator[tuple[Peer, PeerStream]]:
-    """Member 2, and a stream to it after the handshake as member 1, which supports up to this protocol."""
+async def stream_to_a_member(tmp_path: Path) -> AsyncIterator[tuple[Peer, PeerStream]]:
+    """Member 2, and a stream to it after the handshake as member 1."""
     two = Peer(2, free_port(), tmp_path)
     await two.transport.listen([two.url])
-    two.transport.set_peers([Peer(1, free_port(), tmp_path).member()])
+    one = Peer(1, free_port(), tmp_path)
+    two.transport.set_peers([one.member()])
     stream = await dial(f"127.0.0.1:{two.port}")
     try:
-        hello = peer_pb2.Hello(
-            protocol_version=1, protocol_highest=protocol, cluster_id=7, sender=1, receiver=2, data_id=1
-        )
+        hello = hello_of(1, 2, place={"peer_urls": [one.url]})
         stream.send(peer_pb2.Frame(hello=hello).SerializeToString())
         await stream.receive()
         yield two, stream
@@ -97,28 +99,14 @@ async def stream_to_a_member(tmp_path: Path, *, protocol: int) -> AsyncIterator[
         await two.transport.close()
 
 
-@pytest.mark.parametrize("protocol", [0, 1, 2])
-async def test_a_peer_of_an_older_protocol_gets_no_packed_messages(tmp_path: Path, protocol: int) -> None:
-    async with stream_to_a_member(tmp_path, protocol=protocol) as (two, stream):
-        two.transport.send([heartbeat(2, 1, 5)])
-
-        (message,) = peer_pb2.Frame.FromString(await stream.receive()).messages
-        assert message.heartbeat_request.commit_index == 5
-
-
-async def test_a_bare_packed_message_of_protocol_2_is_accepted(tmp_path: Path) -> None:
-    async with stream_to_a_member(tmp_path, protocol=2) as (two, stream):
-        stream.send(pack(heartbeat(1, 2, 6)))
-
-        await eventually(lambda: two.received == [heartbeat(1, 2, 6)])
-
-
-async def test_peers_of_protocol_3_exchange_packed_messages_in_protobuf_frames(tmp_path: Path) -> None:
-    async with stream_to_a_member(tmp_path, protocol=3) as (two, stream):
+async def test_peers_exchange_packed_messages_in_protobuf_frames(tmp_path: Path) -> None:
+    async with stream_to_a_member(tmp_path) as (two, stream):
         two.transport.send([heartbeat(2, 1, 5)])
         stream.send(peer_pb2.Frame(packed=pack(heartbeat(1, 2, 6))).SerializeToString())
 
-        assert peer_pb2.Frame.FromString(await stream.receive()).packed == pack(heartbeat(2, 1, 5))
+        while not (packed := peer_pb2.Frame.FromString(await stream.receive()).packed):
+            pass  # A claim or a ping.
+        assert packed == pack(heartbeat(2, 1, 5))
         await eventually(lambda: two.received == [heartbeat(1, 2, 6)])
 
 
@@ -127,7 +115,7 @@ async def test_optional_fields_of_a_later_release_are_ignored(tmp_path: Path) ->
     packed = peer_pb2.Frame(packed=pack(heartbeat(1, 2, 6))).SerializeToString()
     message = wire.encode_message(heartbeat(1, 2, 6))
     message.heartbeat_request.MergeFromString(unknown)
-    async with stream_to_a_member(tmp_path, protocol=3) as (two, stream):
+    async with stream_to_a_member(tmp_path) as (two, stream):
         for frame in (unknown, packed + unknown, unknown + packed):
             stream.send(frame)
         stream.send(peer_pb2.Frame(messages=[message]).SerializeToString())
@@ -136,7 +124,7 @@ async def test_optional_fields_of_a_later_release_are_ignored(tmp_path: Path) ->
 
 
 async def test_a_malformed_packed_message_closes_the_stream(tmp_path: Path) -> None:
-    async with stream_to_a_member(tmp_path, protocol=3) as (two, stream):
+    async with stream_to_a_member(tmp_path) as (two, stream):
         stream.send(peer_pb2.Frame(packed=pack(heartbeat(1, 2, 6))[:-1]).SerializeToString())
 
         await eventually(stream.ended.done)

@@ -40,11 +40,18 @@ from raftkv.transport.events import (
     TransportEvent,
     TransportFailed,
 )
+from raftkv.transport.handshake import Handshake
 from raftkv.transport.link import FRAME_BYTES_MAX
 from raftkv.transport.snapshot_stream import SNAPSHOT_PATH, send_snapshot
-from raftkv.version import CLUSTER_VERSION
+from raftkv.version import CLUSTER_VERSION, CLUSTER_VERSION_MIN
 from tests.support import WAIT_S, eventually, free_port
 from tests.transport.histories import OneHistory
+
+
+def hello_of(sender: int, receiver: int, **fields: Any) -> peer_pb2.Hello:
+    """The `Hello` of a member of the oldest supported release."""
+    versions = {"protocol_version": 1, "protocol_highest": 5, "cluster_version_highest": CLUSTER_VERSION_MIN}
+    return peer_pb2.Hello(cluster_id=7, sender=sender, receiver=receiver, data_id=sender, **versions | fields)
 
 
 @dataclass
@@ -71,13 +78,14 @@ class Peer:
     histories: OneHistory = field(default_factory=OneHistory)
 
     def __post_init__(self) -> None:
+        place = peer_pb2.Place(peer_urls=[self.url]) if self.place is None else self.place
         self.transport = PeerTransport(
             node_id=self.node,
             cluster_id=self.cluster_id,
             snapshot_dir=self.directory,
             dial_overrides={},
             report=self.hear,
-            own_hello=peer_pb2.Hello(data_id=self.node, incarnation=3, run_id=self.run_id, place=self.place),
+            own_hello=peer_pb2.Hello(data_id=self.node, incarnation=3, run_id=self.run_id, place=place),
             identities=self,
             histories=self.histories,
             verify_snapshot=lambda _: None,
@@ -252,6 +260,23 @@ async def test_a_peer_that_does_not_support_the_cluster_version_is_refused(tmp_p
         assert not refuser.received
 
 
+@pytest.mark.parametrize("old", [0, 1], ids=["it dials", "it is dialed"])
+async def test_a_peer_of_an_unsupported_release_is_not_told_to_stop(tmp_path, monkeypatch, caplog, old):
+    hello = Handshake.hello
+
+    def hello_of_both(handshake, receiver):
+        sent = hello(handshake, receiver)
+        sent.cluster_version_highest = CLUSTER_VERSION_MIN - (sent.sender == old + 1)
+        return sent
+
+    monkeypatch.setattr(Handshake, "hello", hello_of_both)
+    async with peers(tmp_path) as both:
+        await eventually(lambda: "upgrade all members to 0.13 first" in caplog.text)
+
+        assert not both[1 - old].transport.versions_known()
+        assert not any(peer.disowned for peer in both)
+
+
 @pytest.mark.long
 async def test_a_refused_peer_may_disconnect_early(tmp_path: Path) -> None:
     """The node that refuses reads a file after the peer's Hello. Writing to the stream that has ended meanwhile must
@@ -263,7 +288,7 @@ async def test_a_refused_peer_may_disconnect_early(tmp_path: Path) -> None:
         nonlocal dials
         dials += 1
         await context.read()
-        hello = peer_pb2.Hello(protocol_version=1, cluster_id=7, sender=2, receiver=1, data_id=2)
+        hello = hello_of(2, 1)
         await context.write(peer_pb2.Frame(hello=hello))
 
     one, two = Peer(1, free_port(), tmp_path), Peer(2, free_port(), tmp_path)
@@ -443,6 +468,8 @@ async def test_a_peer_of_another_cluster_is_refused(tmp_path: Path) -> None:
         (peer_pb2.Hello(protocol_version=1, cluster_id=7, sender=9, receiver=2), "member 9 is not in this cluster"),
         (peer_pb2.Hello(protocol_version=1, cluster_id=7, sender=1, receiver=2), "sent no data ID"),
         (peer_pb2.Hello(), "protocol version 0"),
+        (hello_of(1, 2, protocol_lowest=6, protocol_highest=7), "supports protocols 6 to 7"),
+        (hello_of(1, 2, cluster_version_highest=CLUSTER_VERSION_MIN - 1), "upgrade all members to 0.13 first"),
     ],
 )
 async def test_an_unknown_peer_is_refused_with_the_reason(tmp_path: Path, hello: peer_pb2.Hello, reason: str) -> None:
@@ -508,13 +535,14 @@ async def test_a_message_with_a_wrong_sender_closes_the_stream(tmp_path: Path) -
             request_serializer=peer_pb2.Frame.SerializeToString,
             response_deserializer=peer_pb2.Frame.FromString,
         )()
-        hello = peer_pb2.Hello(protocol_version=1, cluster_id=7, sender=1, receiver=2, data_id=1)
+        hello = hello_of(1, 2, place={"peer_urls": [one.url]})
         await call.write(peer_pb2.Frame(hello=hello))
         await call.read()
         forged = peer_pb2.Message(sender=3, receiver=2, term=1, timeout_now=peer_pb2.TimeoutNow())
         await call.write(peer_pb2.Frame(messages=[forged]))
 
-        assert await call.read() is grpc.aio.EOF
+        while (frame := await call.read()) is not grpc.aio.EOF:
+            assert not frame.messages  # Only claims and pings precede the end.
         assert not two.received
 
 
@@ -561,7 +589,7 @@ async def test_a_snapshot_that_does_not_fit_on_the_disk_is_refused_at_once(
 def chunks(*middle: peer_pb2.SnapshotChunk, receiver: int = 2) -> Sequence[peer_pb2.SnapshotChunk]:
     from raftkv import wire
 
-    hello = peer_pb2.Hello(protocol_version=1, cluster_id=7, sender=1, receiver=2, data_id=1, run_id=9)
+    hello = hello_of(1, 2, run_id=9)
     message = wire.encode_message(replace(install(5), receiver=receiver))
     return [peer_pb2.SnapshotChunk(hello=hello, message=message), *middle]
 

@@ -8,7 +8,7 @@ import pytest
 from raftkv import errors
 from raftkv.pb.store_pb2 import Command
 from raftkv.state.mvcc.read_txns import TOO_LARGE
-from raftkv.version import EQUAL_WORK, EXISTING_KEYS, JOB_CLAIMS
+from raftkv.version import EQUAL_WORK, EXISTING_KEYS
 from tests.versions.programs import random_log
 
 KINDS = {field.name for field in Command.DESCRIPTOR.oneofs_by_name["operation"].fields}
@@ -58,7 +58,7 @@ def assert_same_results(released, today, tmp_path, seed, cluster_version):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("seed", "cluster_version"), [(0, 1), (1, EQUAL_WORK), (2, JOB_CLAIMS), (3, JOB_CLAIMS)])
+@pytest.mark.parametrize(("seed", "cluster_version"), [(0, 1), (1, EQUAL_WORK), (2, 10), (3, 10)])
 def test_a_random_log_has_the_same_results_as_in_the_release(released, today, tmp_path, seed, cluster_version):
     assert_same_results(released, today, tmp_path, seed, cluster_version)
 

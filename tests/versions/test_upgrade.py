@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import pytest
 
+import raftkv
+from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.drill.rolling import upgrade
 from raftkv.lab.errors import LabError
-from raftkv.version import CLUSTER_VERSION
+from raftkv.version import CLUSTER_VERSION, CLUSTER_VERSION_MIN
 from tests.versions.clusters import (
+    DEADLINE_S,
     assert_same_data,
     cluster_versions,
     identities,
     restart_with,
     settle,
+    start_with,
+    status_of,
     wait_for_cluster_version,
 )
 from tests.versions.conftest import StartCluster
@@ -61,3 +66,30 @@ async def test_after_a_complete_upgrade_an_old_node_is_refused_if_the_cluster_ve
         restart_with(cluster, released, "n3")
     assert_same_data(cluster)
     assert identities(cluster) == ids
+
+
+def test_a_new_leader_raises_version_11_beside_the_release_and_can_return_to_it(released, today, tmp_path):
+    """The absent n3 holds the release at the version with which the cluster was created."""
+    at_11 = "import runpy, raftkv.version as v; v.CLUSTER_VERSION = 11; runpy.run_module('raftkv', run_name='__main__')"
+    command = [*released.python, "-c", at_11, "serve"]
+    with LocalCluster.temporary(proxy=False, command=command, parent=tmp_path) as cluster:
+        cluster.up()
+        wait_for_cluster_version(cluster.endpoints.values(), 11)
+        cluster.kill(*cluster.names)
+        endpoints = [cluster.endpoint("n1"), cluster.endpoint("n2")]
+        cluster.use_command("n1", [*today.serve, "--election-timeout=5000"])  # So n2 leads first.
+        cluster.use_command("n2", released.serve)
+        cluster.start(["n1", "n2"])
+
+        with raftkv.connect(endpoints[0], timeout=DEADLINE_S, prefer_leader=False) as kv:
+            with kv.lock("turn"):
+                kv.increment("n")
+            assert cluster_versions(endpoints) == {11}
+            kv.move_leader(status_of(endpoints[0]).header.member_id, endpoint=endpoints[1])
+            wait_for_cluster_version(endpoints, CLUSTER_VERSION_MIN)
+            kv.increment("n")
+            cluster.stop("n1")
+            start_with(cluster, released, "n1", "n3")
+
+            assert kv.increment("n") == 3
+        assert_same_data(cluster)

@@ -116,7 +116,7 @@ def _examine(cluster: Cluster, of_grpcio: list[Finding], as_json: bool) -> int:
 def verdict_within(wait_s: float, reports: Reports, *names: str) -> tuple[list[Member], StopVerdict]:
     """Return whether the cluster can continue without these members. Asks again for up to `wait_s` if waiting might help.
 
-    Before cluster version 9, members report no lag in seconds, and under load they always lack the latest entries. They
+    A leader that has just started reports no lag in seconds, and under load members always lack the latest entries. They
     count if the next look, a second later, shows that they have applied them. This look is also made without time to wait.
 
     Raises:

@@ -12,7 +12,7 @@ from typing import Any, Self
 from raftkv.cli.clients import HALF, await_names, caller_of
 from raftkv.cli.exits import Failure
 from raftkv.cli.options import Settings
-from raftkv.diagnosis.doctor.cluster import OLDER, Answer, Cluster, assembled
+from raftkv.diagnosis.doctor.cluster import Answer, Cluster, assembled
 from raftkv.diagnosis.doctor.split_brain import other_side
 from raftkv.diagnosis.why.timeline import Record, record_in
 from raftkv.errors import USER_NAME_EMPTY, Code, RequestError, Unimplemented
@@ -93,7 +93,7 @@ class Reports:
             for one in survey.replies.values()
         ]
         troubles = {
-            node: _trouble(refusals)
+            node: listed(refusals)
             for node, member in self.members.items()
             if node not in survey.replies and (refusals := survey.refusals_at(urls_of(member)))
         }
@@ -195,10 +195,6 @@ def _members_of_newest(reports: list[report_pb2.NodeReport]) -> Iterable[rpc_pb2
         )
     foreign = other_side(reports)
     return max((one for one in reports if one not in foreign), key=lambda report: report.applied_index).members
-
-
-def _trouble(refusals: dict[str, RequestError]) -> str:
-    return OLDER if any(isinstance(error, Unimplemented) for error in refusals.values()) else listed(refusals)
 
 
 def urls_of(member: rpc_pb2.Member) -> Sequence[str]:

@@ -162,7 +162,7 @@ def _check(records: Sequence[Record], survey: Survey) -> None:
     if not records:
         foreign = [at for at, error in survey.refusals.items() if isinstance(error, Unimplemented)]
         if foreign:
-            raise Failure(f"{', '.join(foreign)}: not a raftkv server, or an old one: it keeps no flight record")
+            raise Failure(f"{', '.join(foreign)}: not a raftkv server: it keeps no flight record")
         raise Failure(f"no node answers: {listed(survey.refusals)}")
     clusters = {record.cluster_id: record.node for record in records if record.cluster_id}
     if len(clusters) > 1:

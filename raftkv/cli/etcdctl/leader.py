@@ -80,7 +80,7 @@ def statuses_of(settings: Settings, members: Sequence[rpc_pb2.Member]) -> list[E
 
 
 def most_up_to_date(statuses: Sequence[EndpointStatus]) -> int:
-    """Return the ID of the healthy follower with the most up-to-date log, for etcd and for leaders up to 0.10.
+    """Return the ID of the healthy follower with the most up-to-date log, for etcd.
 
     Raises:
         Failure: there is no healthy follower.

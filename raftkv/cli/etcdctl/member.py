@@ -119,7 +119,7 @@ def _tell_next_change(settings: Settings, caller: Caller) -> None:
     from raftkv.cli.diagnosis.reports import Reports
     from raftkv.diagnosis.doctor.spares import next_change
 
-    with suppress(RequestError, Failure):  # Ignore errors of releases before 0.3, and of users without permission.
+    with suppress(RequestError, Failure):  # Ignore errors of etcd, and of users without permission.
         if caller.call(paths.SETTINGS_GET).settings.voters:
             with Reports(settings) as reports:
                 if change := next_change(reports.ask()):

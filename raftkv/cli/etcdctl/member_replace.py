@@ -25,7 +25,7 @@ from raftkv.errors import (
 from raftkv.net.addresses import parse_url
 from raftkv.net.caller import Caller
 from raftkv.pb import paths, rpc_pb2
-from raftkv.version import learners_max
+from raftkv.version import LEARNERS_MAX
 
 EXAMPLES = """
 raftkv member replace n3                        the new member has the same name and peer URLs
@@ -81,7 +81,8 @@ def member_replace(
             urls = [parse_url(url, flag="--peer-urls") for url in checked_urls(peer_urls)]
         new_name = name or old.name or arguments[0]
         others = [one for one in members if one.ID != old.ID]
-        _refuse_what_could_not_be_added(urls, others, learner_flag, learners_max(listed.clusterVersion))
+        learners_max = LEARNERS_MAX if listed.clusterVersion else 1  # etcd reports no cluster version.
+        _refuse_what_could_not_be_added(urls, others, learner_flag, learners_max)
         removed = caller.call(paths.MEMBER_REMOVE, ID=old.ID)
         try:
             added = caller.call(paths.MEMBER_ADD, peerURLs=urls, isLearner=bool(learner_flag))

@@ -106,7 +106,7 @@ def list_users(settings: Settings) -> None:
 def passwd(settings: Settings, arguments: tuple[str, ...], interactive: bool) -> None:
     """Change the password of a user, who must then log in again everywhere."""
     password = secret_text(new_password(arguments[0], interactive=interactive), "the password")
-    if not password:  # A server up to 0.12 would accept it.
+    if not password:  # etcd would accept it.
         raise bad_arguments("the password is empty, so it was not changed; allowed: a first line with a password")
     show_text(settings, paths.USER_CHANGE_PASSWORD, "Password updated\n", name=arguments[0], password=password)
 

@@ -4,7 +4,7 @@
 {"key": "app/logo", "value_base64": "iVBORw==", "ttl": 280}
 {"key": "mails/jobs/0123456789abcdef=7", "value": "hello", "from_namespace": "shop/"}
 
-Only jobs and schedules name their namespace, so that release 0.8, which refuses this field, can import all settings.
+Only jobs and schedules name their namespace.
 """
 
 from __future__ import annotations

@@ -134,20 +134,6 @@ SECTION_OPTIONS = [option for options in SECTIONS.values() for option in options
 UNSET = {one.key: one.unset for one in (*GENERAL, *CLIENT_TLS, *PEER_TLS) if one.unset is not None}
 
 
-TOLERANT = {"warning_apply_duration"}
-"""Releases up to 0.11 ignored these flags, so an invalid value must not keep a node from starting."""
-
-
-def _tolerated_problem(option: click.Option, given: etcd_flags.Given, ctx: click.Context) -> str:
-    """Return why the value of a flag in `TOLERANT` is invalid; otherwise an empty string."""
-    if option.name in TOLERANT:
-        try:
-            option.type.convert(given.value, option, ctx)
-        except click.BadParameter as error:
-            return error.message
-    return ""
-
-
 class EtcdOption(click.Option):
     """A flag of etcd that raftkv rejects or ignores (`etcd_flags`)."""
 
@@ -186,10 +172,6 @@ class ServeCommand(click.Command):
         words = gather(args, options, os.environ)
         notes = etcd_flags.judge(one for one in words.given if isinstance(options[one.name], EtcdOption))
         ours = [one for one in words.given if not isinstance(options[one.name], EtcdOption)]
-        for one in list(ours):
-            if problem := _tolerated_problem(options[one.name], one, ctx):
-                ours.remove(one)
-                notes.append(f"{one.called} has no effect: {problem}")
         last = {str(options[one.name].name): one.value for one in ours}
         unset = {key for key, value in last.items() if key in UNSET and re.fullmatch(UNSET[key], value)}
         ours = [one for one in ours if options[one.name].name not in unset]

@@ -26,7 +26,6 @@ from raftkv.client.watches.watching import AsyncWatch
 from raftkv.errors import Code, Compacted, FutureRevision, LeaseLost, RequestError
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import paths, rpc_pb2, store_pb2
-from raftkv.version import WAITING_FOR_TURNS
 
 WAIT_FOR_TURN: Final = Kind(
     name="wait_for_turn", path=paths.WAIT_FOR_TURN, parse=store_pb2.WaitForTurnResponse.FromString, reads=True
@@ -199,7 +198,7 @@ class KeyQueue:
     async def turn(self, place: QueueEntry) -> QueueEntry | None:
         """Wait until this member is an owner. Returns its updated entry; None if its key was deleted."""
         began, owner = time.monotonic(), None
-        if self._home.usable().cluster_version >= WAITING_FOR_TURNS:
+        if self._home.usable().has_batches:
             owner = None if place.was_full else await self._among_oldest(place)
             owner = owner or await self._wait_at_node(place)
         owner = owner or await self._watch_for_turn(place)

@@ -3,7 +3,7 @@
     NAME/LEASE                    of a lock or semaphore: {"process": "web1:4711", "since": 1798761600.250}
     raftkv-leaders/LEASE.json     the same for the leader of an election, whose own key has the program's value
 
-No client decides anything by a signature. Go programs and releases up to 0.6 write none, and ignore them.
+No client decides anything by a signature. Go programs write none, and ignore them.
 """
 
 from __future__ import annotations

@@ -44,11 +44,9 @@ T = TypeVar("T")
 
 FOR_EVER_S: Final = 1e6
 SHORT_PAUSES_S: Final = range(1, 9)
-"""During these pauses, a job with at most the default attempts keeps its place, so that workers of release 0.3 can make
-its next attempt. Its few attempts cannot hold up later jobs for ever. Every other job waits in the order of its due time.
+"""During these pauses, a job with at most the default attempts keeps its place. Its few attempts cannot hold up later
+jobs for ever. Every other job waits in the order of its due time.
 """
-KEPT_ATTEMPTS: Final = 3
-"""After an orderly stop, a job has at least this many attempts left for a worker of release 0.3."""
 ERROR_CHARACTERS_MAX: Final = 500
 TRACEBACK_CHARACTERS_MAX: Final = 4000
 LARGE_VALUE_BYTES: Final = 1_000_000
@@ -359,7 +357,7 @@ class Claim:
             return
         if pause_s is None:
             pause_s = self.bid.rules.pause_after(job.attempts_used)
-        keeps_place = max(job.item.version, self.bid.rules.attempts) <= ATTEMPTS_MAX
+        keeps_place = self.bid.rules.attempts <= ATTEMPTS_MAX
         paused = replace(notes, due_ns=time.time_ns() + int(pause_s * 1e9))
         if keeps_place and not pause_s:
             await self._or_release(requests.transact(requests.store.release(job, notes)))
@@ -381,13 +379,7 @@ class Claim:
             notes = replace(notes, earlier=notes.earlier - 1)
         else:
             notes = replace(notes, excused=notes.excused + 1)
-        if ATTEMPTS_MAX - (job.item.version - 1) >= KEPT_ATTEMPTS:
-            await self._or_release(requests.transact(requests.store.release(job, notes)))
-            return
-        # Moving the job resets the version of its key. If this process dies between the moves, any worker continues.
-        notes = replace(notes, due_ns=time.time_ns())
-        await self._or_release(requests.transact(requests.store.take_out(job, notes)))
-        await requests.promote(notes.due_ns, job.key)
+        await self._or_release(requests.transact(requests.store.release(job, notes)))
 
     async def _or_release(self, write: Awaitable[object]) -> None:
         """Await a write. If it is refused, for example as too large, delete the claim so that the job is free."""

@@ -6,7 +6,7 @@
                               └─► HeldJobs looks after the claims
 
 All workers of a client for the same queue share a `Dispatcher`, so they never compete for a job. It searches with etcd,
-with older releases, and while the oldest free job has lost its worker, because such a job might have to wait.
+and while the oldest free job has lost its worker, because such a job might have to wait.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class Dispatcher:
         """
         orders = self._orders
         has_backlog = orders.is_offered and orders.free_count >= AHEAD_SHARE and not orders.is_held_up
-        if not has_backlog or worker.ready or not worker.is_looping() or self._has_chores() or not is_recent(claim):
+        if not has_backlog or worker.ready or not worker.is_looping() or self._should_promote() or not is_recent(claim):
             return False
         if self._all.is_closed:
             return False
@@ -236,9 +236,6 @@ class Dispatcher:
 
     # Ordering jobs from the store.
 
-    def _has_chores(self) -> bool:
-        return self._search.tidy_in_s() <= 0 or self._should_promote()
-
     def _should_promote(self) -> bool:
         return self._is_due() and (not self._orders.free_count or time.monotonic() >= self._search.due.pauses_until)
 
@@ -247,11 +244,9 @@ class Dispatcher:
 
     async def _order(self) -> None:
         search, orders = self._search, self._orders
-        if search.tidy_in_s() <= 0:
-            await search.tidy()
         workers_max = CLAIMS_MAX
         if not orders.free_count:
-            await orders.wait(len(self._waiting()), search.tidy_in_s())
+            await orders.wait(len(self._waiting()))
             workers_max = orders.free_count or CLAIMS_MAX
             if self._is_due() and orders.free_count > 0:
                 search.due.expect_rival()

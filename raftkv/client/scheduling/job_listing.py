@@ -36,7 +36,7 @@ class JobInfo(KeyValue):
     Attributes:
         state: "delayed" also during the pause after a failure, and "running" also if a worker is about to begin it.
             The end of a delay is judged by the local clock.
-        attempts: number of attempts that have begun. It is 0 for a job that a worker of release 0.3 gave up.
+        attempts: number of attempts that have begun. It is 0 for a failed job without notes.
         due_at: the end of the delay or pause.
         error, traceback, failed_at: the last failure, if there was one.
         worker: host and process ID of the worker that has the job, or else of the one in which it last failed.
@@ -193,7 +193,7 @@ def _delayed(key: bytes, item: KeyValue) -> tuple[JobInfo, Notes]:
 
 
 def _failed(job_id: bytes, item: KeyValue, stored: KeyValue | None) -> tuple[JobInfo, Notes]:
-    """Notes that are older than the job were left behind by a client of release 0.3, and describe an earlier failure."""
+    """Notes that are older than the job describe an earlier failure."""
     notes = Notes.parse(stored.value) if stored is not None and stored.mod_revision >= item.mod_revision else NO_NOTES
     return _info(item, item.value, job_id.decode(), "failed", notes.earlier, notes), notes
 

@@ -26,19 +26,20 @@ from raftkv.client.scheduling.job_store import NO_NOTES, STOP_WORDS, StoredJob, 
 from raftkv.client.scheduling.worker import Worker, bid_for, signed
 from raftkv.client.transport.outcomes import CallFailed
 from raftkv.client.values import KeyValue
-from raftkv.errors import Cancelled, Code, InvalidArgument, NotFound, Outcome, RequestError
+from raftkv.errors import Cancelled, Code, NotFound, Outcome, RequestError
 from raftkv.pb import paths, store_pb2
-from raftkv.version import JOB_CLAIMS
 
 CLAIM: Final = Kind(name="claim", is_batched=True, path="", parse=store_pb2.ClaimResponse.FromString)
 WAIT_FOR_JOBS: Final = Kind(
     name="wait_for_jobs", path=paths.WAIT_FOR_JOBS, parse=store_pb2.WaitForJobsResponse.FromString, reads=True
 )
 ORDER_S: Final = 10.0
+WAIT_S: Final = 30.0
+"""Duration of one call in which an idle worker waits at a node."""
 ASK_AGAIN_S: Final = 30.0
-"""Interval at which a store without the command is asked again, because it might have been upgraded."""
+"""Interval at which a store without the command is asked again, because raftkv might have replaced it."""
 POLL_S: Final = 1.0
-"""Interval of reads while a node lets this worker not wait, or the cluster's version is about to rise."""
+"""Interval of reads while a node lets this worker not wait."""
 OUTAGE_S: Final = 1.0
 """A store that takes this long to answer after a failure has had an outage, which might have ended leases."""
 DOUBT_S: Final = 1200.0
@@ -101,23 +102,22 @@ class JobOrders:
         now, failed_at, self._failed_at = time.monotonic(), self._failed_at, None
         if failed_at is not None and now > failed_at + OUTAGE_S:
             self.outage_ended_at = now
-        self.is_offered = seen.cluster_version >= JOB_CLAIMS
-        self._asks_from = now if self.is_offered else now + POLL_S
+        self.is_offered = True
         self.free_count, self.due_ns = seen.free_count, seen.due_ns
-        return self.is_offered
+        return True
 
-    async def wait(self, count: int, wait_s: float) -> None:
+    async def wait(self, count: int) -> None:
         """Wait until a node wakes this client, which could take `count` jobs, or until the call ends otherwise."""
         request = store_pb2.WaitForJobsRequest(
             prefix=self._store.prefix,
-            wait_ms=max(1, int(1000 * wait_s)),
+            wait_ms=int(1000 * WAIT_S),
             count=count,
             worker=self._requests.worker_name(),
             now_ns=time.time_ns(),
         )
         pool = self._requests.home.usable().watch_pool()
         try:
-            seen = await pool.wait(WAIT_FOR_JOBS, request.SerializeToString(), wait_s + ORDER_S)
+            seen = await pool.wait(WAIT_FOR_JOBS, request.SerializeToString(), WAIT_S + ORDER_S)
         except CallFailed as failed:
             if failed.failure.code is Code.RESOURCE_EXHAUSTED and not self._is_refused:
                 log.warning("%r is read once a second: %s", self._store.label, failed.failure.message)
@@ -150,9 +150,6 @@ class JobOrders:
         except NotFound as error:
             order.lease.revoke_soon(error.message)
             return []
-        except InvalidArgument:  # The address now leads to an older release.
-            self.is_offered, self._asks_from = False, time.monotonic() + ASK_AGAIN_S
-            return None
         except RequestError as error:
             if isinstance(error, Cancelled) or (error.outcome is Outcome.NOT_APPLIED and not is_outage(error)):
                 raise

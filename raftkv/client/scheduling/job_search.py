@@ -21,8 +21,7 @@ from typing import Final
 from raftkv.client.coordination.key_queue import watch_from
 from raftkv.client.scheduling.claims import QueueRequests
 from raftkv.client.scheduling.due_jobs import DueJobs
-from raftkv.client.scheduling.job_store import Notes, Page, StoredJob, key_beyond, ranges_in
-from raftkv.client.values import TxnResult
+from raftkv.client.scheduling.job_store import Notes, Page, StoredJob, key_beyond
 from raftkv.client.watches.watch_cursor import WatchBatch
 from raftkv.client.watches.watching import AsyncWatch
 from raftkv.errors import Compacted, DeadlineExceeded
@@ -44,8 +43,6 @@ HESITATION_MIN_S: Final = 0.005
 HESITATION_MAX_S: Final = 0.05
 LOOKAHEAD_NS: Final = 60 * 10**9
 """A read includes the delayed jobs that are due within this time, so an idle worker must read again after it."""
-ID_SWEEP_S: Final = 30.0
-"""Interval at which a search checks a page of IDs for those that an old worker has left behind."""
 
 
 class JobSearch:
@@ -72,8 +69,6 @@ class JobSearch:
         self._due_ns = 0
         """Time at which the next delayed job might be due."""
         self._hesitation_s = 0.0
-        self._ids_start = self._store.ids
-        self._ids_swept_until = 0.0
 
     async def wait(self, wanted: int) -> bool:
         """Return True when a job is free, or False when `has_claims` becomes true. The caller could take `wanted` jobs."""
@@ -100,18 +95,6 @@ class JobSearch:
         """Forget all that was found, so that the next read begins at the oldest job."""
         self._free, self._start, self._end = {}, b"", None
         await self.stop_watching()
-
-    def tidy_in_s(self) -> float:
-        return self._ids_swept_until - time.monotonic()
-
-    async def tidy(self) -> None:
-        """Delete IDs and notes that an old worker has left behind. A search does so on its way."""
-        store = self._store
-        (notes,) = ranges_in(await self._requests.transact(store.first_notes(PAGE_MIN)))
-        # The page ends with these notes, because the server would otherwise count the whole backlog.
-        end = notes.items[-1].key[len(store.notes) :] + b"\0" if notes.items else None
-        if end is None or not (await self._page(b"", end, PAGE_MIN)).orphans:  # Otherwise, the next step continues.
-            await self._sweep_ids()
 
     async def promote_due(self, *, has_free_jobs: bool) -> int:
         """Move a page of due jobs to the waiting ones, and return their number. A search does so on its way."""
@@ -151,8 +134,6 @@ class JobSearch:
     async def _read(self, wanted: int) -> None:
         """Read the next free jobs."""
         passed_over, self._free = self._free, {}
-        if time.monotonic() >= self._ids_swept_until:
-            await self._sweep_ids()
         has_rivals = time.monotonic() <= self._rivals_until
         limit = min(PAGE, PAGE_MIN + SPREAD * wanted) if has_rivals else PAGE
         page = None
@@ -196,15 +177,6 @@ class JobSearch:
         page = store.parse_page(await transact(store.page(start, end, limit, time.time_ns() + LOOKAHEAD_NS)))
         await asyncio.gather(*(transact(store.sweep(orphan)) for orphan in page.orphans))
         return page
-
-    async def _sweep_ids(self) -> None:
-        """Free the IDs of the next page that have no job. If there were any, the next read continues at once."""
-        store, transact = self._store, self._requests.transact
-        (found,) = ranges_in(await transact(store.id_page(self._ids_start)))
-        sweeps = (await transact(store.sweep_ids(found.items))).responses if found.items else ()
-        self._ids_start = found.items[-1].key + b"\0" if found.more else store.ids
-        if not any(isinstance(sweep, TxnResult) and sweep.succeeded for sweep in sweeps):
-            self._ids_swept_until = time.monotonic() + ID_SWEEP_S
 
     async def _promote(self, delayed: list[tuple[int, bytes]], *, has_free_jobs: bool) -> int:
         now_ns = time.time_ns()

@@ -4,7 +4,7 @@
     NAME/taken/KEY              the claim of a worker, on its lease; or, with an empty value, a short pause
     NAME/jobs.notes/KEY         the `Notes` of a job that was interrupted or has failed before
     NAME/jobs.delayed/KEY       a job that must not begin yet: its notes, a newline, and its value
-    NAME/jobs.due/TIME/KEY      the delayed jobs in the order of their due times; each with its size, since 0.7
+    NAME/jobs.due/TIME/KEY      the delayed jobs in the order of their due times; most with their size
     NAME/jobs.ids/ID            the KEY of an unfinished job, if that is `TIME=ID`
     NAME/failed/ID              the value of a job that was given up; under its KEY if an earlier one has this ID
     NAME/failed.notes/ID        its notes
@@ -13,9 +13,7 @@ A KEY begins with a time in 16 hexadecimal digits, so jobs are sorted by age. `T
 and `TIME=ID` contains an ID of the user's choice. A job that is delayed again gets the KEY `TIME=ID` with its new due
 time, and keeps its ID.
 
-Release 0.3 uses only `jobs/`, `taken/` and `failed/`, and its workers can run beside today's. A job without a delay
-and with the default attempts therefore stays in these keys, and changes them as that release does. An old worker leaves
-the notes and the ID of its job behind, so these count only while their job exists.
+Older data can have notes and IDs without a job, so these count only while their job exists.
 """
 
 from __future__ import annotations
@@ -44,8 +42,6 @@ DUE_PAGE: Final = 32
 """Number of delayed jobs that a worker moves to the waiting jobs in one transaction. Each needs up to four
 of its 128 operations.
 """
-ID_PAGE: Final = 64
-"""Number of IDs that a worker checks for their jobs at a time."""
 _TIME: Final = re.compile(rb"[0-9a-f]{16}")
 _OWN_ID: Final = re.compile(rb"[0-9a-f]{16}=(.+)", re.DOTALL)
 _spacing_ns = itertools.count()
@@ -261,23 +257,9 @@ class JobStore:
             request.success.add().request_range.key = self.delayed + key
         return request
 
-    def first_notes(self, limit: int) -> TxnRequest:
-        read = RangeRequest(key=self.notes, range_end=requests.end_of(self.notes), limit=limit, keys_only=True)
-        return TxnRequest(success=[RequestOp(request_range=read)])
-
     def sweep(self, orphan: bytes) -> TxnRequest:
         """Delete notes whose job does not exist."""
         return TxnRequest(compare=[_missing(self.jobs + orphan)], success=[_delete(self.notes + orphan)])
-
-    def id_page(self, start: bytes) -> TxnRequest:
-        """Read the next keys of IDs, from the key `start` on."""
-        read = RangeRequest(key=start, range_end=requests.end_of(self.ids), limit=ID_PAGE)
-        return TxnRequest(success=[RequestOp(request_range=read)])
-
-    def sweep_ids(self, indexes: Sequence[KeyValue]) -> TxnRequest:
-        """Delete those keys of `id_page` whose jobs do not exist."""
-        sweeps = (TxnRequest(compare=self._is_leftover(index), success=[_delete(index.key)]) for index in indexes)
-        return TxnRequest(success=[RequestOp(request_txn=sweep) for sweep in sweeps])
 
     def promote(self, jobs: Iterable[tuple[int, bytes, KeyValue | None]]) -> TxnRequest:
         """Move all of several delayed jobs to the waiting ones, or none. Each is given as its due time, its KEY, and its
@@ -400,11 +382,6 @@ class JobStore:
         puts = [*self._delay(key, job.item.value, _moved(job, notes)), _put(self.ids + job_id, key)]
         return TxnRequest(compare=[_unchanged(job.item)], success=[*self._remove(job.key), *puts])
 
-    def take_out(self, job: StoredJob, notes: Notes) -> TxnRequest:
-        """Like `postpone`, but the job keeps its KEY, and so its place."""
-        puts = self._delay(job.key, job.item.value, _moved(job, notes))
-        return TxnRequest(compare=[_unchanged(job.item)], success=[*self._remove(job.key), *puts])
-
     def set_aside(self, job: StoredJob, notes: Notes, job_id: bytes) -> TxnRequest:
         """Move a job to the failed jobs, unless another worker has claimed it since. `job_id` is its KEY, or its ID,
         which no failed job may have. The last operation writes the notes, or else reads them.
@@ -481,7 +458,7 @@ def split_delayed(item: KeyValue) -> tuple[Notes, bytes]:
 
 
 def notes_of(job: KeyValue, stored: KeyValue | None) -> Notes:
-    """Return the notes of a job. Notes from before its key was created were left behind by an old client."""
+    """Return the notes of a job. Notes from before its key was created belong to an earlier job."""
     return NO_NOTES if stored is None or stored.mod_revision < job.create_revision else Notes.parse(stored.value)
 
 

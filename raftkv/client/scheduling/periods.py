@@ -38,11 +38,11 @@ class RunState:
             stop during the first attempt.
         is_done: whether the run has finished; if False, an attempt has begun, but its end was not recorded.
         token: fencing token of the leader that has written this state.
-        times: the period or cron expression of that leader, with its time zone. Releases up to 0.4 leave it empty.
+        times: the period or cron expression of that leader, with its time zone. Empty in older records.
         changed_at: time at which `times` changed; 0 if it has not changed since the run began.
         succeeded_at: period of the last success before this run; 0 if there was none, or this run has succeeded.
-        failing_since: period of the first run that was given up since the last success, or 0. Releases up to 0.6 write
-            neither field, so a run that they give up counts as a success.
+        failing_since: period of the first run that was given up since the last success, or 0. Older records have
+            neither field, so their last run counts as a success.
     """
 
     at: int

@@ -2,9 +2,7 @@
 
     raftkv-schedules/NAME   the `Registration` of the process that leads the schedule NAME
 
-The record is not part of the schedule's own key, because release 0.3 rewrites that key without unknown fields.
-
-A schedule without an explicit name is `schedules/FUNCTION`, as in release 0.3. The first function that registers
+A schedule without an explicit name is `schedules/FUNCTION`. The first function that registers
 this name keeps it. Any other function with the same name gets `schedules/MODULE.FUNCTION`. A function that was
 only moved, or is imported under another module name, is not another function.
 """
@@ -105,7 +103,7 @@ class StoredSchedule:
 
     Attributes:
         name: name of the schedule.
-        function: module and qualified name of the job; empty if only release 0.3 has run the schedule.
+        function: module and qualified name of the job; empty if the schedule has no `Registration`.
         period: a length such as "5m", or a cron expression; empty like `function`.
         timezone: time zone of a cron expression; otherwise empty.
         processes: number of processes that lead the schedule or wait to lead it. With 0, nothing runs.
@@ -198,7 +196,7 @@ async def register(sender: Sender, name: str, own: Registration) -> None:
 
 
 async def stored_schedules(sender: Requester, namespaces: Iterable[bytes] = ()) -> list[StoredSchedule]:
-    """Return the sender's schedules and those of `namespaces`, by name. A schedule that only release 0.3 has run is
+    """Return the sender's schedules and those of `namespaces`, by name. A schedule without a `Registration` is
     found only if its name begins with `schedules/`.
     """
     names: set[bytes | None] = set()

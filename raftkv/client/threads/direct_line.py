@@ -211,7 +211,6 @@ class DirectLine:
         """Return the response to a successful operation, and otherwise None."""
         if not isinstance(answer, store_pb2.BatchResponse) or len(answers := answer.answers) != 1:
             return None
-        connection.cluster_version = answer.cluster_version
         header = answer.header
         self._access.cluster.history.note(answer.timeline or header.cluster_id, header.revision)
         if not (only := answers[0]).HasField(operation.kind.name):

@@ -46,8 +46,8 @@ async def status_of(connection: Connection, cluster_id: int) -> rpc_pb2.StatusRe
 
 async def open_batches(connection: Connection) -> None:
     """Open the stream of batches. Raises CallFailed if there is none, as behind some proxies."""
-    response = await connection.call_batch(b"", STEP_S)
-    connection.batches, connection.cluster_version = True, response.cluster_version
+    await connection.call_batch(b"", STEP_S)
+    connection.batches = True
 
 
 async def time_of(connection: Connection, kind: Kind, request: bytes = b"") -> float:

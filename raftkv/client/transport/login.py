@@ -46,11 +46,6 @@ class Login:
     token: str | None = field(default=None, repr=False, compare=False)
     source: PasswordSource | None = field(default=None, repr=False)
 
-    def __reduce__(self) -> tuple[type[Login], tuple[object, ...]]:
-        """Leave out an empty `source`, so that a worker of release 0.11 can load the pickle."""
-        arguments = (self.user, self.password, self.token)
-        return Login, arguments if self.source is None else (*arguments, self.source)
-
     def request(self, password: str) -> bytes:
         """Return the encoded request for a token."""
         return rpc_pb2.AuthenticateRequest(name=self.user, password=password).SerializeToString()

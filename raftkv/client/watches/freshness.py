@@ -5,7 +5,7 @@
 This holds however slow the link is, and however far behind the watch's member is.
 
 A restored store has another history, and might already have passed the mirror's revision. Its watch then ends
-(`raftkv.net.timelines`), but etcd and older members record no timelines. So whenever its watch has resumed, a mirror also compares its newest keys and its number of keys with those of the store at the same revision.
+(`raftkv.net.timelines`), but etcd records no timelines. So whenever its watch has resumed, a mirror also compares its newest keys and its number of keys with those of the store at the same revision.
 A small mirror thus compares everything. A large one misses a history that differs only in older values.
 """
 

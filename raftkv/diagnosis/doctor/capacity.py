@@ -24,7 +24,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
 
 
 def memory_share(report: NodeReport, memory_bytes: int) -> float:
-    """Return a member's index as a multiple of the largest one for this much memory; 0 before release 0.5."""
+    """Return a member's index as a multiple of the largest one for this much memory."""
     return report.storage.index_bytes / index_bytes_max(memory_bytes)
 
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from raftkv.diagnosis.doctor.absence import broken_links, link_remedy, reason, remedy, replacement
 from raftkv.diagnosis.doctor.capacity import MORE_MEMORY, memory_share
-from raftkv.diagnosis.doctor.cluster import OLDER, Cluster, Member
+from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
 from raftkv.diagnosis.doctor.symptoms import crash_loop, lag_with_cause, slow_link
 from raftkv.errors import NOT_CAUGHT_UP
@@ -17,10 +17,6 @@ from raftkv.pb import rpc_pb2
 from raftkv.raft.types import NodeId
 from raftkv.wording import listed
 
-ROUND_TRIPS_A_TIMEOUT: Final = 10
-"""As in etcd, a fixed election timeout should last this many round trips, or a late packet can start an election."""
-ROUND_TRIP_MIN_S: Final = 0.001
-"""Round trips shorter than this are never a problem."""
 NOSPACE_ENDS_AT: Final = 0.9
 """Fraction of its quota below which the leader clears the NOSPACE alarm; see `raftkv.server.space.plan`."""
 
@@ -41,7 +37,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
 def _missing(cluster: Cluster) -> Iterator[Finding]:
     """Report members that do not answer. If no further voter may fail, `quorum.py` reports the missing voters."""
     for member in cluster.members:
-        if member.answer is not None or member.trouble == OLDER or member.is_heard:
+        if member.answer is not None or member.is_heard:
             continue
         if not (member.is_voter and cluster.spare <= 0):
             yield Finding(
@@ -71,7 +67,7 @@ def _out_of_reach(cluster: Cluster) -> Iterator[Finding]:
                 why="it does not know the users yet, so it sends all clients to the other members",
                 mend="wait; if it makes no progress, see its log",
             )
-        elif member.is_heard and member.trouble != OLDER:
+        elif member.is_heard:
             yield Finding(
                 check="access",
                 what=f"{member.name} does not answer from here: {member.trouble}",
@@ -151,7 +147,7 @@ def _no_space(cluster: Cluster, node: NodeId) -> tuple[str, str]:
         report.storage.database_bytes_in_use >= NOSPACE_ENDS_AT * report.storage.quota_bytes
         for report in cluster.reports
     )
-    is_unknown = member is not None and member.report is None and (member.is_heard or member.trouble == OLDER)
+    is_unknown = member is not None and member.report is None and member.is_heard
     if not is_any_full and any(
         memory_share(one, one.storage.memory_bytes) >= NOSPACE_ENDS_AT for one in cluster.reports
     ):
@@ -201,22 +197,6 @@ def _slow_links(cluster: Cluster) -> Iterator[Finding]:
 
 def _timeouts(cluster: Cluster) -> Iterator[Finding]:
     reports = cluster.reports
-    slowest = max(
-        ((link.round_trip, report.name, cluster.name_of(link.member)) for report in reports for link in report.links),
-        default=(0.0, "", ""),
-    )
-    # Only releases without pacing have a fixed timeout. The others adapt it to the round trip.
-    fixed_s = [one.settings.election_timeout for one in reports if not one.HasField("pacing")]
-    timeout_s = min(filter(None, fixed_s), default=0.0)
-    wanted_s = ROUND_TRIPS_A_TIMEOUT * slowest[0]
-    if slowest[0] > ROUND_TRIP_MIN_S and 0 < timeout_s < wanted_s:
-        yield Finding(
-            check="timeout",
-            what=f"the election timeout is {timeout_s * 1000:.0f} ms, and a round trip between {slowest[1]} and "
-            f"{slowest[2]} takes {slowest[0] * 1000:.0f} ms",
-            why="a few delayed packets can cause an unnecessary election",
-            mend=f"restart the members, one by one, with --election-timeout {wanted_s * 1000:.0f}",
-        )
     if len({(one.settings.heartbeat_interval, one.settings.election_timeout) for one in reports}) > 1:
         told = ", ".join(f"{one.name} {one.settings.election_timeout * 1000:.0f} ms" for one in reports)
         yield Finding(
@@ -228,7 +208,7 @@ def _timeouts(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _versions(cluster: Cluster) -> Iterator[Finding]:
-    told = {member.name: _version(member) for member in cluster.members if _version(member)}
+    told = {member.name: member.report.version for member in cluster.members if member.report is not None}
     if len(set(told.values())) > 1:
         yield Finding(
             check="version",
@@ -236,9 +216,3 @@ def _versions(cluster: Cluster) -> Iterator[Finding]:
             why="mixed versions are meant only for an upgrade",
             mend="finish the upgrade, one member after the other: raftkv doctor --may-stop NAME",
         )
-
-
-def _version(member: Member) -> str:
-    if member.report is not None:
-        return member.report.version
-    return "(an older version)" if member.trouble == OLDER else ""

@@ -27,7 +27,7 @@ def symptoms(cluster: Cluster, member: Member) -> Iterator[str]:
     yield from report.reasons
     if member.is_trailing:
         yield lag_of(member.lag) if report.reasons else lag_with_cause(member)
-    elif (backlog_s := _backlog_s(member)) > LAG_MAX_S:
+    elif (backlog_s := report.pacing.applying) > LAG_MAX_S:
         yield f"needs {duration(backlog_s)} to apply its entries"
     if member.node in slowing_members(cluster):
         yield f"slows writes: {duration(report.pacing.backlog)} to apply"
@@ -54,25 +54,17 @@ def _cause_of_lag(member: Member) -> str:
         return "it is waiting for a snapshot"
     if member.report is None or member.lag.seconds is None:
         return ""
-    if _backlog_s(member) > LAG_MAX_S / 2:
+    if member.report.pacing.applying > LAG_MAX_S / 2:
         return "it has not applied the entries that it has received"
     return "the leader's entries have not reached it over the network"
-
-
-def _backlog_s(member: Member) -> float:
-    assert member.report is not None, f"{member.name} has not answered"
-    pacing = member.report.pacing
-    return pacing.applying if pacing.HasField("applying") else pacing.backlog
 
 
 def slow_link(cluster: Cluster, member: Member) -> str:
     """Describe a member's link if all others measure a long round trip to it, but not among themselves."""
     others = [report for report in cluster.reports if report.header.member_id != member.node]
-    # Releases before 0.5 report no pings, so the other end of the link counts, too, and so does the kernel.
-    back_s = {link.member: link.ping for link in member.report.links} if member.report is not None else {}
-    links = [(report.header.member_id, link) for report in others for link in report.links if not link.trouble]
-    own_s = min((link.ping or back_s.get(at, 0.0) for at, link in links if link.member == member.node), default=0.0)
-    usual_s = min((link.ping or link.round_trip for _, link in links if link.member != member.node), default=own_s)
+    links = [link for report in others for link in report.links if not link.trouble]
+    own_s = min((link.ping for link in links if link.member == member.node), default=0.0)
+    usual_s = min((link.ping or link.round_trip for link in links if link.member != member.node), default=own_s)
     limit_s = SLOW_LEADER_LINK_S if member.node == cluster.leader else SLOW_LINK_S
     is_slow = own_s > max(limit_s, SLOW_LINK_RATIO * usual_s)
     return f"its network link is slow: a round trip takes {duration(own_s)}" if is_slow else ""

@@ -9,12 +9,12 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from raftkv.client.operation import MEMBERS, STATUS, Kind, Operation
+from raftkv.client.operation import MEMBERS, STATUS, Operation
 from raftkv.errors import RequestError
 from raftkv.lab.bench.result import LeaderChange, Server
 from raftkv.lab.bench.target import Metrics, Target
 from raftkv.lab.errors import LabError
-from raftkv.pb import paths, report_pb2, rpc_pb2
+from raftkv.pb import rpc_pb2
 from raftkv.system.daemon_call import DaemonCall
 
 POLL_INTERVAL_S: Final = 0.25
@@ -27,7 +27,6 @@ LEADER_CHANGES_MAX: Final = 1000
 """Earlier ones are dropped."""
 _GROWTH_SHARE: Final = 0.05
 """The limit is read again after this growth, because raftkv's depends on the share of the index in the data."""
-_REPORT: Final = Kind(name="report", path=paths.NODE_REPORT, parse=report_pb2.NodeReport.FromString, reads=True)
 
 
 class Probe:
@@ -64,12 +63,7 @@ class Probe:
                 self._limit_holds_below_bytes = size_bytes + _GROWTH_SHARE * (self.limit_bytes or DEFAULT_QUOTA_BYTES)
 
     async def might_halve_history(self) -> bool:
-        if self.status.raftkvHistory or not self.status.raftkvVersion:
-            return self.status.raftkvHistory == "short"
-        try:  # Up to 0.9, a member only reports whether it compacts at all.
-            return await self._kv.sender.send(Operation(_REPORT, b"", lambda one: bool(one.settings.compacts)), None)
-        except RequestError:
-            return True
+        return self.status.raftkvHistory == "short"
 
     async def aclose(self) -> None:
         await self._kv.close()

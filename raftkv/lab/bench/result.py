@@ -96,8 +96,8 @@ class Result:
         stopped_early: the reason; empty after the whole duration.
         calls: by kind, and under `ALL`.
         errors: the number of calls for each error.
-        members: of the cluster, including learners; 0 in a result of release 0.9.
-        calls_by_endpoint: without calls that began while there was no connection; empty in a result of release 0.9.
+        members: of the cluster, including learners; 0 in older results.
+        calls_by_endpoint: without calls that began while there was no connection; empty in older results.
     """
 
     version: str

@@ -174,7 +174,7 @@ async def _work(share: Share, selector: _TimedSelector) -> None:
         await asyncio.gather(*(kv.sender.engine().connect_to_first() for kv in patient))
         for kv in clients:
             await kv.get(share.prefix)
-        has_batches = all(kv.sender.engine().cluster_version for kv in clients)  # Only batches report the version.
+        has_batches = all(kv.sender.engine().has_batches for kv in clients)
         routes: Routes = Counter()
         callers = [_caller(traffic, clients[number % len(clients)], routes) for number in numbers]
         generator = Generator(

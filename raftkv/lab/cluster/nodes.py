@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import socket
 import sys
 import time
@@ -19,8 +18,8 @@ from raftkv.lab.errors import LabError
 from raftkv.system import logs
 from raftkv.system.process import ProcessRef, exit_status, spawn
 
-NODE_LISTENS = re.compile("listening for clients|ready to serve client requests")
-"""The log line of a node whose ports are open, even without a quorum. Releases before 0.5 log only the second."""
+NODE_LISTENS = "listening for clients"
+"""The log line of a node whose ports are open, even without a quorum."""
 _PROXY_DEADLINE_S = 60.0
 _POLL_S = 0.01
 _LOG_LINES_SHOWN = 12
@@ -102,7 +101,7 @@ class Launcher:
         """
         end = time.monotonic() + deadline_s
         for node in nodes:
-            while not NODE_LISTENS.search(logs.read_from(self.log_path(node.name), node.log_offset)):
+            while NODE_LISTENS not in logs.read_from(self.log_path(node.name), node.log_offset):
                 if not node.alive:
                     status = exit_status(node.process.pid) if node.process is not None else None
                     raise LabError(

@@ -94,16 +94,6 @@ def unannounced(endpoints: Mapping[str, str], *, tls: ClientTls | None = None) -
     ]
 
 
-def has_first_version(endpoints: Mapping[str, str], *, tls: ClientTls | None, deadline_s: float) -> bool:
-    """Return whether a node is still at the cluster version 1, which a new cluster leaves shortly after its election.
-
-    Release 0.1 reports no cluster version, and keeps its cluster at the first one.
-    """
-    answers = call_all(endpoints, paths.STATUS, rpc_pb2.StatusRequest(), tls=tls, timeout_s=deadline_s)
-    versions = [answer.clusterVersion for answer in answers.values() if not isinstance(answer, str)]
-    return min(versions, default=0) == 1
-
-
 def has_chosen_voters(endpoints: Mapping[str, str], *, tls: ClientTls | None) -> bool:
     """Return whether the cluster keeps a number of voters, plans no change of them, and all nodes know them."""
     reports = call_all(endpoints, paths.NODE_REPORT, report_pb2.NodeRequest(), tls=tls, timeout_s=1.0).values()

@@ -148,11 +148,7 @@ class ClusterState:
         return dict(pairwise(words)).get(name)
 
     def to_json(self) -> str:
-        raw = dataclasses.asdict(self)
-        for node in raw["nodes"].values():
-            if not node["zone"]:
-                del node["zone"]  # Release 0.9 refuses a field that it does not know.
-        return json.dumps(raw, indent=1)
+        return json.dumps(dataclasses.asdict(self), indent=1)
 
     @classmethod
     def from_json(cls, text: str) -> ClusterState:

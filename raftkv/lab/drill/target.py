@@ -8,10 +8,10 @@ from contextlib import closing
 from dataclasses import dataclass
 from itertools import product
 
-from raftkv.diagnosis.doctor.cluster import OLDER, Answer, Cluster, assembled
+from raftkv.diagnosis.doctor.cluster import Answer, Cluster, assembled
 from raftkv.diagnosis.doctor.quorum import may_stop
 from raftkv.diagnosis.doctor.symptoms import lag_of
-from raftkv.errors import Code, RequestError, Unimplemented
+from raftkv.errors import Code, RequestError
 from raftkv.lab.cluster import probe
 from raftkv.lab.cluster.access import CALL_TIMEOUT_S, call, metadata, reason
 from raftkv.lab.drill.options import DrillError
@@ -183,10 +183,11 @@ def look(target: Target) -> tuple[str, str]:
 
 
 def _trailing(target: Target, statuses: Mapping[str, probe.NodeAnswer]) -> list[str]:
-    """Describe the members that have not caught up. For releases before 0.5, count the unapplied entries."""
+    """Describe the members that have not caught up. If the time is unknown, count the unapplied entries."""
     cluster, newest = reported_state(target), max(status.applied_index for status in statuses.values())
     lags = {name: Lag(entries=newest - status.applied_index) for name, status in statuses.items()}
-    lags |= {one.name: one.lag for one in (cluster.members if cluster else ()) if one.is_timed and one.name in lags}
+    members = cluster.members if cluster else ()
+    lags |= {one.name: one.lag for one in members if one.lag.seconds is not None and one.name in lags}
     return [f"{name} is {lag_of(lag)}" for name, lag in lags.items() if not has_caught_up(lag)]
 
 
@@ -222,9 +223,8 @@ def require_may_stop(target: Target, name: str, *, deadline_s: float) -> None:
 
 def _obstacle_to_stopping(target: Target, name: str) -> str:
     cluster = reported_state(target)
-    # All members have older versions, which send no reports. The health of the members was already checked.
     if cluster is None:
-        return ""
+        return "no member reports its state"
     asked = cluster.named(name)
     assert asked is not None, f"{name} is not a member"
     verdict = may_stop(cluster, asked)
@@ -250,7 +250,7 @@ def reported_state(target: Target) -> Cluster | None:
         try:
             report = call(member.endpoint, paths.NODE_REPORT, request, tls=target.tls)
         except RequestError as error:
-            troubles[member.member_id] = OLDER if isinstance(error, Unimplemented) else reason(error)
+            troubles[member.member_id] = reason(error)
         else:
             answers.append(Answer(report=report, asked_at=asked_at, answered_at=time.time()))
     return assembled(answers, troubles) if answers else None

@@ -10,7 +10,6 @@ from raftkv.diagnosis.doctor.quorum import may_stop
 from raftkv.diagnosis.doctor.spares import next_change
 from raftkv.lab.cluster.zone_layout import nodes_in
 from raftkv.lab.drill.options import DrillError
-from raftkv.pb.report_pb2 import NodeReport
 from raftkv.raft.quorum import majority
 from raftkv.wording import listed
 from raftkv.zones import canonical_zone
@@ -71,7 +70,7 @@ def outdated_evidence(cluster: Cluster, zone: str, earlier: Cluster) -> Obstacle
     """
     rest = cluster.serving - cluster.lost_with(zone)
     needs_record = len(rest) < majority(len(cluster.membership.voters))
-    earlier_checks = {report.name: _checked_at(report) for report in earlier.reports}
+    earlier_checks = {report.name: report.tie_breaker.probed_at for report in earlier.reports}
     for report in cluster.reports:
         node = report.header.member_id
         if node not in rest:
@@ -79,15 +78,13 @@ def outdated_evidence(cluster: Cluster, zone: str, earlier: Cluster) -> Obstacle
         silent = {link.member for link in report.links if not link.trouble and link.heard > LINK_SILENT_S} & rest
         if silent:
             return Obstacle(f"{report.name} receives nothing from {listed(cluster.names(silent))}", CATCH_UP_S)
-        if needs_record and node in cluster.successors and _checked_at(report) == earlier_checks.get(report.name):
+        if (
+            needs_record
+            and node in cluster.successors
+            and report.tie_breaker.probed_at == earlier_checks.get(report.name)
+        ):
             return Obstacle(f"{report.name} has not checked the tie-breaker record again", CATCH_UP_S)
     return None
-
-
-def _checked_at(report: NodeReport) -> float:
-    """A probe follows each read. Releases up to 0.10 only read."""
-    record = report.tie_breaker
-    return record.probed_at if record.HasField("probed_at") else record.read_at
 
 
 def zone_warnings(cluster: Cluster) -> list[str]:

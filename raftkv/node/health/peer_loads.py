@@ -5,7 +5,7 @@ leadership, the load would cause elections without making anything better. A mem
 longest recent stall, as a multiple of the watchdog's limit. A leader tells the Raft core that it is unhealthy only if
 its own stall is `STRAIN_RATIO` times as long as that of a follower.
 
-Calm followers and releases before 0.4 report nothing, so a leader whose disk hangs beside them is replaced as soon
+Calm followers report nothing, so a leader whose disk hangs beside them is replaced as soon
 as its watchdog fires. The same report carries the backlog for `raftkv.node.pacing`.
 """
 

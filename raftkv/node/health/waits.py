@@ -8,7 +8,7 @@ Each member measures its *wait*, which is the longest of these times, whatever t
 
 The leader reports its own wait. A follower is impaired if it waits for `PATIENCE_S`, and `WAIT_RATIO` times as long as
 the leader. If all members are slow, or the quorum needs this follower, the leader waits as well, and nobody refuses. A
-leader is not impaired, and neither is the follower of a leader that is too old to report.
+leader is not impaired.
 
 Without a processor, a member counts few ticks, and would notice very late that it is cut off. It is therefore impaired
 in any role while it has lost its connections to the leader and to a quorum.

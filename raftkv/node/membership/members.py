@@ -100,10 +100,6 @@ class Members:
         self._connected = connected
         self._one_at_a_time = asyncio.Lock()
         self._handed_over_at = -math.inf
-        self.rebuilding: set[NodeId] = set()
-        """Members that have lost their data and asked to be replaced. The request proves that they are running a
-        release that supports rebuilding.
-        """
 
     async def change(self, change: Change, *, timeout_s: float, judge: Judge = by_this_node) -> MemberTable:
         """Carry out a membership change, and return the member table after the change was committed. During an
@@ -162,16 +158,14 @@ class Members:
             RequestError: see `change`. If this node is not the leader, the error is Unavailable.
         """
         change, caller = _without_caller(well_formed(change))
-        if change.HasField("rebuild"):
-            self.rebuilding.add(change.rebuild.lost)
         async with self._one_at_a_time:
-            table, version, settings = await self._node.read(
-                lambda machine: (machine.records.table, machine.records.cluster_version, machine.records.settings),
+            table, settings = await self._node.read(
+                lambda machine: (machine.records.table, machine.records.settings),
                 timeout_s=timeout_s,
             )
             raft = self._node.raft
             term = raft.term
-            check_change(table, change, version=version)
+            check_change(table, change)
             # A learner cannot cost the quorum, and an unhealthy cluster might need the new spare.
             if not (change.add.isLearner and (settings.voters or not self.is_strict)):
                 await self._safe(table, change)

@@ -32,9 +32,7 @@ class Access(Enum):
 PREDEFINED_ROLES: Final[Mapping[Access, str]] = MappingProxyType(
     {Access.MONITOR: "raftkv-monitor", Access.BACKUP: "raftkv-backup"}
 )
-"""Roles that, besides `root`, give access to certain methods. An administrator must create them like any other role.
-Members of releases that predate these roles give them no special access.
-"""
+"""Roles that, besides `root`, give access to certain methods. An administrator must create them like any other role."""
 
 _KEYS, _ROOT, _MEMBERS = Access.BY_KEYS, Access.ROOT, Access.MEMBERS
 

@@ -5,11 +5,8 @@ the users of every earlier day. Such a member is *blank* until a quorum has conf
 
 Each peer says whether it has users, before it sends any entry.
 
-| what a blank member knows | keys, snapshots, changes | logins, and reports about itself |
-|---|---|---|
-| there are users, or it joins and has met no peer | wait, then refuse | wait, then refuse |
-| a peer of release 0.12 or earlier does not say | wait, then refuse | answer |
-| no peer has users, or it is a founder that has met none | answer | answer |
+Calls wait, and are then refused, if there are users, or if this member joins and has met no peer. They are answered if
+no peer has users, or if this member is a founder that has met none.
 
 Health checks and metrics are always answered.
 """
@@ -34,8 +31,6 @@ WAIT_S: Final = 3.0
 ELECTION_WAIT_S: Final = 6.0
 """The same without a leader. A member that has voters refuses all requests earlier, if it cannot reach a quorum."""
 RETRY_S: Final = 0.1
-_ABOUT_ITSELF: Final = frozenset({Access.SIGNED_IN, Access.MONITOR})
-"""Methods with these rules report on the member itself, or need a quorum anyway."""
 
 
 class BlankMember:
@@ -71,9 +66,7 @@ class BlankMember:
         profiles = self._profiles()
         if self._is_enabling or self._users().is_on or any(one.has_users for one in profiles):
             return True
-        if self._is_joining and not profiles:
-            return True
-        return access not in _ABOUT_ITSELF and not all(one.HasField("has_users") for one in profiles)
+        return self._is_joining and not profiles
 
     def check_early_watch(self) -> None:
         """Raise Unavailable unless a watch that began while this member was blank may send a response.

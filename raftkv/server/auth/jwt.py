@@ -40,7 +40,7 @@ _DECODER: Final = jwt.PyJWT({"verify_aud": False, "verify_iat": False, "verify_j
 
 
 class Claims(NamedTuple):
-    """The content of a valid token. Those of other issuers, and of releases up to 0.12, have no `password_mark`."""
+    """The content of a valid token. Those of other issuers have no `password_mark`."""
 
     caller: Caller
     expires_s: float

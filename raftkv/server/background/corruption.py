@@ -8,8 +8,8 @@
 
 Before that, `revision_check.py` finds the members with another revision. They get the alarm without a hash.
 
-If the hashes differ, or a member's release lacks CheckData, the round is repeated with HashKV. That is slower, but has
-the same number in all releases, and also finds a member whose index does not match its values.
+If the hashes differ, the round is repeated with HashKV. That is slower, but also finds a member whose index does not
+match its values.
 
 A hash counts as correct if a quorum of the voters has it. If the hashes differ and none has a quorum, every compared
 member gets the alarm. It ends when the member is replaced, has the correct hash in a later round, or is disarmed.
@@ -29,7 +29,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass
 
-from raftkv.errors import CORRUPT, Code, CorruptionError, DataLoss, FutureRevision, RequestError
+from raftkv.errors import CORRUPT, CorruptionError, DataLoss, FutureRevision, RequestError
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
@@ -72,7 +72,6 @@ class LeftOut:
     """The reason why a member has given no hash."""
 
     reason: str
-    lacks_method: bool = False
 
 
 Finding = Hash | Damaged | LeftOut
@@ -135,8 +134,7 @@ def _comparable(findings: Mapping[NodeId, Finding]) -> dict[NodeId, Hash]:
 
 def _is_conclusive(findings: Mapping[NodeId, Finding]) -> bool:
     """Return whether a round of CheckData needs no round of HashKV."""
-    has_old_release = any(isinstance(one, LeftOut) and one.lacks_method for one in findings.values())
-    return not has_old_release and len(set(_comparable(findings).values())) <= 1
+    return len(set(_comparable(findings).values())) <= 1
 
 
 class CorruptionCheck:
@@ -187,11 +185,7 @@ class CorruptionCheck:
         return found
 
     async def _round(self, method: HashMethod, drifted: set[NodeId]) -> dict[NodeId, Finding]:
-        revision, compact_revision = await self._node.read(
-            lambda machine: (machine.revision, machine.compact_revision), timeout_s=CATCH_UP_S
-        )
-        if revision <= compact_revision:
-            revision = 0  # Releases before 0.5 reject the number of the compact revision, but accept 0.
+        revision = await self._node.read(lambda machine: machine.revision, timeout_s=CATCH_UP_S)
         if self._node.raft.node_id in drifted:
             revision = 0  # The others might never reach this node's revision.
         members = [member.ID for member in self._node.members if member.ID not in drifted]
@@ -223,7 +217,7 @@ class CorruptionCheck:
                     return LeftOut(f"it has not reached revision {revision} within {CATCH_UP_S:g} s")
                 await asyncio.sleep(ASK_AGAIN_S)
             except RequestError as error:
-                return LeftOut(str(error), lacks_method=error.code is Code.UNIMPLEMENTED)
+                return LeftOut(str(error))
             else:
                 if (response.header.member_id, response.header.cluster_id) != (member, self._node.cluster_id):
                     return LeftOut("another node has responded at its address")

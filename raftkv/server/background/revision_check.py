@@ -76,7 +76,7 @@ async def _revisions(node: Node, ask: AskRevision, members: Iterable[NodeId]) ->
     async def read(member: NodeId) -> None:
         try:
             response = await ask(member)
-        except (RequestError, PeerError) as error:  # Releases before 0.11 lack the method.
+        except (RequestError, PeerError) as error:
             log.info("%s has not reported its revision: %s", node.name_of(member), error)
             return
         if (response.member_id, response.cluster_id) == (member, node.cluster_id):

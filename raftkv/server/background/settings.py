@@ -14,10 +14,8 @@ from raftkv.pb import store_pb2
 from raftkv.pb.settings_pb2 import ClusterSettings, SettingsChange, SettingsResponse
 from raftkv.raft.quorum import has_quorum
 from raftkv.raft.types import Membership, NodeId
-from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.profiles import Profiles
 from raftkv.state.auth import THE_NODE
-from raftkv.version import SELF_REPAIR
 
 log = logging.getLogger("raftkv.server")
 
@@ -34,24 +32,23 @@ def settings_in(config: ServerConfig) -> ClusterSettings:
     return ClusterSettings(voters=config.voters, replace_after_ms=None if after_s is None else round(after_s * 1000))
 
 
-async def set_first(node: Node, versions: ClusterVersion, profiles: Profiles, config: ServerConfig) -> None:
-    """Wait until all members support cluster settings, then store the settings that the cluster does not have yet."""
+async def set_first(node: Node, profiles: Profiles, config: ServerConfig) -> None:
+    """Store the settings that the cluster does not have yet."""
     wanted = settings_in(config)
     if not wanted.ListFields():
         return
     command = store_pb2.Command(settings=SettingsChange(fields=wanted, only_missing=True))
     commands = store_pb2.BatchRequest(commands=(command,)).SerializeToString()
     while not node.stopped.done():
-        if versions.present >= SELF_REPAIR:
-            try:
-                if wanted.voters:
-                    await _wait_for_consent(node, profiles, wanted.voters)
-                (answer,) = await node.submit(commands, 1, caller=THE_NODE, timeout_s=SUBMIT_S)
-            except RequestError as error:
-                log.debug("the cluster settings cannot be written yet: %s", error)
-            else:
-                _warn_of_others(wanted, answer)
-                return
+        try:
+            if wanted.voters:
+                await _wait_for_consent(node, profiles, wanted.voters)
+            (answer,) = await node.submit(commands, 1, caller=THE_NODE, timeout_s=SUBMIT_S)
+        except RequestError as error:
+            log.debug("the cluster settings cannot be written yet: %s", error)
+        else:
+            _warn_of_others(wanted, answer)
+            return
         await asyncio.sleep(POLL_INTERVAL_S)
 
 

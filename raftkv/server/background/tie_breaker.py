@@ -146,8 +146,7 @@ class TieBreakerKeeper:
 
         Raises:
             InvalidArgument: the address is malformed.
-            FailedPrecondition: the record cannot be created, `check` has returned a reason, or a member of a release
-                before 0.3 is in the cluster.
+            FailedPrecondition: the record cannot be created, or `check` has returned a reason.
             Unavailable: there is no leader.
         """
         named = store_pb2.TieBreaker()

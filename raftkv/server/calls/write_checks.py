@@ -23,7 +23,6 @@ from dataclasses import dataclass
 from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import (
     CORRUPT,
-    LONG_KEYS_UNDECIDED,
     NO_SPACE,
     REQUEST_TOO_LARGE,
     DataLoss,
@@ -43,8 +42,6 @@ from raftkv.server.calls.context import Context
 from raftkv.server.space.keeper import SpaceKeeper
 from raftkv.state.machine import Alarms
 from raftkv.state.mvcc import validate
-from raftkv.state.mvcc.schema import KEY_BYTES_MAX
-from raftkv.version import LONG_KEYS
 
 EVICTION_WAIT_MAX_S = 5.0
 WITH_RESERVE = ("lock", "claim")  # Jobs might take locks.
@@ -65,8 +62,6 @@ class WriteChecks:
     """Returns the alarms that this node obeys, according to its applied state."""
     is_outvoted: Callable[[], bool] = lambda: False
     """Returns whether this node's data is wrong, while a quorum of the others serves."""
-    is_undecided: Callable[[int], bool] = lambda _: False
-    """Returns whether this node does not know yet if all members support a cluster version."""
 
     def admits(self, size: int) -> bool:
         """Return whether valid commands of this size may skip `try_admit`. A txn with `usesReserve` never may."""
@@ -79,22 +74,15 @@ class WriteChecks:
 
         Raises:
             InvalidArgument: the request is malformed or too large.
-            Unavailable: the cluster is new or has just been upgraded, and it is not known yet whether all members
-                support such a long key.
         """
         txn = validate.check_command(command, self.txn_ops_max)
-        self.check_sizes(command, txn)
+        self.check_size(command)
         return txn
 
-    def check_sizes(self, command: store_pb2.Command, txn: Txn | None) -> None:
+    def check_size(self, command: store_pb2.Command) -> None:
         """The rest of `validate`, for a command that is well-formed."""
-        size = command.ByteSize()
-        if size > self.request_bytes_max:
+        if command.ByteSize() > self.request_bytes_max:
             raise InvalidArgument(REQUEST_TOO_LARGE)
-        if size > KEY_BYTES_MAX and self.is_undecided(LONG_KEYS):
-            is_long = len(command.put.key) > KEY_BYTES_MAX if txn is None else txn.puts_key_above(KEY_BYTES_MAX)
-            if is_long:
-                raise Unavailable(LONG_KEYS_UNDECIDED.format(limit=KEY_BYTES_MAX), outcome=Outcome.NOT_APPLIED)
 
     def try_admit(self, command: store_pb2.Command) -> bool:
         """Admit a valid command and return True, or return False if it must wait.
@@ -165,7 +153,6 @@ class WriteChecks:
     def _accept(self, command: store_pb2.Command) -> None:
         """Take room for large evictable values, or raise ResourceExhausted. Then prepare the command for the log."""
         if command.txn.usesReserve:
-            # A member of an earlier release would log a repetition of the command without this field.
             command.txn.usesReserve = False
         elif self.space is not None and self.space.is_near() and _may_be_dropped(command):
             self.space.admit_large(command.ByteSize())

@@ -6,7 +6,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from raftkv.errors import PeerError, RequestError, Unimplemented
+from raftkv.errors import PeerError, RequestError
 from raftkv.pb.services import method_at
 from raftkv.raft.types import NodeId
 from raftkv.server import Sources
@@ -14,11 +14,7 @@ from raftkv.transport.peer_calls import call_method
 
 
 class NoAnswer(Exception):
-    """A member has not answered, for the reason in the text. `is_older`: its version does not support the request."""
-
-    def __init__(self, why: str, *, is_older: bool = False) -> None:
-        super().__init__(why)
-        self.is_older = is_older
+    """A member has not answered, for the reason in the text."""
 
 
 class Members:
@@ -43,7 +39,5 @@ class Members:
                 raise NoAnswer("its address is not known")
             method = method_at(path)
             return await call_method(address, method, request, timeout_s=timeout_s, tls=transport.client_context)
-        except Unimplemented as error:
-            raise NoAnswer(error.message, is_older=True) from None
         except (PeerError, RequestError) as error:
             raise NoAnswer(str(error)) from None

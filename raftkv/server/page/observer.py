@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
-from raftkv.diagnosis.doctor.cluster import OLDER, Answer, assembled
+from raftkv.diagnosis.doctor.cluster import Answer, assembled
 from raftkv.diagnosis.doctor.summary import summary
 from raftkv.diagnosis.why import narration
 from raftkv.diagnosis.why.as_json import absence_as_json, event_as_json, exchange_as_json, failover_as_json
@@ -157,7 +157,7 @@ class Observer:
         try:
             report = await self._members.ask(member, paths.NODE_REPORT, request, timeout_s=ANSWER_S)
         except NoAnswer as error:
-            return OLDER if error.is_older else str(error)
+            return str(error)
         return Answer(report=report, asked_at=asked_at, answered_at=time.time())
 
     async def _time_a_read(self) -> float | None:

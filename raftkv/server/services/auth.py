@@ -5,7 +5,6 @@ Changes are replicated through the log, with a hash instead of each password, an
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
@@ -32,28 +31,21 @@ from raftkv.server.auth.access import Access
 from raftkv.server.auth.authentication import Gate
 from raftkv.server.auth.logins_without_quorum import new_token
 from raftkv.server.auth.password_work import PasswordWork
-from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import header, submit_command
 from raftkv.state.auth import Caller, UserTable
 from raftkv.state.auth.authorization import require_root
-from raftkv.state.auth.changes import changed
 from raftkv.state.auth.passwords import NOBODYS, given_hash, is_empty
 from raftkv.state.auth.tokens import digest_of
 from raftkv.state.auth.users import Permission
 from raftkv.state.machine import StateMachine
-from raftkv.version import USERS
 
 NO_PASSWORD_USER: Final = "auth: authentication failed, password was given for no password user"  # noqa: S105 - a text
 EMPTY_LOGIN: Final = "nobody can log in with an empty password; root can set another one with raftkv user passwd"
 ROOT_CANNOT_LOG_IN: Final = (
     "raftkv: root has an empty password, and could not log in; set one with raftkv user passwd root"
 )
-MEMBERS_TOO_OLD: Final = "raftkv: all members must support users and roles; too old or unreachable: {older}"
-VERSION_WAIT_S: Final = 3.0
-"""Time in seconds within which a new cluster agrees on its version."""
-VERSION_POLL_INTERVAL_S: Final = 0.05
 
 CHANGES: Final = {
     "AuthEnable": "enable",
@@ -69,8 +61,6 @@ CHANGES: Final = {
     "RoleRevokePermission": "role_revoke_permission",
 }
 """gRPC methods that change users or roles, and the names of these changes in the log."""
-NO_USERS: Final = UserTable()
-"""The empty user table, which is in effect until all members support users."""
 
 
 class AuthService:
@@ -79,7 +69,6 @@ class AuthService:
     Args:
         gate: knows the users, and issues tokens that are not recorded in the log.
         passwords: hashes passwords outside the event loop.
-        versions: tells whether every member supports users.
         token_ttl_s: how long a token is valid after its last use, in seconds.
     """
 
@@ -88,14 +77,12 @@ class AuthService:
         node: Node,
         gate: Gate,
         passwords: PasswordWork,
-        versions: ClusterVersion,
         *,
         token_ttl_s: float,
     ) -> None:
         self._node = node
         self._gate = gate
         self._passwords = passwords
-        self._versions = versions
         self._token_ttl_ms = round(1000 * token_ttl_s)
 
     def methods(self) -> dict[str, Serve]:
@@ -226,10 +213,6 @@ class AuthService:
         async def serve(request: Any, context: Context) -> Any:
             if kind == "role_grant_permission" and not request.HasField("perm"):
                 raise InvalidArgument(PERMISSION_NOT_GIVEN)  # As in etcd 3.7, even if the role does not exist.
-            if self._versions.present < USERS:
-                if changed(NO_USERS, store_pb2.AuthChange(**{kind: request})) is NO_USERS:
-                    return response_type(header=await self._header(context))
-                await self._members_know_users(context)
             timeout_s = context.timeout_s
             if kind in ("user_add", "user_change_password"):
                 await self._keep_no_password(request, context)
@@ -281,15 +264,6 @@ class AuthService:
             return
         if await self._passwords.is_right("root", "", root.password):
             raise FailedPrecondition(ROOT_CANNOT_LOG_IN)
-
-    async def _members_know_users(self, context: Context) -> None:
-        """Wait until every member supports users and roles. Raises FailedPrecondition, naming those that do not."""
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + min(context.timeout_s, VERSION_WAIT_S)
-        while self._versions.present < USERS:
-            if loop.time() >= deadline:
-                raise FailedPrecondition(MEMBERS_TOO_OLD.format(older=", ".join(self._versions.older())))
-            await asyncio.sleep(VERSION_POLL_INTERVAL_S)
 
 
 assert set(CHANGES.values()) == {field.name for field in store_pb2.AuthChange.DESCRIPTOR.fields}, (

@@ -60,7 +60,6 @@ from raftkv.state.mvcc.work_limit import Allowance
 from raftkv.system.memory_budget import SMALL_BYTES, Share, Use
 
 TOO_MANY_COMMANDS = f"raftkv: too many commands in one batch: more than {BATCH_COMMANDS_MAX}"
-VERSION_TOO_LOW = "raftkv: this command needs cluster version {version}, which this member has not applied"
 UNCOUNTED_BYTES = 1280 << 10
 FIELDS_MAX = 1 << 16
 """A larger batch is counted before it is parsed, because a comparison of two bytes takes eighty. raftkv's client sends
@@ -252,8 +251,8 @@ class StoreService:
                 if operation == "range":
                     (steps.local_reads if command.range.serializable else steps.reads).append(position)
                     continue
-                if first_version := CLIENT_COMMANDS[operation].first_version:
-                    self._prepare_compound(command, first_version)
+                if operation == "lock" and command.lock.grant_ttl:
+                    command.lock.grant_ttl = granted_ttl_s(command.lock.grant_ttl, min_s=self._min_ttl_s)
                 uses_reserve = operation == "claim" or (operation == "txn" and command.txn.usesReserve)
                 is_admitted = (admits_all and not uses_reserve) or limits.try_admit(command)
                 weight = txn.weight if txn else CLIENT_COMMANDS[operation].weight(getattr(command, operation))
@@ -261,13 +260,6 @@ class StoreService:
             except RequestError as error:
                 answers[position] = as_result(error)
         return steps
-
-    def _prepare_compound(self, command: store_pb2.Command, first_version: int) -> None:
-        """Keep a command out of the log unless all members can apply it, and settle the TTL of its lease."""
-        if self._cluster_version() < first_version:
-            raise Unavailable(VERSION_TOO_LOW.format(version=first_version), outcome=Outcome.NOT_APPLIED)
-        if command.lock.grant_ttl:
-            command.lock.grant_ttl = granted_ttl_s(command.lock.grant_ttl, min_s=self._min_ttl_s)
 
     async def open_session(self, request: store_pb2.OpenSessionRequest, context: Context) -> Any:
         """Open a client session, in which a write is applied only once, even if the client sends it several times."""

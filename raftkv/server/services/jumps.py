@@ -13,9 +13,9 @@ from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import submit_command
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine.jumps import WRONG_CLOCK, Fencing, revision_by_clock
-from raftkv.state.machine.members import OLD_MEMBERS
 from raftkv.version import JUMPS
 
+OLD_MEMBERS: Final = "raftkv: a member runs a version that does not support it"
 REVISION_MAX: Final = 2**62
 """Leaves room for later writes and jumps in 63 bits."""
 

@@ -33,7 +33,7 @@ from raftkv.server.space.plan import History
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.alarms import listed
 from raftkv.system.shield import shielded
-from raftkv.version import ETCD_API_VERSION, __version__, etcd_cluster_version, etcd_storage_version
+from raftkv.version import ETCD_API_VERSION, ETCD_CLUSTER_VERSION, ETCD_STORAGE_VERSION, __version__
 
 UNKNOWN_ALARM = "etcdserver: unknown alarm or action"
 MALFORMED_DOWNGRADE = "etcdserver: wrong downgrade target version format"
@@ -106,7 +106,7 @@ class MaintenanceService:
             isLearner=raft.node_id in raft.membership.learners,
             # etcd 3.6 has added the fields `storageVersion`, `dbSizeQuota` and `downgradeInfo`, which its etcdctl
             # shows.
-            storageVersion=etcd_storage_version(version),
+            storageVersion=ETCD_STORAGE_VERSION,
             dbSizeQuota=self._quota_bytes(),
             downgradeInfo=rpc_pb2.DowngradeInfo(),
             raftkvVersion=__version__,
@@ -226,10 +226,8 @@ class MaintenanceService:
         if request.action != rpc_pb2.DowngradeRequest.CANCEL:
             is_version = re.fullmatch(r"\d+\.\d+(\.\d+)?", request.version, re.ASCII)
             raise InvalidArgument(INVALID_DOWNGRADE if is_version else MALFORMED_DOWNGRADE)
-        revision, version = await self._node.read(
-            lambda machine: (machine.revision, machine.records.cluster_version), timeout_s=context.timeout_s
-        )
-        return rpc_pb2.DowngradeResponse(header=header(self._node, revision), version=etcd_cluster_version(version))
+        revision = await self._node.read(lambda machine: machine.revision, timeout_s=context.timeout_s)
+        return rpc_pb2.DowngradeResponse(header=header(self._node, revision), version=ETCD_CLUSTER_VERSION)
 
 
 def _defragment(machine: StateMachine, directory: Path) -> None:

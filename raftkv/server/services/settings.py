@@ -2,32 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from raftkv.config import REPLACE_AFTER_MS_MAX, REPLACE_AFTER_MS_MIN, VOTERS_MAX
-from raftkv.errors import FailedPrecondition, InvalidArgument, Outcome, Unavailable
+from raftkv.errors import InvalidArgument
 from raftkv.node import Node
 from raftkv.pb import paths, store_pb2
 from raftkv.pb.settings_pb2 import ClusterSettings, SettingsChange, SettingsRequest, SettingsResponse
-from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import header, submit_command
-from raftkv.version import SELF_REPAIR
-
-TOO_OLD: Final = (
-    "raftkv: a member runs an older release, without cluster settings; "
-    "allowed when all members are upgraded and have been connected"
-)
-UNDECIDED: Final = "raftkv: cluster settings are not available until the cluster version is decided; retry shortly"
 
 
 class SettingsService:
     """Implements the methods Get and Change."""
 
-    def __init__(self, node: Node, versions: ClusterVersion) -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
-        self._versions = versions
 
     def methods(self) -> dict[str, Serve]:
         return {paths.SETTINGS_GET: self.get, paths.SETTINGS_CHANGE: self.change}
@@ -42,14 +31,8 @@ class SettingsService:
 
         Raises:
             InvalidArgument: a value is out of range.
-            FailedPrecondition: a member of a release before 0.3 is in the cluster.
-            Unavailable: the cluster is new or has just been upgraded, so its version is not decided yet.
         """
         check(request.fields)
-        if self._versions.is_undecided(SELF_REPAIR):
-            raise Unavailable(UNDECIDED, outcome=Outcome.NOT_APPLIED)
-        if self._versions.present < SELF_REPAIR:
-            raise FailedPrecondition(TOO_OLD)
         response: SettingsResponse = await submit_command(self._node, store_pb2.Command(settings=request), context)
         return response
 

@@ -32,7 +32,7 @@ from raftkv.raft.types import NO_NODE
 from raftkv.state.machine import PreparedSnapshot
 from raftkv.state.machine.export import export_chunks, exported, exported_bytes
 from raftkv.state.mvcc.environment import CopyAbortedError
-from raftkv.version import etcd_storage_version
+from raftkv.version import ETCD_STORAGE_VERSION
 
 STREAMS_MAX = 2
 """Maximum number of simultaneous snapshots, because each needs as much disk space as the state."""
@@ -74,17 +74,16 @@ class SnapshotStreams:
         try:
             if not await self._catch_up() and not request.allowStale:
                 raise FailedPrecondition(STALE_SNAPSHOT)
-            prepared, cluster_version, state_bytes = await self._node.read_local(
-                lambda machine: (machine.prepare_snapshot(), machine.records.cluster_version, machine.bytes_in_use),
+            prepared, state_bytes = await self._node.read_local(
+                lambda machine: (machine.prepare_snapshot(), machine.bytes_in_use),
                 timeout_s=PREPARE_S,
             )
-            version = etcd_storage_version(cluster_version)
             path = self._directory / f"client-{next(self._numbers)}.snapshot"
             pieces, size = await loop.run_in_executor(thread, _open, opened, prepared, path, state_bytes)
             remaining = exported_bytes(size)
             while (piece := await loop.run_in_executor(thread, next, pieces, None)) is not None:
                 remaining = max(0, remaining - len(piece))
-                yield rpc_pb2.SnapshotResponse(remaining_bytes=remaining, blob=piece, version=version)
+                yield rpc_pb2.SnapshotResponse(remaining_bytes=remaining, blob=piece, version=ETCD_STORAGE_VERSION)
             self._node.flight.backed_up(size)
         except CopyAbortedError as error:
             raise Unavailable(f"raftkv: {error}; try again", outcome=Outcome.NOT_APPLIED) from None

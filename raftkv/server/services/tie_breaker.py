@@ -6,12 +6,8 @@ import asyncio
 import logging
 
 from raftkv.errors import (
-    TIE_BREAKER_TOO_EARLY,
-    FailedPrecondition,
-    Outcome,
     PeerError,
     RequestError,
-    Unavailable,
 )
 from raftkv.node import Node
 from raftkv.node.membership.members import Members
@@ -19,15 +15,12 @@ from raftkv.pb import paths, store_pb2
 from raftkv.pb.settings_pb2 import TieBreakerRequest, TieBreakerResponse
 from raftkv.raft.types import NodeId
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
-from raftkv.server.background.versions import ClusterVersion
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import header
 from raftkv.server.membership import connected_peers
-from raftkv.server.services.settings import UNDECIDED
 from raftkv.transport import PeerTransport
 from raftkv.transport.peer_calls import call_peer
-from raftkv.version import SELF_REPAIR
 
 log = logging.getLogger("raftkv.server")
 
@@ -40,13 +33,11 @@ class TieBreakerService:
         node: Node,
         members: Members,
         keeper: TieBreakerKeeper,
-        versions: ClusterVersion,
         transport: PeerTransport,
     ) -> None:
         self._node = node
         self._members = members
         self._keeper = keeper
-        self._versions = versions
         self._transport = transport
 
     def methods(self) -> dict[str, Serve]:
@@ -58,10 +49,6 @@ class TieBreakerService:
         Raises:
             RequestError: see `TieBreakerKeeper.set`.
         """
-        if self._versions.is_undecided(SELF_REPAIR):
-            raise Unavailable(UNDECIDED, outcome=Outcome.NOT_APPLIED)
-        if self._versions.present < SELF_REPAIR:
-            raise FailedPrecondition(TIE_BREAKER_TOO_EARLY)
         await self._keeper.set(
             request.address,
             self._node,
@@ -73,9 +60,7 @@ class TieBreakerService:
         return TieBreakerResponse(header=header(self._node, 0))
 
     async def _why_unreadable(self, named: store_pb2.TieBreaker, timeout_s: float) -> str:
-        """Return which other voters cannot read a new record, and why. Voters that do not answer are ignored, and so
-        are releases before 0.3, which do not support this request.
-        """
+        """Return which other voters cannot read a new record, and why. Voters that do not answer are ignored."""
         voters = self._node.raft.membership.voters & connected_peers(self._transport)
         troubles = await asyncio.gather(*(self._ask(voter, named, timeout_s) for voter in sorted(voters)))
         return "; ".join(filter(None, troubles))

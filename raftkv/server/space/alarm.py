@@ -4,19 +4,17 @@ The leader itself refuses new data at once (`calls/write_checks.py`), and the al
 etcd, any member raises the alarm, and only an operator ends it. Here it ends when deletes and a compaction have freed
 enough space. If an operator disarms it while the database exceeds the limit, it is raised again.
 
-Before release 0.5, a member raises and clears an alarm of its own, which the leader leaves alone while that member is
-connected. The leader also clears all automatic alarms of removed members.
+The leader also clears all automatic alarms of removed members.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Iterator
 
 from raftkv.node import Node
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RoleName
-from raftkv.raft.types import NodeId
 from raftkv.server.background.compaction import CHANGE_S
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.responses import submit_command
@@ -33,9 +31,7 @@ ACTIVATE, DEACTIVATE = rpc_pb2.AlarmRequest.ACTIVATE, rpc_pb2.AlarmRequest.DEACT
 
 
 class SpaceAlarm:
-    """Raises and clears the alarm NOSPACE, and warns if this member is too small. `connected` returns the peers that
-    are connected.
-    """
+    """Raises and clears the alarm NOSPACE, and warns if this member is too small."""
 
     def __init__(
         self,
@@ -43,14 +39,11 @@ class SpaceAlarm:
         machine: StateMachine,
         capacity: Capacity,
         profiles: Profiles,
-        *,
-        connected: Callable[[], Collection[NodeId]],
     ) -> None:
         self._node = node
         self._machine = machine
         self._capacity = capacity
         self._profiles = profiles
-        self._connected = connected
         self._warned: set[str] = set()
 
     @property
@@ -77,18 +70,10 @@ class SpaceAlarm:
         for alarm in alarms:
             has_room = alarm.kind == rpc_pb2.NOSPACE and Action.CLEAR_ALARM in action
             is_removed = all(alarm.member != one.ID for one in self._node.members)
-            if alarm.by_itself and (has_room or is_removed) and self._clears_alarms_of(alarm.member):
+            if alarm.by_itself and (has_room or is_removed) and self.leads:
                 why = "the database is below its limit again" if has_room else "this member was removed"
                 log.info("clearing the alarm of %s: %s", self._node.name_of(alarm.member), why)
                 yield rpc_pb2.AlarmRequest(action=DEACTIVATE, memberID=alarm.member, alarm=alarm.message().alarm)
-
-    def _clears_alarms_of(self, member: NodeId) -> bool:
-        raft = self._node.raft
-        # Members before release 0.5 send no profile, and clear only their own alarms.
-        of_earlier_releases = set(self._connected()) - self._profiles.peers().keys()
-        if self.leads:
-            return member not in of_earlier_releases
-        return member == raft.node_id and raft.leader in of_earlier_releases
 
     def _cause(self) -> str:
         in_use, quota = self._machine.bytes_in_use, self._capacity.quota_bytes

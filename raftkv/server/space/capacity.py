@@ -115,8 +115,7 @@ class Capacity:
     def usable_bytes(self, sizes: tuple[int, int] | None = None) -> float:
         """Return the size at which writes stop, because of the quota, the memory or the disks.
 
-        `sizes` are those of the database and of its index; by default, at the last commit. The result is never 0,
-        although a member of release 0.6 can report that much room after its start.
+        `sizes` are those of the database and of its index; by default, at the last commit. The result is never 0.
         """
         return max(1, min(self.quota_bytes, self.room_bytes, self._fitting_bytes(self.memory_bytes, sizes)))
 

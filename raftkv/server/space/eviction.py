@@ -1,7 +1,7 @@
 """Deletes data that may be dropped, such as cached pages, so that it does not stop data that may not.
 
 A key is *evictable* while it is attached to one of the `EVICTABLE_LEASES`. Only a write of the key itself can attach it.
-An eviction is an ordinary transaction, so watchers and members of earlier releases see deletions.
+An eviction is an ordinary transaction, so watchers see deletions.
 
 Eviction therefore needs no permissions, no stored list and no new command. Keys go in the order of their writes,
 because an order of reads would make each read a write.

@@ -58,7 +58,6 @@ class ClockView:
     """How far the wall clock of each voter was ahead of `wall_ms`."""
     has_pending: bool = False
     """Whether a lease waits for the next advance to get its expiry time."""
-    cluster_version: int = 1
 
     def is_behind(self, wall_ms: int) -> bool:
         """Return whether keys with a TTL need an advance at once, if the wall clock now shows `wall_ms`."""

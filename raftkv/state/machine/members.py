@@ -20,7 +20,6 @@ from raftkv.errors import (
     MEMBER_NOT_FOUND,
     NOT_A_LEARNER,
     PEER_URLS_EXIST,
-    TIE_BREAKER_TOO_EARLY,
     TOO_MANY_LEARNERS,
     FailedPrecondition,
     NotFound,
@@ -28,9 +27,8 @@ from raftkv.errors import (
 )
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft.types import Entry, EntryKind, Membership, NodeId
-from raftkv.version import SELF_REPAIR, learners_max
+from raftkv.version import LEARNERS_MAX
 
-OLD_MEMBERS = "raftkv: a member runs a version that does not support it"
 BRANCHES_MAX = 16
 """A client of an older timeline counts all that it has seen as gone."""
 
@@ -107,36 +105,32 @@ class MemberTable:
             raise ValueError(f"not a member table: {error}") from error
 
 
-def check_change(table: MemberTable, change: store_pb2.MemberChange, *, version: int) -> None:
-    """Check whether a membership change is possible with this member table and this cluster version. The error texts
-    are etcd's.
+def check_change(table: MemberTable, change: store_pb2.MemberChange) -> None:
+    """Check whether a membership change is possible with this member table. The error texts are etcd's.
 
     Raises:
         NotFound, FailedPrecondition
     """
     match change.WhichOneof("change"):
         case "add":
-            _check_add(table, change.add, learners_max(version))
+            _check_add(table, change.add)
         case "remove":
             _known(table, change.remove)
         case "promote":
             if not _known(table, change.promote).isLearner:
                 raise FailedPrecondition(NOT_A_LEARNER)
         case "rebuild":
-            if version < SELF_REPAIR:
-                raise FailedPrecondition(OLD_MEMBERS)
             _known(table, change.rebuild.lost)
             _check_new(table, change.rebuild.new, but_for=change.rebuild.lost)
         case "tie_breaker":
-            if version < SELF_REPAIR:
-                raise FailedPrecondition(TIE_BREAKER_TOO_EARLY)
+            pass
         case unknown:
             raise AssertionError(f"a change of kind {unknown}")
 
 
-def _check_add(table: MemberTable, new: rpc_pb2.Member, learners: int) -> None:
+def _check_add(table: MemberTable, new: rpc_pb2.Member) -> None:
     _check_new(table, new)
-    if new.isLearner and sum(member.isLearner for member in table.members) >= learners:
+    if new.isLearner and sum(member.isLearner for member in table.members) >= LEARNERS_MAX:
         raise FailedPrecondition(TOO_MANY_LEARNERS)
 
 

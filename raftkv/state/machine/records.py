@@ -109,7 +109,7 @@ class Records:
             expiries.offsets_ms,
             expiries.has_pending,
         )
-        return ClockView(*at, is_counted, self.tokens.clock_every_ms, expiry_ms, *wall, self.cluster_version)
+        return ClockView(*at, is_counted, self.tokens.clock_every_ms, expiry_ms, *wall)
 
 
 def first(create: Bootstrap) -> Records:

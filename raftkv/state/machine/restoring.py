@@ -26,7 +26,7 @@ from raftkv.state.mvcc.lmdb_file import PageFile
 from raftkv.state.mvcc.offline_summary import Summary, summarize
 from raftkv.state.mvcc.store import Store
 from raftkv.system.disk import disk_errors, sync_directory
-from raftkv.version import etcd_storage_version
+from raftkv.version import ETCD_STORAGE_VERSION
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ def snapshot_status(
                 summary = summarize(Path(state, DATA_FILE), meta_key=records.VERSION_KEY)
         else:
             summary = summarize(path, meta_key=records.VERSION_KEY)
-            version = etcd_storage_version(records.version_in(summary.meta))
+            version = ETCD_STORAGE_VERSION
     return SnapshotStatus(summary, size, version, export.has_digest)
 
 

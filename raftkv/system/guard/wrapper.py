@@ -195,9 +195,7 @@ def _spawn(*, is_service: bool, is_mixed: bool) -> tuple[subprocess.Popen[bytes]
         descriptor = fcntl.fcntl(theirs, fcntl.F_DUPFD_CLOEXEC, 3)
     line = [os.path.realpath(sys.executable), "-I", "-S", "-", NAME]
     path = str(Path(__file__).parents[3])
-    options = {"is_service": is_service}
-    if is_mixed:  # The guard of release 0.11 lacks this argument.
-        options["is_mixed"] = True
+    options = {"is_service": is_service, "is_mixed": is_mixed}
     program = _PROGRAM.format(path=path, descriptor=descriptor, options=options)
     before = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
     try:

@@ -22,6 +22,7 @@ import raftkv
 import raftkv.aio
 import raftkv.client.transport.grpcio_channel
 from raftkv.client.threads.forwarding import finished, settled
+from raftkv.client.transport import leader_search
 from tests.client.promises.networks import COPIED, BadNetwork
 from tests.client.promises.steps import CALLS_MAX, AsyncSteps, BlockingSteps, Interrupt
 
@@ -157,8 +158,8 @@ def run(pipe, *arguments):
     gc.freeze()
     program = Program(*arguments)
     gc.set_threshold(program.random.choice([0, 50, 700]))
-    if search := sys.modules.get("raftkv.client.transport.leader_search"):  # Older releases have none.
-        search.WRITES_BEFORE, search.PAUSE_S, search.SAMPLES, search.NEAR_S, search.BUSY_S = 2, 0.2, 1, 1.0, 1.0
+    search = leader_search
+    search.WRITES_BEFORE, search.PAUSE_S, search.SAMPLES, search.NEAR_S, search.BUSY_S = 2, 0.2, 1, 1.0, 1.0
     faulthandler.register(signal.SIGUSR1)
     warnings.filterwarnings("ignore", "coroutine .* was never awaited")
     sys.unraisablehook = threading.excepthook = lambda event: program.record(event.exc_value)

@@ -125,39 +125,21 @@ def test_a_follow_up_job_can_have_the_id_of_its_job(kv: raftkv.Client, name: str
 
 
 @pytest.mark.long
-def test_the_keys_that_an_old_worker_leaves_behind_block_nothing(kv: raftkv.Client, name: str) -> None:
+def test_leftover_keys_in_older_data_block_nothing(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name, pauses=0)
     queue.put("first", id="sync")
     queue.get(timeout=WAIT_S).fail()
-    kv.delete(prefix=f"{name}/jobs/")  # As a worker of release 55c204a finishes the job.
+    kv.delete(prefix=f"{name}/jobs/")  # The notes and the ID stay.
 
     queue.put("second", id="sync")
-    with raftkv.connect(kv.endpoints) as new, new.queue(name).get(timeout=WAIT_S) as job:
-        pass  # A worker tidies up when it starts, and then every 30 seconds.
+    job = queue.get(timeout=WAIT_S)
+    job.done()
 
-    assert (job.text, job.attempt, kv.count(prefix=name)) == ("second", 1, 0)
-
-
-@pytest.mark.long
-def test_a_worker_frees_the_ids_that_an_old_worker_leaves_behind(kv: raftkv.Client, name: str) -> None:
-    queue = kv.queue(name)
-    queue.put("first", id="sync")
-    kv.delete(prefix=f"{name}/jobs/")  # As a worker of release 55c204a finishes the job.
-    queue.put("first", id="delayed", delay=3600)
-    queue.put("first", id="running")
-
-    queue.get(timeout=WAIT_S)
-    kv.txn().then(*(queue.adding("second", id=job_id) for job_id in ("sync", "delayed", "running"))).commit()
-
-    assert sorted((job.id, job.text) for job in queue.jobs()) == [
-        ("delayed", "first"),
-        ("running", "first"),
-        ("sync", "second"),
-    ]
+    assert (job.text, job.attempt, sum(queue.counts().values())) == ("second", 1, 0)
 
 
 @pytest.mark.long
-def test_a_job_that_an_old_client_has_created_again_has_no_earlier_attempts(kv: raftkv.Client, name: str) -> None:
+def test_a_job_with_leftover_notes_has_no_earlier_attempts(kv: raftkv.Client, name: str) -> None:
     queue = kv.queue(name, pauses=0)
     job_id = queue.put("report")
     for _ in range(2):

@@ -61,6 +61,19 @@ def test_a_job_keeps_its_place_after_any_number_of_orderly_stops(kv, name):
     assert texts_of_the_next(queue, 2) == ["stopped", "later"]
 
 
+def test_a_retry_keeps_its_place_after_many_orderly_stops(kv, name):
+    queue = kv.queue(name)
+    queue.put_many(["retried", "later"])
+    for _ in range(8):
+        with pytest.raises(KeyboardInterrupt), queue.get(timeout=WAIT_S):
+            raise KeyboardInterrupt
+
+    queue.get(timeout=WAIT_S).fail()
+
+    wait_for(lambda: queue.counts()["waiting"] == 2, "the end of the pause")
+    assert texts_of_the_next(queue, 2) == ["retried", "later"]
+
+
 @pytest.mark.parametrize("own_id", [None, "mail/7"])
 def test_a_postponed_job_keeps_its_id_in_every_state(kv, name, own_id):
     queue = kv.queue(name)

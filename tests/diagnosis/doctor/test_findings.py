@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from raftkv.diagnosis.doctor.cluster import OLDER, Cluster
+from raftkv.diagnosis.doctor.cluster import Cluster
 from raftkv.diagnosis.doctor.finding import Level
 from raftkv.diagnosis.doctor.machines import quantile_s
 from raftkv.diagnosis.doctor.quorum import may_stop
@@ -346,15 +346,6 @@ def test_doctor_asks_to_start_a_new_member_before_adding_another(voters: list[in
     assert {one.mend for one in found} == {
         "start the new member 3 (http://10.0.0.3:2380) with an empty data directory and --initial-cluster-state existing"
     }
-
-
-def test_members_of_an_older_version_are_not_missing() -> None:
-    reports = healthy()
-    del reports["n3"]
-
-    (found,) = examine(cluster_of(reports, {3: OLDER}))
-
-    assert found.check == "version"
 
 
 def test_two_of_five_members_on_one_host_are_no_finding() -> None:

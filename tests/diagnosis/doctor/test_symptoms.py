@@ -43,13 +43,6 @@ def test_two_followers_with_a_backlog_leave_a_quorum_but_no_redundancy():
     assert (found["has_quorum"], found["spare"], found["findings"][0]["level"]) == (True, 0, "critical")
 
 
-def test_the_backlog_of_a_member_of_an_older_release_is_a_symptom():
-    reports = healthy()
-    reports["n3"].pacing.backlog = 35
-
-    assert [bool(one["symptoms"]) for one in summary(cluster_of(reports))["members"]] == [False, False, True]
-
-
 @pytest.mark.parametrize(("error_s", "word"), [(7200, "ahead"), (-7200, "behind")])
 def test_only_the_clock_that_differs_from_the_majority_is_blamed(error_s, word):
     reports = healthy()
@@ -83,19 +76,6 @@ def test_a_moderate_distance_is_a_finding_only_for_the_leader(far, named):
             link.ping = 0.1 if far in (report.header.member_id, link.member) else 0
 
     assert [one.what[:2] for one in examine(cluster_of(reports))] == named
-
-
-@pytest.mark.parametrize("older", [["n3"], ["n2", "n3"]])
-@pytest.mark.parametrize(("usual_s", "named"), [(0, ["n1"]), (0.1, [])])
-def test_a_distant_leader_is_named_beside_followers_that_report_no_pings(older, usual_s, named):
-    reports = healthy()
-    for name, report in reports.items():
-        for link in report.links:
-            link.round_trip = usual_s
-            if name not in older:
-                link.ping = 0.1 if name == "n1" or link.member == 1 else usual_s
-
-    assert [one.what[:2] for one in examine(cluster_of(reports)) if one.check == "link"] == named
 
 
 @pytest.mark.long

@@ -381,10 +381,3 @@ def test_a_cluster_refuses_a_directory_whose_files_it_would_delete(tmp_path: Pat
 
     with pytest.raises(LabError, match=f"{name} exists"):
         state_file.make_directory(tmp_path)
-
-
-def test_the_state_of_a_cluster_without_zones_has_no_field_that_release_0_9_lacks(make_cluster: MakeCluster) -> None:
-    directory = make_cluster().directory
-
-    assert '"zone"' not in (directory / "cluster.json").read_text()
-    assert LocalCluster.load(directory).zones == {"n1": ""}

@@ -122,10 +122,10 @@ def test_a_drill_refuses_a_zone_that_does_not_exist(names, zones, complaint):
     ("names", "readers", "waiting"),
     [("a1 a2 b1 b2", "", "ab"), ("a1 a2 b1 b2", "a1 b1 b2", "b"), ("a1 a2 b1 c1", "", "a"), ("a1 b1 c1", "", "")],
 )
-def test_a_fault_waits_for_a_new_read_by_the_voters_that_would_need_the_tie_breaker(names, readers, waiting):
+def test_a_fault_waits_for_a_new_probe_by_the_voters_that_would_need_the_tie_breaker(names, readers, waiting):
     earlier, reports = cluster_of(zoned(names, tie_breaker=True)), zoned(names, tie_breaker=True)
     for name in readers.split():
-        reports[name].tie_breaker.read_at += 10
+        reports[name].tie_breaker.probed_at += 10
 
     assert [zone for zone in earlier.zones if outdated_evidence(cluster_of(reports), zone, earlier)] == list(waiting)
 

@@ -32,7 +32,7 @@ def test_the_connection_to_a_leader_that_stays_in_its_term_is_reset_once():
     ("terms", "options"),
     [
         pytest.param({2: 2, 3: 2}, {}, id="it has the new term"),
-        pytest.param({2: 2}, {}, id="it is too old to report"),
+        pytest.param({2: 2}, {}, id="it has not reported"),
         pytest.param({2: 1, 3: 1}, {}, id="all links are slow"),
         pytest.param({2: 2, 3: 1}, {"is_running": False}, id="it is paused"),
         pytest.param({2: 2, 3: 1}, {"round_trip_s": 1.8}, id="it is far away"),

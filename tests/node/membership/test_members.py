@@ -252,20 +252,6 @@ async def test_the_leader_refuses_malformed_changes(tmp_path: Path) -> None:
         assert members[leader].raft.last_index == last_index
 
 
-async def test_a_member_that_asks_to_be_replaced_counts_for_the_cluster_version_that_this_needs(tmp_path: Path) -> None:
-    """It is not connected, so the version could not rise without it, and it could not return."""
-    async with cluster(tmp_path) as members:
-        bench = await ready(members)
-        leader = next(number for number, this in members.items() if this.raft.role is RoleName.LEADER)
-        new = rpc_pb2.Member(ID=9, peerURLs=["http://n3:1"], isLearner=True)
-        change = store_pb2.MemberChange(rebuild=store_pb2.Rebuild(lost=3, new=new))
-
-        with pytest.raises(FailedPrecondition, match="a version that does not support it"):
-            await bench.changes[leader].lead(change, timeout_s=10)
-
-        assert bench.changes[leader].rebuilding == {3}
-
-
 @pytest.mark.long
 async def test_a_member_is_added_once_although_the_response_was_lost(tmp_path: Path) -> None:
     async with cluster(tmp_path) as members:

@@ -290,25 +290,6 @@ def test_three_voters_become_a_pair_only_if_both_can_read_the_tie_breaker(lackin
     assert planned(members({1, 2, 3}), standings, has_tie_breaker=True) == change
 
 
-def test_votes_move_but_do_not_become_fewer_beside_a_running_member_of_release_0_9():
-    five = partial(planned, members({1, 2, 3, 4, 5}, {6}), voters=5)
-
-    assert five(but(in_zones("aaabca"), 6, expects_all_votes=True)) is None
-    assert five(but(in_zones("aaabcb"), 6, expects_all_votes=True)) == exchange({6}, {3})
-    assert five(but(in_zones("aaabca", 6), 6, expects_all_votes=True)) == exchange(set(), {2, 3})
-
-
-def test_no_vote_is_held_back_from_a_spare_of_release_0_9_that_would_stay_unready():
-    three = partial(planned, members({1, 2, 3}, {4, 5}), voters=5)
-    pair = partial(planned, members({1, 2}, {3}), has_tie_breaker=True)
-
-    assert three(but(in_zones("abcaa"), 5, expects_all_votes=True)) == exchange({4, 5}, set())
-    assert three(but(in_zones("abcaa"), 2, expects_all_votes=True)) is None
-    assert three(but(in_zones("abcaa", 5), 5, expects_all_votes=True)) is None
-    assert three(but(in_zones("abcaa"), 5, expects_all_votes=True), voters=3) is None
-    assert pair(but(in_zones("aba"), 3, expects_all_votes=True)) is None
-
-
 @pytest.mark.parametrize("zones", ["abcaa", "ab?aa"], ids=["its zone is known", "the leader has restarted"])
 def test_held_back_spares_vote_only_when_an_absent_voter_is_lost(zones):
     change = planned(members({1, 2, 3}, {4, 5}), in_zones(zones, 3), voters=5, replace_after_s=300)

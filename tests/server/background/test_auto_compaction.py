@@ -114,7 +114,7 @@ def test_a_node_compacts_only_if_a_flag_asks_for_it(tmp_path: Path) -> None:
         ([{"auto_compaction_s": 1}, {}], Retention(1)),
         ([{"auto_compaction_s": 1}, None, None], Retention(1)),
     ],
-    ids=["alone", "one unknown", "other mode", "all differ", "forgotten", "pair", "earlier releases"],
+    ids=["alone", "one unknown", "other mode", "all differ", "forgotten", "pair", "no profiles"],
 )
 def test_a_quorum_overrules_the_compaction_flags_of_the_leader(
     tmp_path: Path, flags: list, expected: Retention

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.errors import Code, DataLoss, Unavailable, request_error
+from raftkv.errors import DataLoss, Unavailable
 from raftkv.pb import rpc_pb2
 from raftkv.server.background.corruption import CorruptionCheck, Hash, binding, suspects
 from raftkv.server.background.outvoted import withdraw_while_outvoted
@@ -49,18 +49,12 @@ async def test_a_suspect_serves_again_when_a_quorum_confirms_its_data(tmp_path: 
         assert await refusing() == [3]
 
 
-OLD = request_error(Code.UNIMPLEMENTED, "unknown method")
-
-
 @pytest.mark.parametrize(
     ("quick", "slow", "expected"),
     [
         pytest.param([7, 7, 7], None, set(), id="equal"),
         pytest.param([7, 7, DataLoss("damaged")], None, {3}, id="damaged"),
         pytest.param([7, 7, 8], [5, 5, 6], {3}, id="different"),
-        pytest.param([7, 7, OLD], [5, 5, 5], set(), id="an older release"),
-        pytest.param([7, 7, OLD], [5, 5, 6], {3}, id="an older release with other data"),
-        pytest.param([7, DataLoss("damaged"), OLD], [5, 5, 5], {2}, id="damage that HashKV does not see"),
         pytest.param([7, 7, Unavailable("it is down")], None, set(), id="left out"),
     ],
 )

@@ -29,9 +29,3 @@ def test_a_write_that_takes_longer_to_apply_than_the_flag_is_logged_and_counted(
     assert node.stop() == 0
     assert sum("slow write: txn on ['s/', 's0') took" in line for line in node.lines) == count
     assert not any("secret" in line for line in node.lines)
-
-
-def test_a_limit_that_is_no_duration_only_gets_a_warning_as_in_release_0_11(servers):
-    node = servers.start("--warning-apply-duration", "100").ready()
-
-    assert node.wait_for('--warning-apply-duration has no effect: "100" is not a duration')

@@ -26,13 +26,8 @@ def test_every_node_reports_the_same_leader_and_term(nodes: dict[str, Api]) -> N
     answers: list[rpc_pb2.StatusResponse] = []
 
     def agree() -> bool:
-        """Whether all nodes know the leader and the cluster version."""
         answers[:] = [status_of(api) for api in nodes.values()]
-        return (
-            len({(answer.leader, answer.raftTerm) for answer in answers}) == 1
-            and answers[0].leader != 0
-            and all(answer.storageVersion == "3.7.0" for answer in answers)  # 3.4.0 until the members know each other.
-        )
+        return len({(answer.leader, answer.raftTerm) for answer in answers}) == 1 and answers[0].leader != 0
 
     wait_for(agree)
     ids = {answer.header.member_id for answer in answers}

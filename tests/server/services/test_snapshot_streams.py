@@ -19,7 +19,6 @@ from raftkv.server.services import snapshots
 from raftkv.server.services.snapshots import STREAMS_MAX, SnapshotStreams
 from raftkv.state.auth import NOBODY
 from raftkv.state.machine.restoring import snapshot_status
-from raftkv.version import CLUSTER_VERSION
 from tests.node.support import commands, member
 from tests.state.machine.support import put
 from tests.support import WAIT_S, eventually
@@ -40,7 +39,7 @@ class Node:
 
     async def read_local(self, _look: Any, *, timeout_s: float) -> Any:
         assert timeout_s > 0
-        return self.copy, CLUSTER_VERSION, self.bytes_in_use
+        return self.copy, self.bytes_in_use
 
     def copy(self, path: Path) -> None:
         self.copies += 1

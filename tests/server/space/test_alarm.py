@@ -24,7 +24,7 @@ OF_N3 = Alarm(rpc_pb2.NOSPACE, 3, by_itself=True)
 class First:
     """The first member, whose database has 500 MiB, of which 200 are the index."""
 
-    def __init__(self, profiles: Profiles, *alarms: Alarm, leader: int = 1, connected: tuple = (2, 3)) -> None:
+    def __init__(self, profiles: Profiles, *alarms: Alarm, leader: int = 1) -> None:
         role = RoleName.LEADER if leader == 1 else RoleName.FOLLOWER
         raft = SimpleNamespace(node_id=1, term=1, leader=leader, role=role)
         members = [rpc_pb2.Member(ID=one) for one in (1, 2, 3)]
@@ -38,7 +38,7 @@ class First:
         )
         self.capacity = Capacity(node, machine, profiles)
         self.capacity.look()
-        self.alarm = SpaceAlarm(node, machine, self.capacity, profiles, connected=lambda: connected)
+        self.alarm = SpaceAlarm(node, machine, self.capacity, profiles)
 
     def changes(self) -> list[tuple[int, int]]:
         facts = Facts(committed_share=self.capacity.share, leads=self.alarm.leads, has_alarm=self.alarm.is_raised)
@@ -80,24 +80,17 @@ def test_the_alarm_of_a_former_leader_ends_well_below_the_quota(quota: int, expe
     assert First(profiles_of(*[sized(quota)] * 3), OF_N3).changes() == expected
 
 
-def test_the_alarm_of_an_earlier_release_ends_as_soon_as_that_member_is_down() -> None:
+def test_only_the_leader_clears_the_alarm_of_a_member_without_a_profile() -> None:
     profiles = profiles_of(LARGE, LARGE, None)
 
-    assert First(profiles, OF_N3).changes() == []
-    assert First(profiles, OF_N3, connected=(2,)).changes() == [(DEACTIVATE, 3)]
-
-
-def test_a_follower_clears_its_alarm_only_if_the_leader_runs_an_earlier_release() -> None:
-    profiles, own = profiles_of(LARGE, LARGE, None), Alarm(rpc_pb2.NOSPACE, 1, by_itself=True)
-
-    assert [First(profiles, own, leader=leader).changes() for leader in (2, 3)] == [[], [(DEACTIVATE, 1)]]
+    assert [First(profiles, OF_N3, leader=leader).changes() for leader in (1, 2)] == [[(DEACTIVATE, 3)], []]
 
 
 @pytest.mark.parametrize(
     "alarm", [Alarm(rpc_pb2.CORRUPT, 3, by_itself=True), Alarm(rpc_pb2.NOSPACE, 3)], ids=["CORRUPT", "of a client"]
 )
 def test_other_alarms_of_a_dead_member_stay(alarm: Alarm) -> None:
-    assert First(profiles_of(LARGE, LARGE, LARGE), alarm, connected=(2,)).changes() == []
+    assert First(profiles_of(LARGE, LARGE, LARGE), alarm).changes() == []
 
 
 @pytest.mark.parametrize(("own", "text"), [(sized(memory=768), "200 of the 256 MiB"), (sized(400), "is ignored")])

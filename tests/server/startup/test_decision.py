@@ -48,7 +48,6 @@ CASES = {
     "last of three": (NEW, Facts(answers=[UNSTARTED]), Create, ""),
     "another cluster serves": (NEW, Facts(answers=[RESTORED, SILENT]), Wait, "--join http://10.0.0.2:2380 "),
     "another cluster has no leader yet": (NEW, Facts(answers=[RESTORED_STARTS]), Wait, "--join"),
-    "another cluster of release 0.3": (NEW, Facts(answers=[peer_pb2.Roster(cluster_id=5, index=9)]), Wait, "--join"),
     "another cluster, and a first member": (NEW, Facts(answers=[RESTORED, roster(serves=False)]), Wait, "--join"),
     "another cluster, and its own": (NEW, Facts(answers=[RESTORED, UNSTARTED]), Create, ""),
     "another cluster, and an empty disk": (NEW, Facts(answers=[RESTORED, STARTED]), Rebuild, "has run before"),

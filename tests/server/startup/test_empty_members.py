@@ -14,7 +14,7 @@ import pytest
 import raftkv
 from raftkv.startup.bootstrap import ask_members
 from raftkv.startup.decision import WAS_CALLED
-from raftkv.version import CLUSTER_VERSION, learners_max
+from raftkv.version import LEARNERS_MAX
 from tests.server.process import READY, WAIT_S, servers_in
 from tests.support import wait_for
 
@@ -244,7 +244,7 @@ def test_the_advice_to_set_the_data_of_a_removed_member_aside_works(hosts):
 def test_the_advice_to_remove_a_learner_that_blocks_a_join_works(hosts):
     hosts.create("n1")
     with raftkv.connect(hosts.url("n1", "client"), timeout=WAIT_S) as kv:
-        for number in range(learners_max(CLUSTER_VERSION)):
+        for number in range(LEARNERS_MAX):
             kv.add_member(hosts.url(f"unused{number}"), learner=True)
     joining = hosts.start("n2", "", "--join", hosts.url("n1", "client"))
 

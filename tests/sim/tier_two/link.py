@@ -66,7 +66,7 @@ class Link:
         """These members exchange no claims."""
 
     def send_load(self, load: PeerLoad) -> None:
-        """These members report no load, like those of the first releases."""
+        """These members report no load."""
 
     def send_condition(self, own: PeerCondition) -> None:
         """Nor do they report their condition."""

@@ -222,7 +222,7 @@ class VirtualApplier:
         self._is_busy = True
         if not self._queue.work(wait_s=0.0):
             return
-        if has_entries_inside:
+        if has_entries_inside and not self._machine._store.is_committing:  # The next commit can begin at once.
             stored, claimed = records.load(self._machine._store).applied.index, self._machine.durable_index
             if stored < claimed:
                 raise Violation("commits are durable", f"the state claims entry {claimed}, and its file has {stored}")

@@ -15,7 +15,6 @@ from raftkv.state.machine.members import (
     updated,
     with_roles,
 )
-from raftkv.version import CLUSTER_VERSION, ETCD_3_7, SELF_REPAIR
 
 TABLE = MemberTable(
     tuple(rpc_pb2.Member(ID=number, name=f"n{number}", peerURLs=[f"http://n{number}:1"]) for number in (1, 2, 3)),
@@ -92,23 +91,22 @@ def test_invalid_membership_changes_are_refused_with_etcds_texts(
     change: store_pb2.MemberChange, error: type[RequestError], text: str
 ) -> None:
     with pytest.raises(error, match=f"etcdserver: {text}$"):
-        check_change(TABLE, change, version=CLUSTER_VERSION)
+        check_change(TABLE, change)
 
 
 def learner(node: int) -> rpc_pb2.Member:
     return rpc_pb2.Member(ID=node, peerURLs=[f"http://n{node}:1"], isLearner=True)
 
 
-@pytest.mark.parametrize(("version", "learners_max"), [(ETCD_3_7, 1), (SELF_REPAIR, 8)])
-def test_the_number_of_learners_is_limited_by_the_cluster_version(version: int, learners_max: int) -> None:
-    nodes = range(10, 10 + learners_max)
+def test_the_number_of_learners_is_limited() -> None:
+    nodes = range(10, 18)
     table = after(TABLE, *(adding(learner(node)) for node in nodes[:-1]))
-    check_change(table, adding(learner(nodes[-1])), version=version)
+    check_change(table, adding(learner(nodes[-1])))
 
     table = after(table, adding(learner(nodes[-1])))
     with pytest.raises(FailedPrecondition, match="too many learner members in cluster"):
-        check_change(table, adding(learner(5)), version=version)
-    check_change(table, adding(rpc_pb2.Member(ID=5, peerURLs=["http://n5:1"])), version=version)
+        check_change(table, adding(learner(5)))
+    check_change(table, adding(rpc_pb2.Member(ID=5, peerURLs=["http://n5:1"])))
 
 
 def test_roles_in_the_member_table_follow_the_membership() -> None:

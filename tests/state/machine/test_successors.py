@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.errors import FailedPrecondition
 from raftkv.pb import rpc_pb2
 from raftkv.state.machine import MemberTable
 from raftkv.state.machine.members import after_change, check_change
 from raftkv.state.machine.promised_votes import with_promised_vote
 from raftkv.state.machine.successors import current_member, has_lost_vote, rebuilding
-from raftkv.version import ETCD_3_7, SELF_REPAIR
 
 VOTER = rpc_pb2.Member(ID=1, name="n1", peerURLs=["http://n1:1"], clientURLs=["http://n1:2"])
 LEARNER = rpc_pb2.Member(ID=2, name="n2", peerURLs=["http://n2:1"], isLearner=True)
@@ -19,7 +17,7 @@ TABLE = MemberTable((VOTER, LEARNER))
 
 def rebuilt(table: MemberTable, member: rpc_pb2.Member) -> MemberTable:
     change = rebuilding(member)
-    check_change(table, change, version=SELF_REPAIR)
+    check_change(table, change)
     return after_change(table, change.SerializeToString())
 
 
@@ -58,11 +56,6 @@ def test_only_the_successor_of_a_voter_votes_again(member: rpc_pb2.Member, votes
 
     assert new is not None
     assert has_lost_vote(table, new.ID) is votes
-
-
-def test_members_are_not_rebuilt_before_all_members_support_it() -> None:
-    with pytest.raises(FailedPrecondition, match="a version that does not support it"):
-        check_change(TABLE, rebuilding(VOTER), version=ETCD_3_7)
 
 
 @pytest.mark.parametrize(("member", "votes"), [(VOTER, True), (LEARNER, False)])

@@ -62,9 +62,9 @@ OTHER_WEIGHTS = {
 """Each kind of command has a weight, and a method of `Requests`."""
 FIRST_VERSIONS = {
     "settings": version.SELF_REPAIR,
-    "increment": version.COMPOUND_COMMANDS,
-    "lock": version.COMPOUND_COMMANDS,
-    "claim": version.JOB_CLAIMS,
+    "increment": 9,
+    "lock": 9,
+    "claim": 10,
     "jump": 13,
 }
 TARGETS = ("version", "create_revision", "mod_revision", "value", "lease")
@@ -139,7 +139,7 @@ class Requests:
         return 10**12 + self.clock_ms + self.stopped_ms + self.rng.randrange(-3, 3) * 50
 
     def lease_grant(self):
-        has_times = self.machine.records.cluster_version >= version.EXPIRY_TIMES
+        has_times = self.machine.records.cluster_version >= 8
         options = self.some(0.2 * has_times, countsStops=True, grantedAtMs=self.wall_ms())
         return {"ID": self.lease(), "TTL": self.rng.randrange(1, 3), **options}
 

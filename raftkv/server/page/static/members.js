@@ -136,7 +136,7 @@ function showMember(row, member, withDrills, isGrouped) {
   meter.title = isSilent ? "" : `of a quota of ${bytes(member.quota_bytes)}`;
   say(disk, isSilent ? "–" : bytes(member.disk_free_bytes));
   say(watches, isSilent ? "–" : count(member.watches) + (member.watches_behind ? ` (${count(member.watches_behind)} behind)` : ""));
-  const reasons = member.symptoms ?? member.reasons ?? []; // The page might have moved to a release before 0.5.
+  const reasons = member.symptoms ?? [];
   say(health, member.trouble ?? (reasons.join("; ") || (member.health === "well" ? "healthy" : member.health)));
   health.classList.toggle("bad", isSilent || member.health !== "well" || reasons.length > 0);
   drills.hidden = !withDrills;
