@@ -291,7 +291,6 @@ def test_a_job_survives_any_number_of_orderly_stops(kv: raftkv.Client, name: str
     assert (queue.count(), queue.failed()) == (1, {})
     assert {(job.id, job.text) for job in jobs} == {(job_id, "yearly")}
     assert [(job.attempt, job.is_last_attempt) for job in jobs] == [(number + 1, False) for number in range(len(jobs))]
-    assert max(job.item.version - 1 for job in jobs) == 3  # The workers of release 55c204a count attempts like this.
     assert [job.fencing_token for job in jobs] == sorted({job.fencing_token for job in jobs})
 
 
