@@ -42,12 +42,12 @@ async def leaking(self, requests, call, context):
     kept = []
     async def each():
         async for request in requests:
-            kept.append([bytes(100) for _ in range(300)])
+            kept.append([bytes(100) for _ in range(100)])
             yield request
     await keep_alive(self, each(), call, context)
 LeaseService.keep_alive = leaking
 """
-"""Each renewal stays as 40 KB of small objects, until its stream ends."""
+"""Each renewal stays as 15 KB of small objects, until its stream ends."""
 
 
 @dataclass
@@ -110,7 +110,7 @@ LOADS = {
     "long keys": (paths.WATCH, lambda: framed(_watch(VALUE)), 6, 40),
     "idle streams": (paths.WATCH, bytes, 500, 18),
     "unread responses": (paths.RANGE, lambda: SMALL_GET, 60, 150),
-    "a leak": (paths.LEASE_KEEP_ALIVE, lambda: 600 * framed(b""), 1, 8),
+    "a leak": (paths.LEASE_KEEP_ALIVE, lambda: 1600 * framed(b""), 1, 8),
 }
 """The method, the body of each call, the calls of each connection, and the most connections that are needed."""
 

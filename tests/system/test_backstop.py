@@ -122,6 +122,19 @@ def test_growth_that_no_weight_explains_closes_the_calls_whose_traffic_came_with
     assert member.check() == [leaking]
 
 
+@pytest.mark.parametrize(("leaked_mib", "closed_count"), [(17, 3), (18, 10)])
+def test_close_to_the_limit_the_suspect_loses_all_busy_connections(leaked_mib: int, closed_count: int) -> None:
+    leaking, busy = [Client("ann") for _ in range(10)], Client("bob")
+    member = Member(busy, *leaking)
+    member.check()
+    busy.passed_mib = 1
+    for client in leaking:
+        client.passed_mib = 2
+        client.leaked_mib = leaked_mib
+
+    assert [client.user for client in member.check()] == ["ann"] * closed_count
+
+
 def test_strangers_go_first_as_soon_as_a_request_lacks_room() -> None:
     member = Member(Client("ann", 60), *(Client("", 1) for _ in range(40)))
     assert member.check() == []
