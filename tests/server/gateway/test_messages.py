@@ -14,6 +14,7 @@ from raftkv.pb.services import Method, methods
 from raftkv.server.gateway.messages import to_json
 
 METHODS = [method for service in methods().values() for method in service.values()]
+METHODS = [method for method in METHODS if not method.path.startswith("/raftkv.peer.")]  # Peers send no JSON.
 DEPTH_MAX = 3
 
 

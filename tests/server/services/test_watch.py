@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
+import time
 import uuid
 from collections.abc import Callable
 from itertools import permutations
@@ -222,8 +223,10 @@ def test_a_watch_that_requires_a_leader_fails_without_one(servers: Servers) -> N
     api = Api(servers.alone_of_three("--election-timeout", "2000").ready().endpoint)
     refused = Failed("UNAVAILABLE", "etcdserver: no leader")
     with watching(api, (("hasleader", "true"),)) as stream:
-        assert stream.created(b"a").created
+        began = time.monotonic()
+        stream.create(b"a")
         assert stream.next(20.0) == refused
+        assert time.monotonic() - began > 0.5
     with watching(api, (("hasleader", "true"),)) as stream:
         stream.create(b"a")
         assert stream.next() == refused
