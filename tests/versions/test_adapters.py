@@ -1,4 +1,4 @@
-"""The current adapters use the cache, sessions, tasks and rate limits that those of a release have stored."""
+"""The adapters of the last release and of today share cached numbers and rate limits."""
 
 from __future__ import annotations
 
@@ -8,24 +8,11 @@ from itertools import product
 
 import pytest
 
-from tests.versions.clusters import endpoints_of, kill_and_start_with, wait_for_cluster_version
+from tests.versions.clusters import endpoints_of, wait_for_cluster_version
 from tests.versions.conftest import StartCluster
-from tests.versions.releases import Version, wait_until_ready
+from tests.versions.releases import Version
 
 pytestmark = pytest.mark.long
-
-
-def test_cache_sessions_tasks_and_rate_limits_of_a_release_are_in_force_after_the_upgrade(
-    released: Version, today: Version, start_cluster: StartCluster
-) -> None:
-    cluster = start_cluster(released, nodes=1)
-    with released.run("django_shop.py", endpoints_of(cluster), "leave") as shop:
-        wait_until_ready(shop)
-
-    kill_and_start_with(cluster, today)
-
-    with today.run("django_shop.py", endpoints_of(cluster), "resume") as shop:
-        wait_until_ready(shop)  # The program has the assertions.
 
 
 def ask(program: subprocess.Popen[str], *call: object) -> str:

@@ -1,44 +1,18 @@
-"""The current client completes the jobs and runs that a killed worker of a release has left behind."""
+"""Workers of the last release and of today share queues."""
 
 from __future__ import annotations
 
 import contextlib
 import sys
-from datetime import UTC, datetime, timedelta
 
 import pytest
 
-import raftkv
 from tests.support import wait_for
-from tests.versions.clusters import DEADLINE_S, connect, endpoints_of, kill_and_start_with
+from tests.versions.clusters import DEADLINE_S, connect, endpoints_of
 from tests.versions.conftest import StartCluster
 from tests.versions.releases import Version, wait_until_ready
 
 pytestmark = pytest.mark.long
-
-
-def test_waiting_claimed_and_failed_jobs_of_a_release_are_done_exactly_once(
-    released: Version, today: Version, start_cluster: StartCluster
-) -> None:
-    cluster = start_cluster(released, nodes=1)
-    with released.run("leave_jobs.py", endpoints_of(cluster)) as worker:
-        wait_until_ready(worker)
-    kill_and_start_with(cluster, today)
-
-    with connect(cluster) as kv:
-        queue = kv.queue("mails", ttl=int(DEADLINE_S))
-        ((failed_id, failed),) = queue.failed().items()
-        assert (failed.text, queue.count()) == ("failed", 3)
-        assert queue.retry(failed_id)
-        while queue.count():
-            job = queue.get(timeout=DEADLINE_S)
-            job.done(kv.op.put(f"sent/{job.text}", str(job.attempt)))
-
-        sent = list(kv.range(prefix="sent/"))
-        attempts = {item.name.removeprefix("sent/"): int(item.text) for item in sent}
-        assert attempts == {"done": 1, "waiting": 1, "claimed": 2, "postponed": 2, "failed": 1}
-        assert {item.version for item in sent} == {1}
-        assert kv.count(prefix="mails/") == 0
 
 
 def test_workers_of_a_release_and_of_today_share_a_queue(
@@ -87,50 +61,3 @@ def test_workers_of_a_release_and_of_today_share_postponed_jobs(released, today,
         sent = list(kv.range(prefix="sent/"))
         assert {item.name.removeprefix("sent/"): item.text for item in sent} == ids
         assert {item.version for item in sent} == {1}
-
-
-def test_a_schedule_of_a_release_continues_with_its_interrupted_run_and_does_every_period_once(
-    released: Version, today: Version, start_cluster: StartCluster
-) -> None:
-    cluster = start_cluster(released, nodes=1)
-    with released.run("leave_a_run.py", endpoints_of(cluster)) as worker:
-        wait_until_ready(worker)
-    kill_and_start_with(cluster, today)
-
-    def tick(run: raftkv.Run) -> None:
-        run.done(kv.op.put(f"runs/{run.at.timestamp():.0f}", str(run.attempt)))
-
-    with connect(cluster) as kv:
-        with kv.every(1, tick, name="ticks", missed="all"):
-            wait_for(lambda: kv.count(prefix="runs/") >= 6, "six runs")
-        runs = list(kv.range(prefix="runs/"))
-
-    periods = [int(run.name.removeprefix("runs/")) for run in runs]
-    assert periods == list(range(periods[0], periods[0] + len(runs)))
-    assert {run.version for run in runs} == {1}
-    assert int(runs[2].text) > 1, "the interrupted run is repeated"
-
-
-def test_delayed_jobs_of_a_release_keep_their_times_and_their_ids(
-    released: Version, today: Version, start_cluster: StartCluster
-) -> None:
-    cluster = start_cluster(released, nodes=1)
-    with released.run("leave_delayed_jobs.py", endpoints_of(cluster)) as worker:
-        wait_until_ready(worker)
-    kill_and_start_with(cluster, today)
-
-    with connect(cluster) as kv:
-        queue = kv.queue("mails", ttl=int(DEADLINE_S))
-        queue.put("a duplicate", id="distant")
-        for _ in range(3):
-            job = queue.get(timeout=DEADLINE_S)
-            job.done(kv.op.put(f"sent/{job.text}", ""))
-
-        sent = [item.name.removeprefix("sent/") for item in kv.range(prefix="sent/")]
-        assert sent == ["soon", "soon, from a transaction", "soon, with an ID"]
-        assert queue.counts() == {"waiting": 0, "running": 0, "delayed": 2, "failed": 0}
-        distant, paused = queue.find("distant"), queue.find("paused")
-        assert (distant.text, distant.due_at) == ("in 2100", datetime(2100, 1, 1, tzinfo=UTC))
-        assert (paused.attempts, paused.error) == (1, "no such customer")
-        assert paused.due_at > datetime.now(UTC) + timedelta(hours=12)
-        assert [queue.delete("distant"), queue.delete("paused"), kv.count(prefix="mails/")] == [True, True, 0]

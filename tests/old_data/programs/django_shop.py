@@ -21,6 +21,7 @@ import raftkv.adapters.rate_limits
 
 kv = raftkv.connect(sys.argv[1], timeout=120)
 CACHE = "raftkv.adapters.django.cache.RaftkvCache"
+LASTING_S = 2_000_000_000
 settings.configure(
     SECRET_KEY="shop",
     INSTALLED_APPS=["raftkv.adapters.django"],
@@ -29,6 +30,7 @@ settings.configure(
         "sessions": {"BACKEND": CACHE, "OPTIONS": {"client": kv, "prefix": "django/sessions/"}},
     },
     SESSION_CACHE_ALIAS="sessions",
+    SESSION_COOKIE_AGE=LASTING_S,
     TASKS={"default": {"BACKEND": "raftkv.adapters.django.tasks.RaftkvBackend", "OPTIONS": {"client": kv, "ttl": 120}}},
 )
 django.setup()
@@ -38,8 +40,8 @@ from django_tasks import task  # noqa: E402
 
 CACHED = {"text": "Größe", "object": {"price": Decimal("9.90")}, "count": 41, "nothing": None}
 LATER = datetime(2100, 1, 1, tzinfo=UTC)
-LIMIT = parse("10 per 10 years")
-"""No window ends during the test."""
+LIMIT = parse("10 per 100 years")
+"""The first window, which began in 1970, lasts until 2068."""
 
 
 @task
@@ -57,7 +59,7 @@ def limiters() -> dict:
 
 
 def leave() -> None:
-    cache.set_many(CACHED, 3600)
+    cache.set_many(CACHED, LASTING_S)
     cache.set("forever", 1, None)
     cache.set("expired", 1, 0.001)
 

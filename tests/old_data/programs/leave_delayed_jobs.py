@@ -1,4 +1,4 @@
-"""Leaves jobs in the queue `mails` that are not due yet. The value of a job says when it is due.
+"""Leaves jobs in the queue `later` that are not due yet. The value of a job says when it is due.
 
 usage: leave_delayed_jobs.py ENDPOINTS. It prints "ready", and waits to be killed.
 """
@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import raftkv
 
 with raftkv.connect(sys.argv[1], timeout=120) as kv:
-    queue = kv.queue("mails", ttl=120, pauses=86_400)
+    queue = kv.queue("later", ttl=120, pauses=2_000_000_000)
 
     queue.put("after a pause", id="paused")
     queue.get(timeout=120).fail("no such customer")

@@ -1,0 +1,14 @@
+"""Nodes and programs of the current version."""
+
+import pytest
+
+from tests.server.process import servers_in
+from tests.versions.conftest import today
+
+__all__ = ["today"]
+
+
+@pytest.fixture
+def servers(tmp_path):
+    with servers_in(tmp_path) as made:
+        yield made
