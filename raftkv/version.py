@@ -27,8 +27,6 @@ SELF_REPAIR: Final = 6
 """From this cluster version on, there are stored settings, several learners, spares, and a tie-breaker."""
 ONE_HISTORY: Final = 7
 """From this cluster version on, the IDs of sessions are random, so that two histories of a cluster never share one."""
-MEMORY_INDEX: Final = 8
-"""From this cluster version on, data files and snapshots have no index, because each member builds it in memory."""
 OWN_ANSWERS: Final = 8
 """From this cluster version on, a write in a session gets a small response even if other commands of its log entry have
 used up the limit for stored responses.

@@ -5,7 +5,6 @@ in memory.
 from __future__ import annotations
 
 import asyncio
-import json
 import shutil
 import subprocess
 import tempfile
@@ -52,11 +51,6 @@ def wait_for(condition: Callable[[], object], what: str = "the condition", *, ti
         if waited_s > timeout_s:
             raise TimeoutError(f"waited {timeout_s:g} s for {what}")
         time.sleep(0.01 if waited_s < 5 else 0.1)
-
-
-def wait_for_memory_index(data_dir: Path) -> None:
-    """Wait until a node of a new cluster has moved its index into memory, which it does soon after it is ready."""
-    wait_for(lambda: json.loads((data_dir / "raftkv.json").read_text())["format"] > 1, "the move of the index")
 
 
 def moved_clock(monkeypatch: pytest.MonkeyPatch) -> Callable[[float], None]:

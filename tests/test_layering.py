@@ -267,8 +267,8 @@ def test_no_other_module_assigns_a_field_of_the_store_or_of_its_upkeep() -> None
 
 
 @pytest.mark.long
-def test_the_place_of_the_index_is_tested_only_when_a_file_is_opened_or_moved() -> None:
-    asks = re.compile(r"\.has_memory_index|isinstance\(.*(Memory|File)Index|memory is (not )?None|index_txn is ")
+def test_the_place_of_the_index_is_tested_only_by_readers_of_closed_files() -> None:
+    asks = re.compile(r"has_index|isinstance\(.*MemoryIndex|memory is (not )?None|index_txn is ")
     texts = (path.read_text() for path in (PACKAGE / "state").rglob("*.py") if path.name != "indexing.py")
 
     found = {
@@ -278,4 +278,4 @@ def test_the_place_of_the_index_is_tested_only_when_a_file_is_opened_or_moved() 
         if isinstance(node, ast.FunctionDef) and asks.search(ast.unparse(node))
     }
 
-    assert found == {"has_memory_index", "summarize", "_reopen_index", "_swap_in", "_is_move_due", "_memory_index"}
+    assert found == {"summarize", "_check_records", "_check_meta"}

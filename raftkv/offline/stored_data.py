@@ -16,6 +16,7 @@ from raftkv.raft.types import EntryKind
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.state.machine.members import after_entries
 from raftkv.state.machine.restoring import copy_state
+from raftkv.state.mvcc.checking import contains_index
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.storage import OS_FILES, DataDir, Identity, PeerRecords
 from raftkv.storage.peer_records import PeerUrls, peer_urls_of
@@ -101,9 +102,9 @@ def read_stored_data(data_dir: Path) -> StoredData:
 
 @contextmanager
 def _opened(state: Path) -> Iterator[StateMachine]:
-    """Open a database, or a temporary copy if it is read-only, because a state machine opens its files for writing."""
+    """Open a database, or a temporary copy if it is read-only or old, because a state machine writes to its files."""
     with ExitStack() as stack:
-        if not os.access(state / DATA_FILE, os.W_OK):
+        if not os.access(state / DATA_FILE, os.W_OK) or contains_index(state / DATA_FILE):
             copy = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftkv-status-")))
             copy_state(state / DATA_FILE, copy, skip_hash_check=True)
             state = copy

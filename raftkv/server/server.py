@@ -397,14 +397,10 @@ class Server:
     def _open_state(self, data_dir: DataDir, bootstrap: Bootstrap | None) -> Raft:
         """Open the state machine and the log, or neither, and create the Raft core from them."""
         with ExitStack() as opened:
-            self._machine = StateMachine.open(
-                data_dir.state_path, create=bootstrap, on_memory_index=data_dir.raise_format
-            )
+            self._machine = StateMachine.open(data_dir.state_path, create=bootstrap)
             opened.callback(self._machine.close, commit=False)
             skips = self._skips.for_state(self._machine.applied_index, self._machine.records.skipped)
             self._machine.slow_writes.limit_s = self._config.warning_apply_duration_s
-            if self._machine.has_memory_index:  # It was restored, or a crash came directly after a snapshot.
-                data_dir.raise_format()
             self._wal, recovered = Wal.open(data_dir.wal_path, files=log_files(self._drill, data_dir.files))
             opened.callback(self._wal.close)
             raft = recover_raft(

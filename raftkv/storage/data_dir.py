@@ -33,7 +33,7 @@ from raftkv.storage.wal import Wal, WalOptions
 from raftkv.system.disk import NO_SPACE
 
 FORMAT: Final = 2
-"""The newest format. A directory has format 1 until its database loses its index, which releases before 0.4 need."""
+"""The format that a directory gets when it is opened. In format 1, the database might contain its index."""
 STATE_DIRECTORY: Final = "state"
 FORMAT_FILE: Final = "raftkv.json"
 LOCK_FILE: Final = "LOCK"
@@ -75,7 +75,6 @@ class _Description:
     """The random ids of the last runs, oldest first."""
     first_term: Term | None = None
     """The first term of the cluster, which identifies its history even if the log and the database are damaged."""
-    format: int = 1
 
 
 class DataDir:
@@ -175,13 +174,6 @@ class DataDir:
     def record_first_term(self, term: Term) -> None:
         """Durably record the first term of the cluster. Raises DataDirError if the disk fails."""
         self._replace(first_term=term)
-
-    def raise_format(self) -> None:
-        """Durably set the newest format, so that releases before 0.4 refuse the directory. Raises DataDirError if the disk
-        fails.
-        """
-        if self._description.format < FORMAT:
-            self._replace(format=FORMAT)
 
     def _replace(self, **changes: Any) -> None:
         with self._describing, _data_dir_errors(self.path):
@@ -385,7 +377,7 @@ def _holder(handle: int, files: FileSystem) -> str:
 def _write(path: Path, description: _Description, files: FileSystem) -> None:
     identity = description.identity
     fields: dict[str, Any] = {
-        "format": description.format,
+        "format": FORMAT,
         "cluster_id": f"{identity.cluster_id:x}",
         "member_id": f"{identity.member_id:x}",
         "name": identity.name,
@@ -423,7 +415,7 @@ def _read(path: Path, files: FileSystem) -> _Description:
         run_ids = tuple(int(run_id, 16) for run_id in fields.get("run_ids", "").split())
         first_term = Term(*fields["first_term"]) if fields.get("first_term") else None
         data_id = int(fields["data_id"], 16)
-        return _Description(identity, data_id, fields["incarnation"], fields["complete"], run_ids, first_term, version)
+        return _Description(identity, data_id, fields["incarnation"], fields["complete"], run_ids, first_term)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise DataLostError(f"{file} is damaged: {error}") from error
 

@@ -34,7 +34,7 @@ class Bench:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.clock = Clock()
-        self.machine = open_machine(path, clock=self.clock, memory_index_from=1)
+        self.machine = open_machine(path, clock=self.clock)
         while self.machine.upkeep.do_some():
             pass
         self.events: Queue[Event] = Queue()
@@ -254,7 +254,7 @@ def test_a_get_does_not_overtake_an_entry_that_waits_for_a_commit(bench: Bench) 
 @pytest.mark.parametrize(("commit_s", "commit_bytes"), [(10.0, 1 << 20), (0.0, 1)], ids=["slow", "large"])
 def test_a_long_job_waits_for_one_commit_although_puts_make_the_next_one_due(tmp_path, commit_s, commit_bytes):
     clock, seen = Clock(), []
-    machine = open_machine(tmp_path, clock=clock, memory_index_from=1, commit_bytes=commit_bytes)
+    machine = open_machine(tmp_path, clock=clock, commit_bytes=commit_bytes)
     while machine.upkeep.do_some():
         pass
     applier = ApplyQueue(machine, lambda _: None, wanted=US)

@@ -11,7 +11,7 @@ from raftkv.state.mvcc import disk_waits
 from raftkv.state.mvcc.history import ChangeReader
 from raftkv.state.mvcc.store import Store
 from tests.state.machine.support import US, Clock, apply, batch, open_machine, put
-from tests.state.machine.test_small_work import move_index
+from tests.state.machine.test_small_work import raise_version
 
 KEYS = [b"%02d" % number for number in range(40)]
 
@@ -25,7 +25,7 @@ class Host:
         self.faults = self.reads = 0
         monkeypatch.setattr(disk_waits, "major_faults", lambda: self.faults)
         self.machine = open_machine(path, clock=self.clock)
-        move_index(self.machine)
+        raise_version(self.machine)
         apply(self.machine, *map(put, KEYS))
         value = Store.value
 

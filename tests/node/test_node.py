@@ -116,7 +116,6 @@ async def test_puts_and_gets_are_answered_during_a_commit_and_ranges_wait(tmp_pa
         await only.put(b"key", b"old")
         upgrade = store_pb2.BatchRequest(commands=[{"raise_version": CLUSTER_VERSION}]).SerializeToString()
         await only.node.submit(upgrade, 1, caller=THE_NODE, timeout_s=TIMEOUT_S)
-        await eventually(lambda: only.machine.has_memory_index)
         await only.put(b"other", b"")
         with held_commit(only.machine, lambda: setattr(only.clock, "now_s", 1000.0)):
             assert (await only.put(b"key", b"new")).header.revision == 4

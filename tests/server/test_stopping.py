@@ -23,7 +23,7 @@ from tests.needs import needs
 from tests.server.grpc_api import Api, Failed
 from tests.server.process import LOG_LINE, WAIT_S, Servers, Serving
 from tests.server.streaming import Stream
-from tests.support import free_port, wait_for, wait_for_memory_index
+from tests.support import free_port, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -230,8 +230,7 @@ def test_a_write_error_of_the_log_stops_the_node_with_one_line(servers: Servers)
     """
     serving = servers.start().ready()
     api = Api(serving.endpoint)
-    wait_for_memory_index(serving.data_dir)  # It counts as a file, too.
-    api.call("etcdserverpb.Maintenance", "HashKV", rpc_pb2.HashKVRequest())  # Waits for the commit after the move.
+    api.call("etcdserverpb.Maintenance", "HashKV", rpc_pb2.HashKVRequest())  # Commits the entries of the start.
     acknowledged = [b"k%d" % number for number in range(20) if not isinstance(api.put(b"k%d" % number, b"v"), Failed)]
     assert len(acknowledged) == 20
     resource.prlimit(serving.process.pid, resource.RLIMIT_FSIZE, (1024, resource.RLIM_INFINITY))
@@ -255,7 +254,6 @@ def test_a_write_error_of_the_state_stops_the_node_with_one_line(servers: Server
     """The log is preallocated, so only the file of the state must grow."""
     serving = servers.start().ready()
     api = Api(serving.endpoint)
-    wait_for_memory_index(serving.data_dir)  # It counts as a file, too.
     limit = 32 << 20  # More than a segment of the log, and less than what follows.
     resource.prlimit(serving.process.pid, resource.RLIMIT_FSIZE, (limit, resource.RLIM_INFINITY))
     acknowledged = []

@@ -49,8 +49,8 @@ def drive(directory: Path, tell: int) -> None:
 
     data = DataDir.open(directory, create=ME, wal_options=SMALL)
     promise("incarnation", data.incarnation)
-    limits = {"memory_index_from": 1, "compact_records": 2, "cache_records_min": 1}
-    machine = open_machine(data.state_path, on_memory_index=data.raise_format, **limits)
+    limits = {"compact_records": 2, "cache_records_min": 1}
+    machine = open_machine(data.state_path, **limits)
     wal, _ = Wal.open(data.wal_path, options=SMALL)
     peers = PeerRecords(data.path)
     for term in range(1, TERMS + 1):
@@ -65,7 +65,7 @@ def drive(directory: Path, tell: int) -> None:
         machine.commit()
         promise("commit", machine.durable_index)
         if term > 1:
-            while machine.upkeep.do_some():  # Moves the index into memory.
+            while machine.upkeep.do_some():
                 pass
             wal.compact(SnapshotMeta(first, term, BOOTSTRAP.membership))
         peers.record_identity(2, DataMark(7, term, term))
@@ -96,7 +96,6 @@ def check(directory: Path, promised: list[tuple[str, int]]) -> Raft:
     data = DataDir.open(directory, create=ME, wal_options=SMALL)
     assert data.incarnation > most.get("incarnation", 0)
     machine = StateMachine.open(data.state_path, create=BOOTSTRAP)
-    assert not machine.has_memory_index or '"format": 2' in (directory / "raftkv.json").read_text()
     log, recovered = Wal.open(data.wal_path, options=SMALL)
     config = RaftConfig(node_id=1, election_timeout_ticks=10, heartbeat_interval_ticks=1)
     raft = recover_raft(config, log, recovered, machine, random.Random(1))

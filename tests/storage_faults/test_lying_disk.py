@@ -14,7 +14,6 @@ from tests.failover.load import write
 from tests.rigs.disks import Disk, disks_at, require_disks
 from tests.storage_faults.lying_serve import COMMAND, lies_path
 from tests.storage_faults.power_cuts import cut
-from tests.support import wait_for_memory_index
 
 pytestmark = pytest.mark.long
 
@@ -48,8 +47,6 @@ def test_a_node_that_acknowledges_before_the_sync_is_caught_by_a_power_cut(tmp_p
     with disks_at([cluster.data_path(name) for name in names], tmp_path / "images") as mounted, cluster:
         disks = dict(zip(names, mounted, strict=True))
         cluster.up()
-        for name in names:  # The move commits the state, which would save the writes of a lying node.
-            wait_for_memory_index(cluster.data_path(name))
         with Traffic(list(cluster.endpoints.values()), pause_s=0.0, timeout_s=5.0) as traffic:
             # First with real syncs, so that the next cut loses acknowledged writes and not the directory itself.
             lost = lose_power(cluster, disks, traffic, lying=False)

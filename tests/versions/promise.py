@@ -17,6 +17,7 @@ INTENDED_CHANGES: Final[dict[str, str]] = {
     "raftkv serve no longer has the default --initial-cluster-state=new": "empty disks created a second cluster",
     "raftkv serve no longer takes --enable-grpc-gateway VALUE": "it is a switch with an effect; =true and =false work",
     "raftkv serve no longer leaves --enable-grpc-gateway unset or off by default": "JSON is served by default, as before",
+    "raftkv.storage.DataDir.raise_format is gone": "opening a directory sets the format",
     **{
         f'raftkv_client_memory_{metric} no longer has use="{use}"': "the backstop has replaced this share"
         for metric in ("bytes", "waits_total", "refusals_total")

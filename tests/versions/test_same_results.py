@@ -7,7 +7,6 @@ import pytest
 
 from raftkv import errors
 from raftkv.pb.store_pb2 import Command
-from raftkv.state.mvcc.read_txns import TOO_LARGE
 from raftkv.version import EQUAL_WORK, EXISTING_KEYS
 from tests.versions.programs import random_log
 
@@ -23,17 +22,17 @@ REFUSALS = (
     errors.COMPARES_TOO_MUCH,
 )
 LATER_REFUSALS = (errors.TOO_MANY_REQUESTS, errors.COMPARES_TOO_LARGE, errors.DELETIONS_TOO_MUCH)
-FORMER_ERRORS_OF_READS = {
-    f"read 8 Outcome.NOT_APPLIED {TOO_LARGE}\n": f"read 8 Outcome.UNKNOWN {errors.ANSWER_TOO_LARGE.format(size=0)}\n"
-}
-"""Up to release 0.12, a txn that only reads was refused with the error of a write. No member stores that error."""
+CONVERTED_RECORDS = ("record b'mvcc' ", "record b'mvcc-swept' ")
+"""Release 0.13 keeps its index in the file until its upkeep runs."""
 
 
-def results(version, *arguments):
-    with version.run("random_log.py", *arguments) as program:
+def results(version, directory, seed, cluster_version, is_tuned=0):
+    with version.run("random_log.py", directory, seed, ENTRIES, cluster_version, is_tuned) as program:
         lines = program.stdout.readlines()
         assert program.wait() == 0
-    return [FORMER_ERRORS_OF_READS.get(line, line) for line in lines]
+    # Release 0.13 also applies the old work limits to txns that only read, which are in no log.
+    others = CONVERTED_RECORDS if cluster_version >= EXISTING_KEYS else (*CONVERTED_RECORDS, "read ")
+    return [line for line in lines if not line.startswith(others)]
 
 
 def test_the_random_log_draws_every_kind_of_command():
@@ -41,14 +40,12 @@ def test_the_random_log_draws_every_kind_of_command():
 
 
 def assert_same_results(released, today, tmp_path, seed, cluster_version):
-    expected = results(released, tmp_path / "released", seed, ENTRIES, cluster_version)
+    expected = results(released, tmp_path / "released", seed, cluster_version)
 
-    found = results(today, tmp_path / "today", seed, ENTRIES, cluster_version, seed % 2)
+    found = results(today, tmp_path / "today", seed, cluster_version, seed % 2)
 
     for number, (ours, theirs) in enumerate(zip_longest(found, expected, fillvalue="")):
-        # Up to release 0.9, the member whose client waits had no reserve for responses.
-        is_now_given = errors.WRITTEN in theirs and bool(RESPONSE.fullmatch(ours))
-        assert ours == theirs or is_now_given, f"line {number}: another result needs a new cluster version"
+        assert ours == theirs, f"line {number}: another result needs a new cluster version"
     answered = {match[1] for match in map(RESPONSE.fullmatch, found) if match}
     assert answered | {"clock_advance"} == {
         one for one in KINDS if random_log.FIRST_VERSIONS.get(one, 1) <= cluster_version

@@ -23,7 +23,7 @@ from raftkv.server.calls.long_reads import PAGE_BYTES, Slot
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX
-from raftkv.state.mvcc.work_limit import Allowance
+from raftkv.state.mvcc.work_limit import WorkLimit
 from raftkv.system.memory_budget import Share
 
 R = TypeVar("R", bound="RangeReading")
@@ -59,7 +59,7 @@ class RangeReading:
         machine: StateMachine,
         request: rpc_pb2.RangeRequest | Txn,
         caller: Caller,
-        room: Allowance | None = None,
+        room: WorkLimit | None = None,
         *,
         joined_bytes_max: int = ANSWER_BYTES_MAX,
     ) -> None:

@@ -56,7 +56,7 @@ from raftkv.state.lease.validate import granted_ttl_s
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.plain_puts import PutResponses
 from raftkv.state.mvcc.responses import LARGE_BYTES, LargeResponse
-from raftkv.state.mvcc.work_limit import Allowance
+from raftkv.state.mvcc.work_limit import WorkLimit
 from raftkv.system.memory_budget import SMALL_BYTES, Share, Use
 
 TOO_MANY_COMMANDS = f"raftkv: too many commands in one batch: more than {BATCH_COMMANDS_MAX}"
@@ -224,7 +224,7 @@ class StoreService:
     ) -> None:
         """Set the answer to each command. `share` grows with the responses to reads."""
         steps = self._next_steps(request, answers)
-        room = Allowance(ANSWERS_BYTES_MAX)
+        room = WorkLimit(ANSWERS_BYTES_MAX)
         work: list[Coroutine[Any, Any, None]] = []
         if steps.writes:
             work.append(self._write(request, steps.writes, answers, context))
@@ -312,7 +312,7 @@ class StoreService:
         positions: list[int],
         answers: list[Any],
         context: Context,
-        room: Allowance,
+        room: WorkLimit,
         share: Share,
     ) -> None:
         revision = max(request.commands[position].range.revision for position in positions)
@@ -325,7 +325,7 @@ class StoreService:
         positions: list[int],
         answers: list[Any],
         context: Context,
-        room: Allowance,
+        room: WorkLimit,
         share: Share,
         read: Any,
     ) -> None:
@@ -405,7 +405,7 @@ def _parts(weights: _Weights) -> list[_Weights]:
     return parts
 
 
-def _ranges(machine: StateMachine, requests: list[rpc_pb2.RangeRequest], caller: Caller, room: Allowance) -> list[Any]:
+def _ranges(machine: StateMachine, requests: list[rpc_pb2.RangeRequest], caller: Caller, room: WorkLimit) -> list[Any]:
     """Read the next range of a batch, and more if they are cheap, on the state machine's thread. Of a long range, only
     the first part is read. The result for a range that cannot be read is a RequestError.
     """

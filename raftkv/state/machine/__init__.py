@@ -27,6 +27,7 @@ set. Nodes with the same applied index have the same state, which they check wit
     users          users, roles, tokens                read_authorizer   checks permissions of reads
     snapshot       sealed files, and installing one    members      the member table
     export         a sealed file for a client          alarms       alarms of members
+    rules          how entries of earlier cluster versions are applied
     restoring      a new cluster from a saved snapshot
     upkeep         schedules all deferred work         compaction_pace  how much compaction is due
     short_reads    reads of single keys                plain_puts   batches that contain only puts

@@ -17,7 +17,7 @@ from raftkv.state.mvcc.response_limit import AnswerLimit
 from raftkv.state.mvcc.responses import LargeResponse
 from raftkv.state.mvcc.steps import Steps
 from raftkv.state.mvcc.store import Store
-from raftkv.state.mvcc.work_limit import Allowance
+from raftkv.state.mvcc.work_limit import WorkLimit
 
 Answer = (
     rpc_pb2.PutResponse
@@ -61,7 +61,7 @@ def apply_command(
     wanted: bool,
     entry_term: int,
     *,
-    work: Allowance,
+    work: WorkLimit,
     answers: AnswerLimit,
 ) -> Steps[Answer | None]:
     """Apply a command that changes only the store, in steps (`Store.in_steps`). Returns None if no response is needed.

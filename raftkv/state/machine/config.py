@@ -6,7 +6,6 @@ from dataclasses import dataclass
 
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft.types import Membership
-from raftkv.version import MEMORY_INDEX
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -44,5 +43,3 @@ class StoreLimits:
     """Records per slice of compaction, which takes about 1 ms. A request might have to wait that long."""
     cache_records_min: int = 200_000
     """A store with this many records, whose start takes over a second, gets a cache and is checked by a child process."""
-    memory_index_from: int = MEMORY_INDEX
-    """The cluster version at which the index moves into memory."""

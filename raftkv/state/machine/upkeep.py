@@ -1,8 +1,8 @@
 """Schedules the work that the state machine defers, in slices between the jobs of the apply thread.
 
-In the order of their priority, the slices delete expired sessions and write the tombstones of large deletions, move the
-index into memory, and remove compacted records. None of them changes the result of a read or of a log entry, so each
-member follows its own schedule.
+In the order of their priority, the slices delete expired sessions and write the tombstones of large deletions, and
+remove compacted records. None of them changes the result of a read or of a log entry, so each member follows its own
+schedule.
 """
 
 from __future__ import annotations
@@ -18,9 +18,6 @@ from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.store import DELETIONS_AT_A_TIME, Store
 
 _T = TypeVar("_T")
-
-MOVE_FACTOR = 5
-"""A slice of the index's move has this many times the records of a slice of compaction, so it overtakes the writes."""
 
 
 class RetryWhenFull(Protocol):
@@ -40,16 +37,14 @@ class Upkeep:
         *,
         current_records: Callable[[], Records],
         retry_when_full: RetryWhenFull,
-        on_index_moved: Callable[[], None],
     ) -> None:
-        """The records are replaced whenever the state is loaded, even during a retry. `on_index_moved` must commit."""
+        """The records are replaced whenever the state is loaded, even during a retry."""
         self._store = store
         self._compactor = store.compactor
         self._limits = limits
         self._unflushed = unflushed
         self._records = current_records
         self._retry_when_full = retry_when_full
-        self._on_index_moved = on_index_moved
         self._pace = CompactionPace(limits.compact_records)
         self._round_after: int | None = None
         self._round_begins_at = 0
@@ -76,13 +71,8 @@ class Upkeep:
         return self._records().sessions.has_expired or bool(self._store.deferred_deletions)
 
     def compact_due(self) -> bool:
-        """Whether the database contains compacted records that can be removed now, or its index must move first."""
-        return self._is_move_due or self._compactor.is_due()
-
-    @property
-    def _is_move_due(self) -> bool:
-        is_moved = self._store.environment.has_memory_index
-        return not is_moved and self._records().cluster_version >= self._limits.memory_index_from
+        """Whether the database contains compacted records that can be removed now."""
+        return self._compactor.is_due()
 
     def do_some(self) -> bool:
         """Process some expired sessions and deferred deletions or, if there are none, remove some compacted records.
@@ -127,22 +117,11 @@ class Upkeep:
         if not self.compact_due():
             return False
         records = self._limits.compact_records
-        if self._is_move_due:
-            self._pace.looked_at(records)
-            self._move_index(MOVE_FACTOR * records)
-            return True
         pages_before, work_before = self._compactor.pages_swept, self._compactor.work_done
         has_more = self._retry_when_full("compact", lambda: self._compactor.compact_some(records=records))
         self._unflushed.note_change(pages=self._compactor.pages_swept - pages_before)
         self._pace.looked_at(self._compactor.work_done - work_before)
         return has_more
-
-    def _move_index(self, records: int) -> None:
-        if self.has_deferred:
-            return  # The move and its commit would have to finish the deferred work at once.
-        if not self._retry_when_full("move the index", lambda: self._store.move_index(records=records)):
-            self._unflushed.note_change()
-            self._on_index_moved()
 
     def do_deferred(self) -> None:
         """Delete some expired sessions, and write some tombstones of deferred deletions. There can be very many."""

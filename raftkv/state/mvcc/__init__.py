@@ -41,9 +41,8 @@ uncommitted ones.
     history         changes for watches          bulk_deletions  key ranges of large deletions
     lmdb_file       reads LMDB's file itself     checking        checks a whole state before it is opened
     leases          leases and their keys        offline_summary a summary of a file that no process has open
-    memory_index    the index in memory          index_move      moves it there from an older data file
-    lmdb_library    LMDB's options and errors    file_index      the index in such a file
-    prefetch        asks for pages in advance    index           the interface of both
+    memory_index    the index in memory          upgrade         converts a data file of an earlier format
+    lmdb_library    LMDB's options and errors    prefetch        asks for pages in advance
     read_ahead      lets long reads fetch neighbouring pages
     large_values    fetches the pages of a large value together
     disk_waits      limits the event loop's waits for the disk

@@ -60,11 +60,6 @@ class CacheRenewal:
     def _changes(self) -> _Changes:
         return _Changes(self._store.records_written, self._store.operation_counts.compacted)
 
-    @property
-    def _memory_index(self) -> MemoryIndex | None:
-        index = self._store.environment.index
-        return index if isinstance(index, MemoryIndex) else None
-
     def _uncached_count(self, index: MemoryIndex) -> int:
         now, cached = self._changes, self._cached_changes
         return index.uncached_count + now.written - cached.written + REMOVAL_WEIGHT * (now.removed - cached.removed)
@@ -72,13 +67,13 @@ class CacheRenewal:
     @property
     def might_be_due(self) -> bool:
         """A condition of any `need`, which any thread may read."""
-        index = self._memory_index
-        return index is not None and (self._should_exist or 2 * self._uncached_count(index) >= self._records_min)
+        index = self._store.environment.index
+        return self._should_exist or 2 * self._uncached_count(index) >= self._records_min
 
     def need(self) -> Need | None:
         """Return None if a renewal would gain little. This deletes the cache of a store that has become small."""
-        environment, index = self._store.environment, self._memory_index
-        if index is None or not self.might_be_due:
+        environment, index = self._store.environment, self._store.environment.index
+        if not self.might_be_due:
             return None
         with environment.reader() as reader:
             records = reader.txn.stat(environment.revisions)["entries"]
@@ -109,9 +104,8 @@ class CacheRenewal:
         Raises:
             ResourceExhausted: too many read transactions are open.
         """
-        store, index = self._store, self._memory_index
+        store, index = self._store, self._store.environment.index
         assert not store.dirty, "the counters are ahead of what is committed"
-        assert index is not None, "the index is in the data file"
         reader = store.reader()
         try:
             check = FileCheck(store.environment, reader)

@@ -4,10 +4,9 @@ The module `lmdb_file` checks the structure of the file, so that a lookup finds 
 content of the records:
 
 - Each record in the database `meta` has a checksum.
-- The hashes of all index entries must add up to the sum that the file contains, so no entry is missing, changed or
-  duplicated.
-- Each index entry has the checksum of its value. The checksums in the index must match the stored values.
-- If the index is not in the file, its entries are computed from the values, and must add up to the same sum.
+- The index entries are computed from the values. Their hashes must add up to the sum that the file contains, so no value
+  is missing, changed or duplicated.
+- An old file (`upgrade`) contains its index, which must have that sum, and the checksums of the stored values.
 - The hashes of all leases, with their deadlines and keys, must add up to another sum in the file.
 
 If the state is damaged, the check raises CorruptionError. A node neither uses nor repairs a damaged state: instead,
@@ -100,6 +99,15 @@ def check_state(
         checked = _check_records(file, trees, found, unchanged) if b"meta" in trees else Checked()
         file.take_free_pages()
     return checked
+
+
+def contains_index(path: Path) -> bool:
+    """Return whether opening a data file would `upgrade` it. Raises CorruptionError and StorageError."""
+    if path.stat().st_size == 0:
+        return False
+    with PageFile(path) as file:
+        meta = file.subtrees().get(b"meta")
+        return meta is not None and _check_meta(file, meta)[2]
 
 
 def check_index_copy(path: Path, *, set_hash: int, entries: int) -> None:

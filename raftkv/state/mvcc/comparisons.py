@@ -12,7 +12,7 @@ from raftkv.pb.rpc_pb2 import Compare
 from raftkv.pb.txns import VALUE, Comparison
 from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.store import Store
-from raftkv.state.mvcc.work_limit import Allowance
+from raftkv.state.mvcc.work_limit import WorkLimit
 
 _unpack_version = VERSION.unpack
 _parse_key_value = mvcc_pb2.KeyValue.FromString
@@ -28,9 +28,9 @@ _OPERATORS: Final[dict[int, Callable[..., bool]]] = {
 
 
 def all_hold(
-    store: Store, compares: Sequence[Comparison], work: Allowance, revision: int
+    store: Store, compares: Sequence[Comparison], work: WorkLimit, revision: int
 ) -> Generator[bytes, None, bool]:
-    """Return whether each comparison holds for all its keys at `revision`, in steps; see `Allowance.match_in_steps`."""
+    """Return whether each comparison holds for all its keys at `revision`, in steps; see `WorkLimit.match_in_steps`."""
     is_match: bool | None
     for compare in compares:
         if compare.range_end or work.is_near_limit():
@@ -49,7 +49,7 @@ def all_hold(
     return True
 
 
-def holds(store: Store, compare: Comparison, work: Allowance | None, packed: bytes | None) -> bool:
+def holds(store: Store, compare: Comparison, work: WorkLimit | None, packed: bytes | None) -> bool:
     """Return whether a comparison holds for a version of a key; None stands for a missing key."""
     _, _, target, result, expected = compare
     actual: int | bytes

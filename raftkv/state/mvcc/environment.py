@@ -39,15 +39,14 @@ from pathlib import Path
 import lmdb
 
 from raftkv.errors import TOO_MANY_REQUESTS, CorruptionError, DiskFullError, ResourceExhausted, StorageError
-from raftkv.state.mvcc.file_index import FileIndex
-from raftkv.state.mvcc.index import Index, LongKeyDatabases
 from raftkv.state.mvcc.indexing import check_and_index
 from raftkv.state.mvcc.large_values import LargeValues
 from raftkv.state.mvcc.lmdb_file import fetch
 from raftkv.state.mvcc.lmdb_library import LMDB_09, READERS_MAX, bytes_of, lmdb_errors
-from raftkv.state.mvcc.memory_index import MemoryIndex
+from raftkv.state.mvcc.memory_index import LongKeyDatabases, MemoryIndex
 from raftkv.state.mvcc.memory_maps import exclude_from_core_dumps, round_up, spare_bytes
 from raftkv.state.mvcc.read_ahead import LONG_READ_RECORDS, NO_READ_AHEAD, ReadAhead
+from raftkv.state.mvcc.upgrade import upgrade
 from raftkv.system.disk import disk_errors
 from raftkv.system.memory_limit import memory_limit_bytes
 
@@ -76,15 +75,15 @@ class Reader:
     def __init__(self, environment: Environment, txn: lmdb.Transaction[bytes]) -> None:
         self._open = False
         self._environment = environment
-        self._index = environment.index
         self.txn = txn
-        self.index_txn = self._index.begin_read(txn)
-        """Shows the index at the last `Store.commit_index`. It is `txn` itself if the index is in the data file."""
+        self._index = environment.index  # A replaced index counts as used memory while this object exists.
+        self.index_txn = self._index.env.begin(buffers=False)
+        """Shows the index at the last `Store.commit_index`."""
         self._open = True
 
     def release_index(self) -> None:
         """Give up `index_txn`, but keep `txn`."""
-        self._index.end_read(self.index_txn)
+        self.index_txn.abort()
 
     def close(self) -> None:
         """End the transaction. A second call of `close` does nothing."""
@@ -111,7 +110,7 @@ class Use:
 
     Attributes:
         stored_bytes: size of the pages in the data file.
-        memory_bytes: size of the index, if it is in memory.
+        memory_bytes: size of the index.
         index_bytes: the same with an estimate of those additional pages.
         scattered_pages: estimated number of pages in the data file that operations change in random order, which are
             those of all databases except `revisions`.
@@ -128,14 +127,15 @@ class Environment:
 
     def __init__(self, path: Path, *, map_bytes: int, without_keys: bool = False) -> None:
         """Open or create the environment at `path`, an existing directory. An existing file is checked and indexed
-        first (`indexing`). `without_keys` skips both, for a file that is known to be sound. No key may then be read or
-        written.
+        (`indexing`), and converted if it is old (`upgrade`). `without_keys` skips the check and the index, for a file
+        that is known to be sound. No key may then be read or written.
 
         `map_bytes` is the minimum size of LMDB's memory map; the map is larger if the data file is larger. A large map
         needs address space, but no memory.
 
         Raises:
             CorruptionError: the file is damaged (`checking`).
+            DiskFullError: there is no space for the conversion.
             StorageError: the environment cannot be opened.
         """
         self.path = path
@@ -175,7 +175,9 @@ class Environment:
                 self._long_keys: LongKeyDatabases | None = None
                 with suppress(lmdb.NotFoundError):
                     self._long_keys = self._open_long_keys()
-                self.index: Index = memory or FileIndex(self._stored_index)
+                if upgrade(self._env, self.meta, data) and not without_keys:
+                    memory = self._checked_index(map_bytes, self._env)
+                self.index = memory or self._empty_index()
                 self._grow_index()
         except BaseException:
             self._env.close()
@@ -184,10 +186,8 @@ class Environment:
     def _checked_index(self, map_bytes: int, opened: lmdb.Environment | None = None) -> MemoryIndex | None:
         return check_and_index(self.path / DATA_FILE, self.path, data_bytes=map_bytes // GROWTH_FACTOR, opened=opened)
 
-    @property
-    def has_memory_index(self) -> bool:
-        """Only code that opens a data file or moves its index needs this."""
-        return isinstance(self.index, MemoryIndex)
+    def _empty_index(self) -> MemoryIndex:
+        return MemoryIndex(self.path, data_bytes=self.map_bytes // GROWTH_FACTOR)
 
     @property
     def long_keys(self) -> LongKeyDatabases | None:
@@ -198,13 +198,6 @@ class Environment:
         """Create the databases for long keys. They disappear again unless the transaction is committed."""
         self._long_keys = self._open_long_keys(txn)
         self._are_long_keys_committed = False
-
-    def replace_stored_index(self, txn: lmdb.Transaction[bytes], memory: MemoryIndex) -> None:
-        """Use `memory`, and empty the index in the data file. Its databases stay, because readers might be using them."""
-        long = self._long_keys
-        for database in (self._stored_index,) if long is None else (self._stored_index, long.index, long.order):
-            txn.drop(database, delete=False)
-        self.index = memory
 
     def _open_long_keys(self, txn: lmdb.Transaction[bytes] | None = None) -> LongKeyDatabases:
         """Open the databases for long keys. If they are missing, create them in `txn`, or raise lmdb.NotFoundError."""
@@ -230,13 +223,13 @@ class Environment:
             return self._env.begin(write=True)
 
     def commit(self, txn: lmdb.Transaction[bytes]) -> None:
-        """Commit the transaction of `begin`, but not an index in memory."""
+        """Commit the transaction of `begin`, but not the index."""
         txn.commit()
         self._are_long_keys_committed = True
         self.clear_stale_readers()
 
     def roll_back(self) -> None:
-        """Return to the last commit, after the transaction of `begin` was aborted. An index in memory is built again,
+        """Return to the last commit, after the transaction of `begin` was aborted. The index is built again,
         because its commits are not those of the data file.
         """
         if not self._are_long_keys_committed:
@@ -245,13 +238,11 @@ class Environment:
         self._reopen_index()
 
     def _reopen_index(self) -> None:
-        if not self.has_memory_index:
-            return
-        with self._readers_changed:
-            if not self._readers:
-                self.index.close()  # Free it before the next one is built. Even ended transactions would keep it.
-            self.index = FileIndex(self._stored_index)
         try:
+            with self._readers_changed:
+                if not self._readers:
+                    self.index.close()  # Free it before the next one is built. Even ended transactions would keep it.
+                self.index = self._empty_index()
             self.index = self._checked_index(self.map_bytes, self._env) or self.index
         except DiskFullError as error:
             # After a DiskFullError, the caller would go on, with a store that seems to have no keys.

@@ -17,13 +17,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from hashlib import sha256
 from typing import Final
-from zlib import crc32
 
 import lmdb
 
 from raftkv.pb.stored_values import user_key_of
 from raftkv.state.mvcc.large_values import GetValue
-from raftkv.state.mvcc.schema import LONG_INDEX_SALT, LONG_ORDER_SALT, REVISION_BYTES
+from raftkv.state.mvcc.schema import LONG_INDEX_SALT, REVISION_BYTES
 
 DIGEST_BYTES: Final = 32
 PIECE_BYTES: Final = 511 - DIGEST_BYTES
@@ -56,25 +55,22 @@ class KeyOrder:
     def __init__(self, cursor: lmdb.Cursor[bytes]) -> None:
         self._order = cursor
 
-    def enter(self, key: bytes) -> int:
-        """Add a new key to the tree of the keys' order. Returns the change of the sum of all checksums."""
-        change = 0
+    def enter(self, key: bytes) -> None:
+        """Add a new key to the tree of the keys' order."""
         for node, piece, is_last in _pieces(key):
             flags = self._flags(node + piece)
-            change += self._set_flags(node + piece, flags, flags | (_ENDS if is_last else _GOES_ON))
-        return change
+            self._set_flags(node + piece, flags, flags | (_ENDS if is_last else _GOES_ON))
 
-    def leave(self, key: bytes) -> int:
-        """Remove a key without versions from the tree of the keys' order. Returns the change of the sum of checksums."""
-        change, gone = 0, _ENDS
+    def leave(self, key: bytes) -> None:
+        """Remove a key without versions from the tree of the keys' order."""
+        gone = _ENDS
         for node, piece, _ in reversed(list(_pieces(key))):
             flags = self._flags(node + piece)
             assert flags & gone, f"a key of {len(key)} bytes has no place"
-            change += self._set_flags(node + piece, flags, flags & ~gone)
+            self._set_flags(node + piece, flags, flags & ~gone)
             if flags & ~gone or (self._order.set_range(node) and self._order.key().startswith(node)):
                 break
             gone = _GOES_ON
-        return change
 
     def might_have(self, start: bytes, end: bytes | None) -> bool:
         """Return False if the first pieces show that no long key lies in a range. This takes one lookup."""
@@ -145,15 +141,14 @@ class KeyOrder:
         found = self._order.get(place)
         return 0 if found is None else found[0]
 
-    def _set_flags(self, place: bytes, before: int, after: int) -> int:
+    def _set_flags(self, place: bytes, before: int, after: int) -> None:
         if before == after:
-            return 0
+            return
         if after:
             self._order.put(place, bytes((after,)))
         else:
             is_found = self._order.set_key(place) and self._order.delete()
             assert is_found, "the place of a key is not there"
-        return _order_hash(place, after) - _order_hash(place, before)
 
 
 class LongKeys:
@@ -173,10 +168,6 @@ class LongKeys:
 
 def digest_of(key: bytes) -> bytes:
     return sha256(key).digest()
-
-
-def _order_hash(place: bytes, flags: int) -> int:
-    return crc32(place + bytes((flags,)), LONG_ORDER_SALT) if flags else 0
 
 
 def _pieces(key: bytes) -> Iterator[tuple[bytes, bytes, bool]]:

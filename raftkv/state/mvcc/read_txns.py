@@ -17,16 +17,14 @@ from raftkv.state.mvcc.reading import pinned, read_range_slices, read_short_rang
 from raftkv.state.mvcc.responses import PART_BYTES
 from raftkv.state.mvcc.selection import SLICE_KEYS
 from raftkv.state.mvcc.store import Store
-from raftkv.state.mvcc.work_limit import Allowance
+from raftkv.state.mvcc.work_limit import WorkLimit
 
 TOO_LARGE: Final = (
     f"raftkv: the ranges of the txn return more than {BYTES_MAX >> 20} MiB; read them in separate requests"
 )
 
 
-def read_txn_slices(
-    store: Store, txn: Txn, *, slice_keys: int = SLICE_KEYS, rules: type[Allowance] = Allowance
-) -> Iterator[bytes]:
+def read_txn_slices(store: Store, txn: Txn, *, slice_keys: int = SLICE_KEYS) -> Iterator[bytes]:
     """Yield the serialized response in pieces, some of them empty, with only `revision` in the header. Between two
     pieces, the caller may write, commit, or compact. An error can come after some pieces.
 
@@ -37,7 +35,7 @@ def read_txn_slices(
         ResourceExhausted: the response is too large.
     """
     revision = store.revision
-    return pinned(store, revision, _pieces(store, txn, revision, slice_keys, rules(COMPARED_BYTES_MAX)))
+    return pinned(store, revision, _pieces(store, txn, revision, slice_keys, WorkLimit(COMPARED_BYTES_MAX)))
 
 
 def read_short_txn(store: Store, txn: Txn) -> bytes | None:
@@ -71,7 +69,7 @@ def _without_results(revision: int, succeeded: bool) -> bytes:
     return txn_start(revision, succeeded=succeeded)
 
 
-def _pieces(store: Store, txn: Txn, revision: int, slice_keys: int, work: Allowance) -> Iterator[bytes]:
+def _pieces(store: Store, txn: Txn, revision: int, slice_keys: int, work: WorkLimit) -> Iterator[bytes]:
     succeeded = yield from all_hold(store, txn.compares, work, revision)
     head, ranges = _branch(store, txn, revision, succeeded=succeeded)
     with store.compactor.pinned(min([revision, *(one.revision for one in ranges if one.revision > 0)])):
@@ -81,12 +79,12 @@ def _pieces(store: Store, txn: Txn, revision: int, slice_keys: int, work: Allowa
 def _answers(
     store: Store, ranges: Sequence[rpc_pb2.RangeRequest], revision: int, head: bytes, slice_keys: int
 ) -> Iterator[bytes]:
-    allowance = Allowance()
+    limit = WorkLimit()
     done, done_bytes = [head], 0
     for one in ranges:
         parts, pieces, size = list[bytes](), list[bytes](), 0
         for piece in read_range_slices(store, one, slice_keys=slice_keys, present=revision):
-            if not allowance.has_room(len(piece)):
+            if not limit.has_room(len(piece)):
                 raise ResourceExhausted(TOO_LARGE, outcome=Outcome.NOT_APPLIED)
             pieces.append(piece)
             size += len(piece)

@@ -44,7 +44,6 @@ from raftkv.state.mvcc.selection import (
     select_whole,
 )
 from raftkv.state.mvcc.short_ranges import (
-    COLD_RECORDS,
     SHORT_KEYS,
     response_from_blocks,
     select_short,
@@ -91,11 +90,10 @@ def read_short_range(store: Store, request: RangeRequest) -> bytes | None:
     if _is_plain_get(request):
         store.operation_counts.ranges += 1
         return _get(store, request)
-    keys = COLD_RECORDS if store.environment.index.file_pages_per_entry else SHORT_KEYS
     revision = store.resolve(request.revision)
-    whole = select_short(store, request, revision, keys)
+    whole = select_short(store, request, revision)
     if whole is None:
-        parts = response_from_blocks(store, request, revision, keys)
+        parts = response_from_blocks(store, request, revision, SHORT_KEYS)
     else:
         parts = short_response(store, request, whole, store.read_revision, values_singly)
     if parts is None:

@@ -1,8 +1,8 @@
 """Limits the responses to the writes of one log entry, on the member whose clients wait for them.
 
-    response ──► the entry's allowance (`work_limit`) ──used up──► this member's reserve ──used up──► error
+    response ──► the entry's limit (`work_limit`) ──used up──► this member's reserve ──used up──► error
 
-The allowance is shared with the commands of other clients. The reserve lets a small response succeed whatever they have
+The limit is shared with the commands of other clients. The reserve lets a small response succeed whatever they have
 asked for. It decides nothing that is stored, so its numbers can be tuned, and its ranges use the caches.
 """
 
@@ -15,7 +15,7 @@ from raftkv.errors import ANSWERS_READ_TOO_MUCH, ANSWERS_TOO_LARGE, SMALL_ANSWER
 from raftkv.pb import rpc_pb2
 from raftkv.state.mvcc.reading import read_range, read_range_slices
 from raftkv.state.mvcc.store import Store
-from raftkv.state.mvcc.work_limit import Allowance, too_large
+from raftkv.state.mvcc.work_limit import WorkLimit, too_large
 
 SMALL_BYTES_MAX: Final = 2 << 20
 """Only a response up to this size may use the reserve. By default, the largest value has 1.5 MiB."""
@@ -25,9 +25,9 @@ RESERVE_KEYS_MIN: Final = 2_000_000
 
 
 class ResponseLimit:
-    """Stands in for an `Allowance` while a command creates its response. One object serves all commands of an entry.
+    """Stands in for a `WorkLimit` while a command creates its response. One object serves all commands of an entry.
 
-    Invariant: the allowance of a session is charged exactly as on the other members, which stop when it is used up.
+    Invariant: the limit of a session is charged exactly as on the other members, which stop when it is used up.
     """
 
     __slots__ = ("_allowance", "_bytes", "_is_stored", "_keys", "_size", "_uses_reserve", "is_spent")
@@ -37,10 +37,10 @@ class ResponseLimit:
         self._keys: int | None = None
         """The keys that are left in the reserve; None until a range needs them."""
 
-    def begin(self, allowance: Allowance, *, is_stored: bool) -> None:
+    def begin(self, limit: WorkLimit, *, is_stored: bool) -> None:
         """Begin the next response. `is_stored` says that all members create it, for a session."""
-        allowance.begin_answer()
-        self._allowance = allowance
+        limit.begin_answer()
+        self._allowance = limit
         self._is_stored = is_stored
         self._size = 0
         self._uses_reserve = self.is_spent = False
@@ -59,14 +59,14 @@ class ResponseLimit:
         return not self.is_spent
 
     def read_key(self, store: Store, request: rpc_pb2.RangeRequest) -> bytes:
-        """See `Allowance.read_key`."""
+        """See `WorkLimit.read_key`."""
         if not self._uses_reserve:
             self._allowance.count_keys(1)
         answer = read_range(store, request)
         return answer if self.has_room(len(answer)) else b""
 
     def read_range(self, store: Store, request: rpc_pb2.RangeRequest) -> Iterator[bytes]:
-        """See `Allowance.read_range`."""
+        """See `WorkLimit.read_range`."""
         if self._is_stored and not self._uses_reserve and (yield from self._read_as_stored(store, request)):
             return
         for piece in read_range_slices(
@@ -82,15 +82,15 @@ class ResponseLimit:
 
     def _read_as_stored(self, store: Store, request: rpc_pb2.RangeRequest) -> Generator[bytes, None, bool]:
         """Read a range as all members do. Returns False, after only empty pieces, if the reserve must read it again."""
-        allowance, size_before = self._allowance, self._size
-        _, left_before = allowance.left
+        limit, size_before = self._allowance, self._size
+        _, left_before = limit.left
         pieces = []
-        for piece in allowance.read_range(store, request):
+        for piece in limit.read_range(store, request):
             pieces.append(piece)
-            if allowance.is_break_due():
+            if limit.is_break_due():
                 yield b""
-        self._size += left_before - allowance.left[1]
-        if not allowance.is_spent:
+        self._size += left_before - limit.left[1]
+        if not limit.is_spent:
             yield from pieces
         elif self._use_reserve():
             self._size = size_before
@@ -126,4 +126,4 @@ class ResponseLimit:
         return ResourceExhausted(text, outcome=Outcome.UNKNOWN)
 
 
-AnswerLimit = Allowance | ResponseLimit
+AnswerLimit = WorkLimit | ResponseLimit

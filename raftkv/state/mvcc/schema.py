@@ -48,9 +48,7 @@ hash is updated with every change of an entry, and shows whether an entry is mis
 COUNTERS_KEY = b"mvcc"
 GAPS_KEY = b"mvcc-gaps"
 SWEPT_KEY = b"mvcc-swept"
-"""This record exists if the index is not in the data file. It has the `REVISION` at which the last round of compaction
-ended. The set hash of the index then leaves out the database `long_order`, so that it depends only on the values.
-"""
+"""The `REVISION` at which the last round of compaction ended. A file without this record needs an `upgrade`."""
 
 LEASE_ID = struct.Struct(">q")
 """The ID of a lease, as the key of its records in the database. As in etcd, a lease ID can be any number except 0."""

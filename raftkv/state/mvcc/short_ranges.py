@@ -36,8 +36,6 @@ SHORT_BYTES: Final = 64 << 10
 """A short range reads no further value after this size."""
 SHORT_BLOCKS: Final = 512
 """A short range adds up at most this many blocks."""
-COLD_RECORDS: Final = 16
-"""Replaces `SHORT_KEYS` while the index is in the data file, where reading it can wait for the disk."""
 
 ReadValues = Callable[[Store, list[Found]], list[bytes] | None]
 """Returns the stored values of keys, or None if they are too much for one step."""

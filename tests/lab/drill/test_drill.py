@@ -22,7 +22,7 @@ from raftkv.lab.drill.lock import KEY
 from raftkv.lab.drill.options import DrillError, Options
 from raftkv.lab.drill.run import Drill
 from raftkv.lab.drill.target import Target, discover, require_healthy
-from raftkv.storage.data_dir import FORMAT, FORMAT_FILE, DataDir
+from raftkv.storage.data_dir import FORMAT_FILE, DataDir
 from raftkv.system.process import wait_until
 from tests.lab.drill.conftest import Begin, Run, everything_is_good, last_line, wait_for_line
 from tests.support import wait_for
@@ -235,10 +235,9 @@ def test_a_drill_fails_if_the_killed_node_does_not_restart(begin: Begin, tmp_pat
     flags = ["--auto-rebuild=false"]  # Otherwise the node copies its data from the others.
     with LocalCluster.create(tmp_path / "cluster", proxy=False, with_reaper=True, flags=flags) as cluster:
         cluster.up()
-        for name in cluster.names:  # A running node does not need the file, and changes it only twice.
+        for name in cluster.names:  # A running node does not need the file, and changes it only once.
             file = cluster.data_path(name) / FORMAT_FILE
             wait_for(lambda file=file: DataDir.first_term_in(file.parent), "first term")
-            wait_for(lambda file=file: json.loads(file.read_bytes())["format"] == FORMAT, "newest format")
             file.unlink()
         process = begin(
             "--local", str(cluster.directory), "--fault", "crash", "--fault", "transfer", *PATIENCE, "--json"

@@ -15,7 +15,7 @@ import pytest
 from raftkv.pb import rpc_pb2
 from tests.server.grpc_api import Api
 from tests.server.process import Servers, servers_in
-from tests.support import copy_data_dir, wait_for_memory_index
+from tests.support import copy_data_dir
 
 pytestmark = pytest.mark.long
 
@@ -31,7 +31,6 @@ def crashed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     with servers_in(tmp_path_factory.mktemp("crashed")) as servers:
         serving = servers.start().ready()
         api = Api(serving.endpoint)
-        wait_for_memory_index(serving.data_dir)  # The move creates and deletes files.
         api.call("etcdserverpb.Maintenance", "HashKV", rpc_pb2.HashKVRequest())  # Commits, so the state stands still.
         copy_data_dir(serving.data_dir / "state", servers.directory / "state")
         for number in range(KEYS):

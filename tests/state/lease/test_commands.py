@@ -233,7 +233,11 @@ def test_leases_are_correct_after_the_database_map_had_to_grow(tmp_path: Path) -
     small, large = (open_machine(tmp_path / name, map_bytes=size) for name, size in (("s", 1 << 20), ("l", 1 << 26)))
     for machine in (small, large):
         for lease in range(1, 301):
-            apply(machine, grant(lease, lease), *(put(b"%d/%d" % (lease, number), lease=lease) for number in range(40)))
+            apply(
+                machine,
+                grant(lease, lease),
+                *(put(b"%d/%d" % (lease, number), bytes(100), lease=lease) for number in range(40)),
+            )
             pass_time(machine, lease * 400)
     assert (tmp_path / "s" / DATA_FILE).stat().st_size > 1 << 20, "it never filled up"
     assert (ids(small), small.clock, small.hash_kv()) == (ids(large), large.clock, large.hash_kv())

@@ -38,7 +38,6 @@ def open_machine(
     *,
     map_bytes: int = 1 << 24,
     clock: Callable[[], float] | None = None,
-    on_memory_index: Callable[[], None] = lambda: None,
     **limits,
 ) -> StateMachine:
     """Open or create the state machine at `path`. Its clock stands still unless a test passes another one."""
@@ -47,7 +46,6 @@ def open_machine(
         create=BOOTSTRAP,
         limits=StoreLimits(map_bytes=map_bytes, **limits),
         clock=clock or Clock(),
-        on_memory_index=on_memory_index,
     )
 
 

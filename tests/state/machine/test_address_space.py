@@ -38,7 +38,7 @@ def test_a_store_grows_and_starts_again_in_a_small_address_space(
 ) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda _: (32 * MIB, 32 * MIB))
     before = mapped_bytes(tmp_path)
-    with closing(open_machine(tmp_path, memory_index_from=1)) as machine:
+    with closing(open_machine(tmp_path)) as machine:
         machine.upkeep.do_some()
         for batch in range(40):
             apply(
@@ -48,7 +48,7 @@ def test_a_store_grows_and_starts_again_in_a_small_address_space(
         stored, running_bytes = machine.hash_kv(), mapped_bytes(tmp_path)
 
     with closing(open_machine(tmp_path)) as machine:
-        assert (machine.has_memory_index, machine.hash_kv()) == (True, stored)
+        assert machine.hash_kv() == stored
         assert max(running_bytes, mapped_bytes(tmp_path)) - before < 32 * MIB
 
 

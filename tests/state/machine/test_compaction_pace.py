@@ -10,6 +10,7 @@ from raftkv.state.machine import StateMachine
 from raftkv.state.machine.compaction_pace import BUSY_JOBS_MAX, OWED_SLICES_MAX
 from raftkv.state.mvcc import store
 from raftkv.state.mvcc.compaction import compactor, scan
+from raftkv.state.mvcc.compaction.compactor import SWEEP_FACTOR
 from tests.state.machine.support import apply, batch, compact, delete, open_machine, put
 
 SLICE = 20
@@ -34,11 +35,10 @@ def not_removed(machine: StateMachine) -> int:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("memory_index_from", [1, 2], ids=["index in memory", "index in the file"])
 @pytest.mark.parametrize("size", [1, 10, 500], ids=lambda size: f"jobs of {size}")
-def test_compaction_keeps_up_with_a_constant_load(tmp_path: Path, size: int, memory_index_from: int) -> None:
+def test_compaction_keeps_up_with_a_constant_load(tmp_path: Path, size: int) -> None:
     """Jobs always arrive before the thread is idle, and each compaction ends before a limited amount was written."""
-    machine = open_machine(tmp_path, compact_records=SLICE, map_bytes=1 << 26, memory_index_from=memory_index_from)
+    machine = open_machine(tmp_path, compact_records=SLICE, map_bytes=1 << 26)
     slack = OWED_SLICES_MAX * SLICE + 2 * size  # The job before the slices, and the one after them.
     while machine.upkeep.do_some():
         pass
@@ -49,8 +49,6 @@ def test_compaction_keeps_up_with_a_constant_load(tmp_path: Path, size: int, mem
         compacted, history = machine.revision, not_removed(machine)
 
         while machine.swept_revision < machine.compact_revision:
-            # With the index in memory, `swept_revision` rises only at the end of a round.
-            assert machine.has_memory_index or not_removed(machine) <= history + slack
             write(machine, size)
 
         written = machine.revision - compacted
@@ -64,7 +62,7 @@ def test_compaction_keeps_up_with_large_values(
 ) -> None:
     monkeypatch.setattr(compactor, "SLICE_BYTES", 10_000)
     monkeypatch.setattr(scan, "ENTRIES_PER_RECORD", entries_per_record)
-    machine = open_machine(tmp_path, compact_records=SLICE, memory_index_from=1)
+    machine = open_machine(tmp_path, compact_records=SLICE)
     while machine.upkeep.do_some():
         pass
     apply(machine, *(put(b"k%d" % (number % KEYS), bytes(size)) for number in range(2_000)))
@@ -79,7 +77,7 @@ def test_compaction_keeps_up_with_large_values(
 
 def busy_machine(directory: Path, *, value: bytes = b"v", has_spare_space: bool = True) -> StateMachine:
     """A store of 3,000 keys that was just written at a high rate. 200 compacted records are due for removal."""
-    machine = open_machine(directory, compact_records=SLICE, map_bytes=1 << 26, memory_index_from=1)
+    machine = open_machine(directory, compact_records=SLICE, map_bytes=1 << 26)
     machine.upkeep.space_measured(has_spare=has_spare_space)
     apply(machine, *(put(b"old%d" % number, value) for number in range(3_000)))
     compact_now(machine)
@@ -160,9 +158,9 @@ def test_a_request_waits_for_at_most_one_slice_of_a_compaction(tmp_path: Path) -
     write(machine, 1_000)
     compact_now(machine)
     while machine.swept_revision < machine.compact_revision:
-        before = machine.swept_revision
+        before = machine.operation_counts.compacted
         write(machine, 10)
-        assert machine.swept_revision - max(before, 0) <= SLICE
+        assert machine.operation_counts.compacted - before <= SWEEP_FACTOR * SLICE
     machine.close()
 
 
@@ -175,7 +173,7 @@ def test_writes_before_a_compaction_do_not_speed_it_up(tmp_path: Path) -> None:
 
     machine.upkeep.before_job()
 
-    assert machine.swept_revision <= SLICE + 1
+    assert machine.operation_counts.compacted <= SWEEP_FACTOR * SLICE
     assert machine.upkeep.compact_due()
     machine.close()
 
@@ -195,7 +193,7 @@ def test_a_compaction_finishes_under_a_load_of_reads(tmp_path: Path) -> None:
 
 
 def test_removed_revisions_count_towards_the_next_commit(tmp_path: Path) -> None:
-    machine = open_machine(tmp_path, compact_records=SLICE, commit_pages=100, memory_index_from=1)
+    machine = open_machine(tmp_path, compact_records=SLICE, commit_pages=100)
     for _ in range(2):
         apply(machine, *(put(b"k%d" % number) for number in range(1_000)))
     compact_now(machine)

@@ -1,9 +1,8 @@
-"""The index moves into memory when the cluster version allows it, and no result depends on where it is."""
+"""The index is built from the values, whenever the file is opened, replaced or rolled back."""
 
 from __future__ import annotations
 
 import errno
-import logging
 import os
 import random
 from pathlib import Path
@@ -13,20 +12,18 @@ import pytest
 
 from raftkv.errors import CorruptionError, DiskFullError, StorageError
 from raftkv.pb import store_pb2
-from raftkv.state.machine import StateMachine, verify_snapshot
-from raftkv.state.mvcc import index_move
+from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.environment import DATA_FILE
-from raftkv.state.mvcc.offline_summary import summarize
-from raftkv.version import MEMORY_INDEX
+from raftkv.version import CLUSTER_VERSION
 from tests.state.lease.support import grant
 from tests.state.machine.support import apply, compact, crash_and_reopen, delete, everything, open_machine, put
 
 LONG = b"long" * 200
 
 
-def filled(path: Path, version: int = MEMORY_INDEX, **limits) -> StateMachine:
+def filled(path: Path, **limits) -> StateMachine:
     machine = open_machine(path, compact_records=10, **limits)
-    apply(machine, store_pb2.Command(raise_version=version), grant(7))
+    apply(machine, store_pb2.Command(raise_version=CLUSTER_VERSION), grant(7))
     apply(machine, *(put(b"k%d" % (number % 100), b"%d" % number) for number in range(500)))
     apply(machine, put(LONG, lease=7), put(LONG + b"er"), delete(b"k1", b"k2"), delete(LONG + b"er"), compact(300))
     return machine
@@ -39,55 +36,22 @@ def settled(machine: StateMachine) -> StateMachine:
     return machine
 
 
-def test_the_index_stays_in_the_file_while_older_members_might_need_it(tmp_path: Path) -> None:
-    machine = settled(filled(tmp_path, MEMORY_INDEX - 1))
-
-    assert not machine.has_memory_index
-    machine.close()
-
-
-def test_the_move_overtakes_writes_and_reports_its_progress(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    monkeypatch.setattr(index_move, "REPORT_RECORDS", 200)
-    moving, staying = filled(tmp_path / "a"), filled(tmp_path / "b", memory_index_from=MEMORY_INDEX + 1)
-    with caplog.at_level(logging.INFO):
-        for number in range(20):
-            for machine in (moving, staying):
-                apply(machine, *(put(b"k%d" % (number * key)) for key in range(10)))
-                machine.upkeep.before_job()
-            assert moving.hash_kv() == staying.hash_kv()
-
-    assert (moving.has_memory_index, staying.has_memory_index) == (True, False)
-    assert "moving the index into memory: 200 of " in caplog.text
-    assert sorted(os.listdir(tmp_path / "a")) == ["data.mdb", "lock.mdb"]
-    moving.commit()
-    moving = crash_and_reopen(moving, tmp_path / "a")
-    assert moving.prepare_hash()() == staying.hash_kv()
-    assert everything(moving) == everything(staying)
-    moving.close()
-    staying.close()
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("has_memfd", [True, False])
-def test_snapshots_of_both_layouts_can_replace_both(
+def test_a_snapshot_and_a_defragmentation_get_a_new_index(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_memfd: bool
 ) -> None:
     if not has_memfd:
         monkeypatch.setattr("raftkv.state.mvcc.memory_index.memory_file", lambda _: None)
     machine = filled(tmp_path / "state")
     expected = machine.hash_kv()
-    meta = machine.prepare_snapshot()(tmp_path / "before")
-    settled(machine).prepare_snapshot()(tmp_path / "after")
-    assert summarize(tmp_path / "after", meta_key=b"version") == summarize(tmp_path / "before", meta_key=b"version")
+    meta = settled(machine).prepare_snapshot()(tmp_path / "snapshot")
 
-    for name in ("before", "after"):
-        verify_snapshot(tmp_path / name)
-        machine.install(tmp_path / name, meta)
-        assert (machine.has_memory_index, machine.hash_kv()) == (name == "after", expected)
+    machine.install(tmp_path / "snapshot", meta)
+    assert machine.hash_kv() == expected
     machine.defragment()
     assert machine.hash_kv() == expected
+    assert sorted(os.listdir(tmp_path / "state")) == ["data.mdb", "lock.mdb"]
     machine.close()
 
 
@@ -101,7 +65,6 @@ def test_a_full_map_builds_the_index_again_and_spares_a_hash_in_progress(tmp_pat
 
     apply(machine, *(put(b"large%d" % number, bytes(100_000)) for number in range(50)))
 
-    assert machine.has_memory_index
     assert everything(machine).keys() >= {b"k0", b"large49", LONG}
     machine.close()
 
@@ -153,7 +116,7 @@ def test_puts_on_random_keys_write_little_more_than_their_values(tmp_path: Path)
     def written() -> int:
         return int(Path("/proc/thread-self/io").read_text().split()[3])
 
-    machine, rng = open_machine(tmp_path, map_bytes=1 << 27, memory_index_from=1), random.Random(1)
+    machine, rng = open_machine(tmp_path, map_bytes=1 << 27), random.Random(1)
     settled(machine)
     for number in range(60):
         if number == 20:

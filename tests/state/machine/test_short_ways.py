@@ -16,7 +16,7 @@ from raftkv.state.machine.plain_puts import MANY_COMMANDS as MANY
 from raftkv.state.machine.plain_puts import PutResponses
 from raftkv.state.mvcc import commands as mvcc_commands
 from raftkv.state.mvcc import reading
-from raftkv.state.mvcc.work_limit import Allowance
+from raftkv.state.mvcc.work_limit import WorkLimit
 from tests.state.machine.support import US, apply, batch, delete, open_machine, put
 from tests.state.machine.test_plain_puts import numbered
 
@@ -24,7 +24,7 @@ from tests.state.machine.test_plain_puts import numbered
 def without_short_ways(patch):
     patch.setattr(application, "plain_puts", lambda *_: None)
     patch.setattr(application, "is_plain", lambda _: False)
-    patch.setattr(Allowance, "is_near_limit", lambda _: True)
+    patch.setattr(WorkLimit, "is_near_limit", lambda _: True)
     patch.setattr(mvcc_commands, "reads_previous", lambda _: True)
     patch.setattr(reading, "_is_plain_get", lambda _: False)
 

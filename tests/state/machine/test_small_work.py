@@ -68,18 +68,15 @@ def advance(now_ms, **options):
     return Command(clock_advance={"term": 1, "now_ms": now_ms, **options})
 
 
-def move_index(machine):
+def raise_version(machine):
     """Bring a new store into the form that it has in a running cluster."""
     apply(machine, Command(raise_version=CLUSTER_VERSION), caller=THE_NODE)
-    while machine.upkeep.do_some():
-        pass
-    assert machine.has_memory_index
 
 
 @pytest.fixture
 def machine(tmp_path):
     made = open_machine(tmp_path)
-    move_index(made)
+    raise_version(made)
     apply(made, grant(1), put(b"old", b"1"))
     yield made
     made.close(commit=False)
@@ -372,7 +369,7 @@ def test_small_work_changes_no_response_no_event_and_no_stored_data(tmp_path, mo
         monkeypatch.setattr(lease_changes, "CHANGES_MAX", 4)
     small, general = open_machine(tmp_path / "small"), open_machine(tmp_path / "general")
     for one in (small, general):
-        move_index(one)
+        raise_version(one)
         sessions = [answer.session for answer in apply(one, *[Command(open_session={})] * 2, grant(1), grant(2))[:2]]
         one.commit()
     readers = [ChangeReader(one.revision + 1, is_live=True) for one in (small, general)]

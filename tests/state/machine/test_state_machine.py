@@ -21,6 +21,7 @@ from raftkv.pb.txns import Txn
 from raftkv.raft.types import Entry, EntryKind, Membership
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.skipping import EntryError
+from tests.state.lease.support import grant
 from tests.state.machine.support import (
     BOOTSTRAP,
     CLUSTER,
@@ -286,16 +287,16 @@ def test_the_database_commit_is_due_after_a_time_a_count_or_a_size(tmp_path: Pat
     machine.close()
 
 
-@pytest.mark.parametrize(("keys", "versions"), [(2000, 1), (20, 100)])
-def test_many_operations_cause_a_commit_only_if_the_index_is_large(tmp_path: Path, keys: int, versions: int) -> None:
+@pytest.mark.parametrize("lease", [0, 1])
+def test_many_operations_cause_a_commit_only_if_many_keys_have_leases(tmp_path: Path, lease: int) -> None:
     machine = open_machine(tmp_path, commit_pages=20)
 
-    apply(machine, *[put(b"%d" % number) for number in range(keys)] * versions)
+    apply(machine, grant(1), *[put(b"%d" % number, lease=lease) for number in range(2000)])
     assert not machine.commit_due()
     machine.commit()
 
     apply(machine, *[put(b"a")] * 20)
-    assert machine.commit_due()
+    assert machine.commit_due() == bool(lease)
     machine.close()
 
 

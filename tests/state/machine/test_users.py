@@ -22,7 +22,7 @@ from raftkv.version import LONG_KEYS
 from tests.growth.cost import lines_run
 from tests.state.auth.support import BOTH, READ, change, grant, switching_on, user_with
 from tests.state.machine.support import US, apply, batch, crash_and_reopen, open_machine, put
-from tests.state.machine.test_small_work import committing, move_index
+from tests.state.machine.test_small_work import committing, raise_version
 
 Command = store_pb2.Command
 
@@ -166,7 +166,7 @@ def test_a_session_can_be_used_only_by_its_user(machine: StateMachine) -> None:
 
 
 def test_puts_during_a_commit_respect_permissions(machine: StateMachine) -> None:
-    move_index(machine)
+    raise_version(machine)
     bob, first = caller(machine), machine.applied_index + 1
     entries = [batch(first + n, put(key), caller=bob) for n, key in enumerate([b"bob/1", b"eve/1", b"bob/1"])]
     machine.begin_commit()
@@ -180,7 +180,7 @@ def test_puts_during_a_commit_respect_permissions(machine: StateMachine) -> None
 
 
 def test_a_lease_with_keys_of_others_is_protected_during_a_commit(machine: StateMachine) -> None:
-    move_index(machine)
+    raise_version(machine)
     bob, root = caller(machine), caller(machine, "root")
     apply(machine, *(Command(lease_grant={"ID": n, "TTL": 60}) for n in (1, 2)), put(b"eve/1", lease=1), caller=root)
     machine.commit()

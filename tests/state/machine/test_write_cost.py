@@ -18,7 +18,7 @@ from tests.small_limits import SIZES, small_limits
 from tests.state.auth.support import BOTH, READ, WRITE, switching_on, table_of, user_with
 from tests.state.lease.support import grant, revoke
 from tests.state.machine.support import US, apply, batch, delete, open_machine, put
-from tests.state.machine.test_small_work import move_index
+from tests.state.machine.test_small_work import raise_version
 from tests.versions.programs.random_log import Requests
 
 LIMIT = 300
@@ -148,7 +148,7 @@ def test_estimates_between_steps_and_during_commits_change_no_result(tmp_path, s
     ):
         requests, costs, commits_count = Requests(plain, random.Random(seed)), set(), 0
         for one in (looking, plain):
-            move_index(one)
+            raise_version(one)
             apply(one, grant(1), grant(2))
 
         def look():

@@ -11,17 +11,17 @@ from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.responses import LargeResponse
 from raftkv.state.mvcc.steps import result_of
 from raftkv.state.mvcc.store import Store
-from raftkv.state.mvcc.work_limit import Allowance
+from raftkv.state.mvcc.work_limit import WorkLimit
 
 
-def apply_delete(store: Store, request: rpc.DeleteRangeRequest, *, wanted: bool, work: Allowance | None = None) -> Any:
-    steps = commands.delete_range_in_steps(store, request, wanted=wanted, work=work or Allowance(), answers=Allowance())
+def apply_delete(store: Store, request: rpc.DeleteRangeRequest, *, wanted: bool, work: WorkLimit | None = None) -> Any:
+    steps = commands.delete_range_in_steps(store, request, wanted=wanted, work=work or WorkLimit(), answers=WorkLimit())
     return _parsed(result_of(steps), rpc.DeleteRangeResponse)
 
 
-def apply_txn(store: Store, request: rpc.TxnRequest, *, wanted: bool, work: Allowance | None = None) -> Any:
-    work = work or Allowance(COMPARED_BYTES_MAX)
-    steps = commands.txn_in_steps(store, Txn(request), wanted=wanted, work=work, answers=Allowance())
+def apply_txn(store: Store, request: rpc.TxnRequest, *, wanted: bool, work: WorkLimit | None = None) -> Any:
+    work = work or WorkLimit(COMPARED_BYTES_MAX)
+    steps = commands.txn_in_steps(store, Txn(request), wanted=wanted, work=work, answers=WorkLimit())
     return _parsed(result_of(steps), rpc.TxnResponse)
 
 

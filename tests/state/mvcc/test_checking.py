@@ -12,13 +12,16 @@ import pytest
 
 from raftkv.errors import CorruptionError, DataDirError
 from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb.stored_values import user_key_of
 from raftkv.state.machine import StateMachine, verify_snapshot
 from raftkv.state.mvcc.checking import check_state
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.state.mvcc.lmdb_file import PageFile
+from raftkv.state.mvcc.memory_index import entries_of
 from raftkv.state.mvcc.schema import seal
 from raftkv.state.mvcc.store import Store
 from raftkv.version import CLUSTER_VERSION
+from tests.old_data.files import old_state
 from tests.state.lease.support import grant, revoke
 from tests.state.machine.support import apply, compact, delete, get, open_machine, put
 
@@ -139,9 +142,11 @@ def flip(data: Path, offset: int, bit: int) -> None:
         file.write(bytes([byte ^ bit]))
 
 
-def lose_an_entry(txn: lmdb.Transaction, databases: dict[str, object]) -> object:
-    key, packed = first(txn, databases["index"])
-    return txn.delete(packed[:16], db=databases["revisions"]) and txn.delete(key, packed, db=databases["index"])
+def lose_an_entry(txn: lmdb.Transaction, databases: dict[str, object]) -> None:
+    """Only an old file has the entry, beside its value."""
+    revision, stored = first(txn, databases["revisions"])
+    txn.delete(revision, db=databases["revisions"])
+    txn.delete(user_key_of(stored), db=databases["index"])
 
 
 def lose_a_value(txn: lmdb.Transaction, databases: dict[str, object]) -> object:
@@ -156,7 +161,7 @@ def exchange_values(txn: lmdb.Transaction, databases: dict[str, object]) -> None
 
 
 def rename_a_key(txn: lmdb.Transaction, databases: dict[str, object]) -> None:
-    key, packed = first(txn, databases["index"])
+    (key, packed), *_ = entries_of([first(txn, databases["revisions"])])[0]
     txn.delete(key, packed, db=databases["index"])
     txn.put(key + b"!", packed, db=databases["index"])
 
@@ -203,9 +208,13 @@ def take_a_key_off_its_lease(txn: lmdb.Transaction, databases: dict[str, object]
     ],
     ids=lambda change: change.__name__,
 )
-def test_an_outdated_database_page_is_detected(tmp_path: Path, change: Change) -> None:
+@pytest.mark.parametrize("is_old", [False, True])
+def test_an_outdated_database_page_is_detected(tmp_path: Path, change: Change, is_old: bool) -> None:
     """An older page that is still in the file could take the place of its successor."""
-    written(tmp_path, memory_index_from=CLUSTER_VERSION + 1).close()
+    if is_old:
+        old_state(tmp_path)
+    else:
+        written(tmp_path).close()
     change_behind_its_back(tmp_path, change)
 
     with pytest.raises(CorruptionError, match=str(tmp_path)):
@@ -254,7 +263,7 @@ def test_a_snapshot_of_a_damaged_state_is_refused_by_its_receiver(tmp_path: Path
     machine.prepare_snapshot()(tmp_path / "snapshot")
     machine.close(commit=False)
 
-    with pytest.raises(CorruptionError, match="values"):
+    with pytest.raises(CorruptionError, match="set hash"):
         verify_snapshot(tmp_path / "snapshot")
 
 

@@ -59,6 +59,14 @@ def test_compaction_keeps_one_version_of_each_existing_key(tmp_path: Path) -> No
     store.close()
 
 
+def remove_compacted(store: Store) -> int:
+    """Returns the number of slices."""
+    slices = 1
+    while store.compactor.compact_some(records=100):
+        slices += 1
+    return slices
+
+
 def test_compaction_keeps_newer_revisions(tmp_path: Path) -> None:
     store = Store(tmp_path, map_bytes=MAP_BYTES)
     for _ in range(10):
@@ -66,15 +74,15 @@ def test_compaction_keeps_newer_revisions(tmp_path: Path) -> None:
     delete(store, b"a")
     compact(store, 6)
 
-    assert not store.compactor.compact_some(records=100)
+    remove_compacted(store)
 
     assert records(store) == (7, 7)  # Revision 6, which a read at 6 sees, to 12.
     compact(store, 12)
-    store.compactor.compact_some(records=100)
+    remove_compacted(store)
     assert records(store) == (1, 1)  # The deletion, with which a watch may start.
     put(store, b"b")
     compact(store, 13)
-    store.compactor.compact_some(records=100)
+    remove_compacted(store)
     assert records(store) == (1, 1)
     store.close()
 
@@ -116,14 +124,15 @@ def test_compaction_continues_after_a_restart(tmp_path: Path) -> None:
     for _ in range(100):
         put(store, b"a")
     compact(store, 101)
-    assert store.compactor.compact_some(records=30)
+    while not store.operation_counts.compacted:
+        store.compactor.compact_some(records=10)
     store.commit()
-    assert store.compactor.compact_some(records=30)  # This slice is lost.
+    left = 100 - store.operation_counts.compacted
+    assert store.compactor.compact_some(records=10)  # This slice is lost.
     store.close()
 
     store = Store(tmp_path, map_bytes=MAP_BYTES)
-    assert store.compactor.removed_revision == 30
-    assert records(store) == (71, 71)
+    assert records(store) == (left, left)
     while store.compactor.compact_some(records=30):
         pass
     assert records(store) == (1, 1)
@@ -143,7 +152,7 @@ def test_a_huge_revision_is_removed_in_slices(tmp_path: Path) -> None:
         slices += 1
         assert hash_now(store, 0) == expected
 
-    assert slices >= 19
+    assert slices >= 1000 // 100
     assert records(store) == (1000, 1000)
     put(store, b"x")
     compact(store, store.revision)
@@ -215,7 +224,6 @@ def test_a_restart_at_any_slice_of_a_sweep_changes_no_result(
         pass
     remaining = stored(store)
     store.abort()
-    assert not store.move_index(records=1000)
     restarts = 0
 
     while store.compactor.compact_some(records=2):
@@ -244,7 +252,6 @@ def test_a_scan_beside_writes_and_compactions_leaves_the_same_records_as_a_walk(
         rng, directory = random.Random(seed), tmp_path / f"{entries_per_record}"
         directory.mkdir()
         store = Store(directory, map_bytes=MAP_BYTES)
-        store.move_index(records=1)
         hashes = []
         for number in range(600):
             rng.choice((put, put, delete))(store, b"k%d" % rng.randrange(25))
@@ -271,7 +278,6 @@ def test_the_work_of_a_compaction_depends_on_the_writes_since_the_last_one(
     tmp_path: Path, writes: int, slices_max: int
 ) -> None:
     store = Store(tmp_path, map_bytes=MAP_BYTES)
-    store.move_index(records=1)
     for count in (20_000, writes):
         store.put_each([(b"k%d" % number, b"v", 0) for number in range(count)])
         compact(store, store.revision)
@@ -290,7 +296,6 @@ def test_a_round_with_most_records_scans_the_index_however_few_revisions_they_ha
 ) -> None:
     """A walk would read each value, possibly from the disk."""
     store = Store(tmp_path, map_bytes=MAP_BYTES)
-    store.move_index(records=1)
     for start in range(0, 5_000, changes):
         store.put_all([(b"k%d" % number, b"v", 0) for number in range(start, start + changes)])
         store.end_write()
@@ -302,31 +307,32 @@ def test_a_round_with_most_records_scans_the_index_however_few_revisions_they_ha
     store.close()
 
 
-def test_a_compaction_slice_is_shorter_if_values_are_large(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("value_bytes", "slices"), [(1, 3), (SLICE_BYTES // 2, 8)])
+def test_a_slice_of_the_walk_is_shorter_if_values_are_large(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, value_bytes: int, slices: int
+) -> None:
+    monkeypatch.setattr("raftkv.state.mvcc.compaction.compactor.plan_scan", lambda *_: None)
     store = Store(tmp_path, map_bytes=MAP_BYTES)
     for _ in range(10):
-        put(store, b"a", b"v" * (SLICE_BYTES // 2))
+        put(store, b"a", b"v" * value_bytes)
     compact(store, store.revision)
-    slices = 1
 
-    while store.compactor.compact_some(records=100):
-        slices += 1
-
-    assert slices == 6
+    assert remove_compacted(store) == slices
     assert records(store) == (1, 1)
     store.close()
 
 
-def test_a_missing_last_version_stops_the_compaction(tmp_path: Path) -> None:
+def test_a_missing_last_version_stops_the_walk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scan, "ENTRIES_PER_RECORD", -1000)
     store = Store(tmp_path, map_bytes=MAP_BYTES)
     for _ in range(4):
         put(store, b"a")
     (missing,) = (packed for _, packed in stored(store)[0] if VERSION.unpack(packed)[0] == 4)
-    store.txn.delete(b"a", missing, db=store.environment.index.short_keys)
+    store.index_txn.delete(b"a", missing, db=store.environment.index.short_keys)
     compact(store, 4)
 
     with pytest.raises(AssertionError):
-        store.compactor.compact_some(records=100)
+        remove_compacted(store)
 
     store.close()
 

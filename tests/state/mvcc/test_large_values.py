@@ -11,7 +11,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.state.mvcc import large_values
 from raftkv.state.mvcc.history import ChangeReader
 from tests.state.machine.support import apply, open_machine, put
-from tests.state.machine.test_small_work import Command, committing, increment, move_index
+from tests.state.machine.test_small_work import Command, committing, increment, raise_version
 
 LARGE = random.Random(0).randbytes(300_000)
 
@@ -19,7 +19,7 @@ LARGE = random.Random(0).randbytes(300_000)
 @pytest.fixture
 def machine(tmp_path):
     with closing(open_machine(tmp_path)) as machine:
-        move_index(machine)
+        raise_version(machine)
         apply(machine, put(b"large", LARGE), put(b"small", bytes(5000)))
         machine.commit()
         yield machine

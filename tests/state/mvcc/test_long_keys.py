@@ -133,7 +133,7 @@ def test_compaction_removes_deleted_long_keys(tmp_path: Path) -> None:
     machine = open_machine(tmp_path)  # Opening checks that nothing is left over.
     assert machine.hash_kv().hash == empty
     environment = machine._store.environment
-    assert machine._store.txn.stat(environment.long_keys.order)["entries"] == 0
+    assert environment.index.txn.stat(environment.long_keys.order)["entries"] == 0
     machine.close()
 
 

@@ -89,15 +89,7 @@ class StoreAgainstModel(RuleBasedStateMachine):
 
     @rule(records=st.integers(1, 5))
     def remove_some_before_deletions_are_written(self, records: int) -> None:
-        if not self.store.is_moving_index:
-            self.store.compactor.compact_some(records=records)
-
-    @rule(records=st.sampled_from([1, 3, 1000]))
-    def move_index(self, records: int) -> None:
-        before = hash_now(self.store, 0)
-        if not self.store.environment.has_memory_index and not self.store.move_index(records=records):
-            self.commit()
-        assert hash_now(self.store, 0) == before
+        self.store.compactor.compact_some(records=records)
 
     @rule(count=st.integers(1, 3))
     def write_deferred_deletions(self, count: int) -> None:

@@ -86,7 +86,7 @@ def test_a_damaged_or_missing_file_causes_no_error(tmp_path, requests):
 
 @pytest.mark.long
 def test_compaction_fetches_the_pages_of_small_values(tmp_path, requests):
-    machine = open_machine(tmp_path, memory_index_from=1)
+    machine = open_machine(tmp_path)
     while machine.upkeep.do_some():
         pass
     apply(machine, *(put(b"k", b"value %05d" % number + bytes(200)) for number in range(2000)))

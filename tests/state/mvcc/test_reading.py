@@ -77,9 +77,9 @@ def test_compaction_removes_a_revision_after_its_reader_has_ended(store: Store) 
     compact_all(store)
     assert store.compactor.removed_revision == 3
     pieces.close()
-    compact_all_again = store.compactor.compact_some(records=100)
+    while store.compactor.compact_some(records=100):
+        pass
 
-    assert not compact_all_again
     assert store.compactor.removed_revision == store.compact_revision == 4
 
 

@@ -6,11 +6,11 @@ import pytest
 
 from raftkv.pb import mvcc_pb2
 from raftkv.pb import rpc_pb2 as rpc
+from raftkv.state.machine.rules import WorkLimitBefore4, WorkLimitBefore11
 from raftkv.state.mvcc import commands, reading
 from raftkv.state.mvcc.reading import read_range_slices, read_short_range
-from raftkv.state.mvcc.short_ranges import COLD_RECORDS, SHORT_BYTES, SHORT_KEYS
+from raftkv.state.mvcc.short_ranges import SHORT_BYTES, SHORT_KEYS
 from raftkv.state.mvcc.store import Store
-from raftkv.state.mvcc.work_limit import FormerAllowance, WalkAllowance
 from tests.state.mvcc.support import apply_delete
 
 FILTERS = ("min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision")
@@ -104,7 +104,7 @@ def test_short_and_long_ranges_with_random_options_equal_the_model(store, seed):
         assert response == expected, request
 
 
-@pytest.mark.parametrize("kind", [WalkAllowance, FormerAllowance])
+@pytest.mark.parametrize("kind", [WorkLimitBefore11, WorkLimitBefore4])
 def test_a_short_range_in_a_log_entry_counts_as_the_same_work_as_in_slices(store, monkeypatch, kind):
     model = Model(store, 0)
     draw = model.random.randrange
@@ -135,7 +135,7 @@ def test_a_range_with_many_keys_or_large_values_is_given_up_early(store, monkeyp
 
 
 def test_the_event_loop_gives_a_range_up_after_waiting_for_the_disk(store, monkeypatch):
-    fill(store, [b""] * (COLD_RECORDS - 1))
+    fill(store, [b""] * 15)
     assert read_short_range(store, ALL) is not None
 
     monkeypatch.setattr(store.disk_waits, "must_stop", lambda: True)
@@ -183,7 +183,7 @@ def test_cached_large_values_are_no_short_range(store):
 
 @pytest.mark.parametrize("warm_count", [1, 2, 7])
 def test_the_event_loop_reads_no_value_after_a_cold_one(store, monkeypatch, warm_count):
-    fill(store, [b""] * (COLD_RECORDS - 1))
+    fill(store, [b""] * 15)
     read, value = [], Store.value
     monkeypatch.setattr(Store, "value", lambda self, packed: read.append(packed) or value(self, packed))
     monkeypatch.setattr(store.disk_waits, "must_stop", lambda: len(read) > warm_count)

@@ -32,9 +32,6 @@ OLD = b"an old value"
 def open_store(path: Path) -> Store:
     store = Store(path, map_bytes=64 << 20)
     store.enable_long_keys()
-    if not store.environment.has_memory_index:
-        store.move_index(records=1)
-        store.commit()
     return store
 
 
@@ -315,10 +312,9 @@ def test_a_small_store_loses_its_cache(store, state) -> None:
 
 @pytest.mark.parametrize("way", ["defragmentation", "snapshot"])
 def test_a_new_data_file_replaces_the_cache(tmp_path, way) -> None:
-    with closing(open_machine(tmp_path / "state", memory_index_from=1, cache_records_min=100)) as machine:
+    with closing(open_machine(tmp_path / "state", cache_records_min=100)) as machine:
         machine.apply([batch(1, *(put(b"%d" % number, bytes(500)) for number in range(100)))])
-        while machine.upkeep.do_some():
-            pass
+        machine.commit()
         machine.prepare_start_cache()()
         assert machine.prepare_start_cache() is None
 

@@ -12,9 +12,10 @@ import pytest
 
 from raftkv.errors import TOO_MANY_REQUESTS, InvalidArgument, Outcome, RequestError, ResourceExhausted
 from raftkv.pb import rpc_pb2 as rpc
+from raftkv.state.machine.rules import WorkLimitBefore4, WorkLimitBefore11, rules_of
 from raftkv.state.mvcc import commands, work_limit
 from raftkv.state.mvcc.store import Store
-from raftkv.state.mvcc.work_limit import Allowance, Allowances
+from raftkv.state.mvcc.work_limit import EntryLimits, WorkLimit
 from tests.state.mvcc.support import apply_delete, apply_txn
 
 KEYS = 3_000
@@ -121,7 +122,7 @@ def test_a_deletion_is_applied_even_if_its_response_is_too_large(
     assert store.latest(b"k%06d" % (KEYS - 1)) is None
 
 
-def spend(allowance: Allowance) -> Allowance:
+def spend(allowance: WorkLimit) -> WorkLimit:
     allowance.has_room(1 << 62)
     return allowance
 
@@ -129,9 +130,9 @@ def spend(allowance: Allowance) -> Allowance:
 @pytest.mark.long
 @pytest.mark.parametrize("slice_keys", [1, 5, 1000])
 @pytest.mark.parametrize("seed", range(10))
-@pytest.mark.parametrize("rules", [Allowance, work_limit.WalkAllowance])
+@pytest.mark.parametrize("rules", [WorkLimit, WorkLimitBefore11])
 def test_the_work_limit_does_not_depend_on_the_progress_of_compaction(
-    tmp_path: Path, rules: type[Allowance], seed: int, slice_keys: int, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, rules: type[WorkLimit], seed: int, slice_keys: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise one member could refuse a txn that another one applies."""
     monkeypatch.setattr(work_limit, "WORK_SLICE_KEYS", slice_keys)
@@ -169,8 +170,8 @@ def test_compared_values_count_towards_the_work_limit(store: Store) -> None:
     request = rpc.TxnRequest(compare=[compare], success=[put_op(b"a")])
 
     with pytest.raises(InvalidArgument, match="look at more than"):
-        apply_txn(store, request, wanted=True, work=Allowance(100 * KEYS))
-    answer = apply_txn(store, request, wanted=True, work=Allowance(200 * KEYS))
+        apply_txn(store, request, wanted=True, work=WorkLimit(100 * KEYS))
+    answer = apply_txn(store, request, wanted=True, work=WorkLimit(200 * KEYS))
 
     assert answer is not None
     assert answer.succeeded
@@ -179,7 +180,7 @@ def test_compared_values_count_towards_the_work_limit(store: Store) -> None:
 def test_requests_after_too_much_work_are_refused_and_can_be_repeated(store: Store) -> None:
     many = rpc.DeleteRangeRequest(key=b"k", range_end=b"l")
     compare = rpc.Compare(key=b"k", target=rpc.Compare.VERSION)
-    work = Allowance(keys_max=KEYS - 1)
+    work = WorkLimit(keys_max=KEYS - 1)
 
     assert apply_delete(store, many, wanted=True, work=work) == rpc.DeleteRangeResponse(
         header=rpc.ResponseHeader(revision=3), deleted=KEYS
@@ -205,11 +206,11 @@ def test_requests_after_too_much_work_are_refused_and_can_be_repeated(store: Sto
 
 def test_the_work_limit_follows_the_cluster_version(store: Store) -> None:
     many = rpc.DeleteRangeRequest(key=b"k", range_end=b"l")
-    older = spend(Allowances.of(3).work)
+    older = spend(EntryLimits.of(rules_of(3).work_limit).work)
 
     assert apply_delete(store, many, wanted=True, work=older) is not None
     with pytest.raises(ResourceExhausted):
-        apply_delete(store, many, wanted=True, work=spend(Allowances.of(4).work))
+        apply_delete(store, many, wanted=True, work=spend(EntryLimits.of(rules_of(4).work_limit).work))
 
 
 def test_a_long_key_at_the_end_of_a_slice_counts_towards_the_work_limit(
@@ -229,7 +230,7 @@ def test_a_long_key_at_the_end_of_a_slice_counts_towards_the_work_limit(
         apply_delete(store, rpc.DeleteRangeRequest(key=keys[4]), wanted=False)
         if is_removed:
             store.compactor.compact_some(records=100)
-        work = Allowance()
+        work = WorkLimit()
         work.select(store, b"0", b"1")
         counts.append(work.left)
         store.close()
@@ -251,7 +252,7 @@ def test_the_deletions_of_a_txn_share_one_work_limit(store: Store, monkeypatch: 
 
 def test_a_txn_refused_because_of_earlier_work_can_be_repeated(store: Store) -> None:
     compare = rpc.Compare(key=b"k", range_end=b"l", target=rpc.Compare.VERSION, version=1)
-    work = Allowance(keys_max=KEYS + 10)
+    work = WorkLimit(keys_max=KEYS + 10)
     assert list(work.select(store, b"k", b"k000100"))
 
     with pytest.raises(ResourceExhausted, match=TOO_MANY_REQUESTS) as raised:
@@ -261,9 +262,9 @@ def test_a_txn_refused_because_of_earlier_work_can_be_repeated(store: Store) -> 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("allowance", [Allowance, work_limit.WalkAllowance, work_limit.FormerAllowance])
+@pytest.mark.parametrize("allowance", [WorkLimit, WorkLimitBefore11, WorkLimitBefore4])
 def test_the_short_way_for_a_comparison_and_a_put_changes_no_result(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, allowance: type[Allowance]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, allowance: type[WorkLimit]
 ) -> None:
     """Members of earlier releases take the general way, so even the work that is left must be equal."""
 
@@ -288,6 +289,6 @@ def test_the_short_way_for_a_comparison_and_a_put_changes_no_result(
         return found
 
     short = results("short")
-    monkeypatch.setattr(Allowance, "is_near_limit", lambda _: True)
+    monkeypatch.setattr(WorkLimit, "is_near_limit", lambda _: True)
 
     assert short == results("general")

@@ -235,7 +235,9 @@ def test_a_compaction_does_not_cancel_watches_with_pending_events(driver: Driver
     driver.compact(6)
     assert driver.store.compactor.removed_revision < 4
     driver.settle(client)
-    assert not driver.store.compactor.compact_some(records=100)
+    while driver.store.compactor.compact_some(records=100):
+        pass
+    assert driver.store.compactor.swept_revision == 6
 
     assert client.events(0) == driver.log
     events = [event for response in client.read for event in response.events]

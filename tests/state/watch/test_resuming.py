@@ -250,9 +250,6 @@ def test_resumed_watches_get_the_events_of_a_plain_scan(store, seed, monkeypatch
     monkeypatch.setattr(cohorts, "TURN_REVISIONS", rng.choice([0, 10]))
     monkeypatch.setattr(cohorts, "SEARCHED_KEYS_MAX", rng.choice([5, 1000]))
     store.enable_long_keys()
-    if seed % 2:
-        store.move_index(records=1)
-        store.commit()
     run = RandomRun(store, rng)
 
     for _ in range(600):

@@ -323,8 +323,7 @@ class Log:
     def read(self, user):
         request = rpc.TxnRequest(**self.requests.txn(["range"]))
         caller = self.requests.caller(user)
-        txn = validate.Txn(request) if hasattr(validate, "Txn") else request  # Release 0.8 has no decoded form.
-        return rpc.TxnResponse.FromString(b"".join(self.machine.txn_slices(txn, caller)))
+        return rpc.TxnResponse.FromString(b"".join(self.machine.txn_slices(validate.Txn(request), caller)))
 
     def step(self, weights):
         if self.rng.random() < 0.02:

@@ -14,8 +14,7 @@ the pruning (`scan`).
 Changes at the compact revision itself stay until the next compaction, because a watch can still begin there.
 
 After a restart, the index again has all values that the sweep had not reached, and the round is repeated. The sweep
-deletes a tombstone after the versions before it, so no deleted key returns. An index in the data file must match the
-values at each commit, so it gets a whole, short round in each slice.
+deletes a tombstone after the versions before it, so no deleted key returns.
 
 Nodes make different progress, but this does not affect the results of reads and hashes.
 `raftkv.state.machine.upkeep` decides when the next slice is removed.

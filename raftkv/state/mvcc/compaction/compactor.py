@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import chain
@@ -83,10 +82,10 @@ class Compactor:
         """
         self._history_reader: HistoryReader | None = None
 
-    def load(self, removed_through: tuple[int, int], swept_through: tuple[int, int] | None) -> None:
-        """Return to the progress of a commit. A file without `swept_through` has no unfinished round."""
+    def load(self, removed_through: tuple[int, int], swept_through: tuple[int, int]) -> None:
+        """Return to the progress of a commit."""
         self.removed_through = removed_through
-        self._walked_through = self.swept_through = swept_through or removed_through
+        self._walked_through = self.swept_through = swept_through
         self.round = None
         self._kept_at = self._walked_through[0]  # An estimate, because it is not stored.
 
@@ -142,7 +141,7 @@ class Compactor:
     def may_wait(self) -> bool:
         """Return whether the next round may be delayed: it has not begun, could grow, and no caller waits for it."""
         is_awaited = self.swept_revision < self._awaited_revision
-        return self.round is None and self._store.environment.index.allows_long_rounds and not is_awaited
+        return self.round is None and not is_awaited
 
     def records_to_wait(self) -> int:
         """Return the number of further writes after whose compaction the next round costs much less for each record.
@@ -165,24 +164,13 @@ class Compactor:
         """
         if not self.is_due():
             return False
-        assert not self._store.is_moving_index, "the move of the index would miss the removals"
         self._store.begin()
         self._store.mark_dirty()
-        remove = self._part_of_round if self._store.environment.index.allows_long_rounds else self._whole_round
-        self.work_done += max(remove(records), WORK_SHARE_MIN * records)
+        self.work_done += max(self._part_of_round(records), WORK_SHARE_MIN * records)
         return self.is_due()
 
-    def _whole_round(self, records: int) -> float:
-        """Do a short round, and return its work in records."""
-        work = Round()
-        walked, is_last = self._walk(work, records)
-        work.end_walk()
-        _prune(self._store, work, sys.maxsize)
-        self._sweep(work, sys.maxsize)
-        return records if is_last else walked
-
     def _part_of_round(self, records: int) -> float:
-        """Continue or begin a long round, and return the work in records."""
+        """Continue or begin a round, and return the work in records."""
         work = self.round = self.round or self._new_round()
         done: float = records
         if work.scan is not None and work.weight < ROUND_RECORDS:
@@ -244,7 +232,7 @@ class Compactor:
             work.fetched -= records
         if values := work.take_values(records):
             self._store.delete_values(values)
-            self.pages_swept += _pages_of(values) + self._store.environment.index.file_pages_per_entry * len(values)
+            self.pages_swept += _pages_of(values)
         if work.has_values:
             return
         work.weight = 0
