@@ -31,6 +31,7 @@ class Machine:
     def __init__(self, store: Store) -> None:
         self.store = store
         self.records = SimpleNamespace(users=UserTable())
+        self.gaps = store.gaps
 
     @property
     def revision(self) -> int:
