@@ -49,6 +49,8 @@ TIE_BREAKER = "tie-breaker"
 READY_DEADLINE_S = 120.0
 """A node usually starts in one or two seconds, but can take a minute on an overloaded host."""
 LEADER_DEADLINE_S = 30.0
+_RAISE_S = 10.0
+"""A cluster that cannot raise its version, as with a full disk, counts as started after this time."""
 _STOP_GRACE_S = 30.0
 _SIGNAL_DEADLINE_S = 10.0
 """Maximum time, in seconds, until a signal such as SIGSTOP has taken effect."""
@@ -320,6 +322,7 @@ class LocalCluster:
         endpoints, tls = self.endpoints, self.tls
         if not wait_until(lambda: not probe.unannounced(endpoints, tls=tls), READY_DEADLINE_S):
             raise LabError(f"{', '.join(probe.unannounced(endpoints, tls=tls))} lacks the client URLs of some members")
+        wait_until(lambda: not probe.is_raising_version(endpoints, tls=tls, deadline_s=_RAISE_S), _RAISE_S)
         self._wait_for_first_voters()
         return leader
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from raftkv import version
 from raftkv.lab.cluster.access import call_all
 from raftkv.net.client_tls import ClientTls
 from raftkv.pb import paths, report_pb2, rpc_pb2
@@ -92,6 +93,14 @@ def unannounced(endpoints: Mapping[str, str], *, tls: ClientTls | None = None) -
         for name, answer in answers.items()
         if isinstance(answer, str) or not all(member.clientURLs for member in answer.members)
     ]
+
+
+def is_raising_version(endpoints: Mapping[str, str], *, tls: ClientTls | None, deadline_s: float) -> bool:
+    """Return whether all nodes run this build, and one of them has not reached its cluster version yet."""
+    answers = call_all(endpoints, paths.STATUS, rpc_pb2.StatusRequest(), tls=tls, timeout_s=deadline_s).values()
+    if any(isinstance(answer, str) or answer.raftkvVersion != version.__version__ for answer in answers):
+        return False
+    return any(answer.clusterVersion < version.CLUSTER_VERSION for answer in answers if not isinstance(answer, str))
 
 
 def has_chosen_voters(endpoints: Mapping[str, str], *, tls: ClientTls | None) -> bool:
