@@ -14,9 +14,10 @@ from dataclasses import dataclass
 from typing import Final, SupportsIndex
 
 from raftkv.client import calls
+from raftkv.client.callbacks import for_thread, must_be_awaited
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.operation import Operation
-from raftkv.client.sending import Sender, Sent
+from raftkv.client.sending import BlockingSender, Sender, Sent
 from raftkv.client.ttl_leases import checked_lifetime
 from raftkv.client.values import KeyValue, TxnResult
 from raftkv.durations import Duration
@@ -128,6 +129,8 @@ async def store_chunks(
 ) -> int:
     """Send chunks, and return the number of their rows."""
     seconds, window = sender.seconds(timeout), Window()
+    if progress is not None and isinstance(sender, BlockingSender):
+        progress = for_thread(progress, "progress")
 
     async def settle() -> None:
         chunk, result = window.oldest()
@@ -143,8 +146,9 @@ async def store_chunks(
             # The shared lease does not exist any more, so nothing was written. Repeat the transaction with a new lease.
             result = sender.begin(chunk.operation(await shared_lease(len(chunk.keys))), seconds)
         window.stored += len(chunk.keys)
-        if progress is not None:
-            progress(window.stored)
+        result_of_progress = None if progress is None else progress(window.stored)
+        if must_be_awaited(result_of_progress):
+            await result_of_progress
 
     async def shared_lease(keys: int) -> int:
         if lifetime is None:

@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable, Generator
 from types import TracebackType
 from typing import Any, Final, Self, TypeVar
 
+from raftkv.client.callbacks import for_event_loop
 from raftkv.client.cancelling import take_error
 from raftkv.client.coordination import lease_calls
 from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL, LeaseValidity, LossEvent, now
@@ -120,7 +121,7 @@ class AsyncLease:
         self._renewals_per_ttl = renewals_per_ttl
         self._ttl = checked_ttl(ttl)
         self._timeout = timeout
-        self._on_lost = with_reported_errors(on_lost)
+        self._on_lost = None if on_lost is None else for_event_loop(on_lost)
         self._given: LeaseValidity | None = None
         self._starting: dict[int, asyncio.Lock] = {}
         """Held during the request for the lease, so that all callers of `start` in a process get the same lease."""
@@ -423,23 +424,6 @@ class AsyncLease:
     async def _revoke_quietly(self) -> None:
         with contextlib.suppress(RequestError):
             await self._revoke(max(PAUSE_S, self._revocable_s()))
-
-
-def with_reported_errors(callback: Callable[[T], object] | None) -> Callable[[T], None] | None:
-    """Wrap a callback so that its exceptions go to the event loop's exception handler. A failing `on_lost` then does
-    not keep other listeners from being called.
-    """
-    if callback is None:
-        return None
-
-    def call(subject: T) -> None:
-        try:
-            callback(subject)
-        except Exception as error:
-            context = {"message": f"{callback!r} has failed", "exception": error}
-            asyncio.get_running_loop().call_exception_handler(context)
-
-    return call
 
 
 def new_lease_id() -> int:

@@ -12,6 +12,7 @@ from queue import Empty, SimpleQueue
 from types import TracebackType
 from typing import Any, Final, Self
 
+from raftkv.client.callbacks import for_thread
 from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL, LossEvent
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.limits import checked_patience, checked_timeout
@@ -153,8 +154,9 @@ def in_a_thread(callback: Callable[[Any], object] | None, subject: object) -> Ca
     """
     if callback is None:
         return None
+    run = for_thread(callback, "on_lost")
 
     def call(_: object) -> None:
-        threading.Thread(target=callback, args=(subject,), name="raftkv-lost", daemon=True).start()
+        threading.Thread(target=run, args=(subject,), name="raftkv-lost", daemon=True).start()
 
     return call

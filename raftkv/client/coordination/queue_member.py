@@ -20,11 +20,12 @@ from functools import partial
 from types import TracebackType
 from typing import Any, ClassVar, Final
 
+from raftkv.client.callbacks import for_event_loop
 from raftkv.client.calls import Key
 from raftkv.client.cancelling import take_error
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL
-from raftkv.client.coordination.leasing import RELEASE_S, AsyncLease, AsyncLost, with_reported_errors
+from raftkv.client.coordination.leasing import RELEASE_S, AsyncLease, AsyncLost
 from raftkv.client.coordination.local_turn import Caller, LocalTurn, this_task
 from raftkv.client.coordination.loop_tasks import CLEANUP_S, Cleanup, EngineProvider, end_block, log, to_its_end
 from raftkv.client.coordination.ownership import Ownership
@@ -102,7 +103,7 @@ class AsyncQueueMember:
         self._ttl = ttl
         self._renewals_per_ttl = renewals_per_ttl
         self._timeout = timeout
-        self._on_lost = with_reported_errors(on_lost)
+        self._on_lost = None if on_lost is None else for_event_loop(on_lost)
         self._lends = lease
         self._lease = self._make_lease() if lease is None else lease
         self._place: QueueEntry | None = None

@@ -16,6 +16,7 @@ import weakref
 from collections.abc import Callable, Coroutine, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, NoReturn, TypeVar
 
+from raftkv.client.callbacks import for_event_loop, for_thread
 from raftkv.client.calls import Key, range_request, to_bytes
 from raftkv.client.cancelling import take_error
 from raftkv.client.closing import AsyncClosing, Closing
@@ -93,8 +94,8 @@ class MirrorTask:
         self._home = home
         self._convert = CODECS[codec] if isinstance(codec, str) else codec
         self._timeout = timeout
-        self._on_change = on_change
-        self._on_error = on_error or self._log_error
+        self._on_change = None if on_change is None else for_event_loop(on_change, is_ordered=True)
+        self._on_error = for_event_loop(on_error or self._log_error, is_ordered=True)
         self._items: dict[bytes, KeyValue] = {}
         self._waiting: list[tuple[int | None, asyncio.Future[None]]] = []
         self._task: asyncio.Task[None] | None = None
@@ -255,8 +256,6 @@ class MirrorTask:
                 reached.set_result(None)
         self._waiting = [one for one in self._waiting if not one[1].done()]
         if self._on_change is not None and (new or gone) and not is_first:
-            # Let the event loop call `on_change`. If this task called `on_change` itself, an exception in `on_change`
-            # would end the task.
             asyncio.get_running_loop().call_soon(self._on_change, frozenset((*new, *gone)))
 
     def _apply(self, new: dict[str, Any], gone: list[str]) -> None:
@@ -412,8 +411,8 @@ def mirror_in_thread(
         prefix,
         codec,
         timeout,
-        None if on_change is None else calls.wrapped(on_change),
-        None if on_error is None else calls.wrapped(on_error),
+        None if on_change is None else calls.wrapped(for_thread(on_change, "on_change")),
+        None if on_error is None else calls.wrapped(for_thread(on_error, "on_error")),
         allow_stale=allow_stale,
     )
 
