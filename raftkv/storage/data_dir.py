@@ -411,7 +411,7 @@ def _read(path: Path, files: FileSystem) -> _Description:
         if fields.pop("checksum") != checksum(fields):
             raise ValueError("the checksum does not match")
         identity = Identity(int(fields["cluster_id"], 16), int(fields["member_id"], 16), fields["name"])
-        # Releases before 0.4 write neither of the following fields.
+        # An older file has neither of the following fields.
         run_ids = tuple(int(run_id, 16) for run_id in fields.get("run_ids", "").split())
         first_term = Term(*fields["first_term"]) if fields.get("first_term") else None
         data_id = int(fields["data_id"], 16)

@@ -31,7 +31,7 @@ class Alarm:
     """
 
     kind: int
-    """An `AlarmType`, such as NOSPACE. Data of releases before 0.3 might contain NONE, which has no effect."""
+    """An `AlarmType`, such as NOSPACE. Older data might contain NONE, which has no effect."""
     member: NodeId
     by_itself: bool = False
 

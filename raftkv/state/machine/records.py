@@ -91,8 +91,8 @@ class Records:
     members can have different parts of it.
     """
     write_index: int = 0
-    """Index of the last entry that changed keys or users. Releases before 0.4 did not record it, so the last entry that
-    such a release has applied counts as a write.
+    """Index of the last entry that changed keys or users. Older data lacks it, so its last applied entry
+    counts as a write.
     """
     skipped: tuple[EntryName, ...] = ()
     """The entries that were treated as empty."""
@@ -170,7 +170,7 @@ def load(store: Store) -> Records | None:
 
 
 def _load_lineage(store: Store, records: Records) -> None:
-    """Read the lineage. Releases before 0.4 did not record it, so the entries that they applied count as unknown."""
+    """Read the lineage. Older data lacks it, so its applied entries count as unknown."""
     numbers = [number for (number,) in _U64.iter_unpack(meta.get(store, _LINEAGE_KEY) or b"")]
     known_to, records.write_index = _LINEAGE_AT.unpack(meta.get(store, _LINEAGE_AT_KEY) or bytes(_LINEAGE_AT.size))
     applied = records.applied

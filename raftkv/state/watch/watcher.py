@@ -64,7 +64,7 @@ class Watcher:
             group has a position of its own.
         resume_revision: the last revision that the client was sent, from which it would resume at another server.
         tolerated_revision: the compact revision, if the client has asked to start there; else 0. This watch may start
-            at the compact revision even if release 0.1 has removed the deletions at this revision.
+            at the compact revision even if older data lacks the deletions at this revision.
         has_progress: whether the watch got a response since the last progress notification.
         notification: number of the watch's last progress notification in its outbox; 0 if it has had none.
         group: the watcher's group; None while the watcher is parked.
