@@ -2,12 +2,10 @@
 
 import { byId, count, counted, duration, element, keep, say, time } from "./dom.js";
 import { chooseQueue, showFailed } from "./failed.js";
+import { Part } from "./parts.js";
 import { post } from "./server.js";
 import { visibleText } from "./text.js";
 
-const AGAIN_MS = 2000;
-const PAUSE_FACTOR = 20; // A long table is requested less often, so that it keeps the node busy for little of the time.
-const PAUSE_MS_MAX = 60_000;
 const UNSEEN_AGAIN_MS = 30_000;
 
 const elapsed = (seconds) => (seconds == null ? "–" : duration(seconds));
@@ -15,33 +13,17 @@ const elapsed = (seconds) => (seconds == null ? "–" : duration(seconds));
 class Table {
   /** `cells(row)` returns the texts of a row, and `decorate(tr, row)` does the rest. */
   constructor(name, { none, command, cells, decorate = () => {}, onDrawn = () => {}, unseenAgainMs = Infinity }) {
-    Object.assign(this, { name, none, command, cells, decorate, onDrawn, unseenAgainMs, section: byId(name), isSeen: false, nextAt: 0, asks: 0 });
-    new IntersectionObserver((entries) => {
-      this.isSeen = entries.at(-1).isIntersecting;
-      this.showIfDue();
-    }).observe(this.section);
+    Object.assign(this, { name, none, command, cells, decorate, onDrawn, section: byId(name), asks: 0 });
+    this.part = new Part(this.section, () => this.read(), { unseenAgainMs, isEager: unseenAgainMs < Infinity });
   }
 
-  showIfDue() {
-    const dueAt = this.nextAt + (this.isSeen ? 0 : this.unseenAgainMs);
-    if (!document.hidden && Date.now() >= dueAt) this.show();
-  }
-
-  async show() {
-    const [began, ask, note] = [Date.now(), ++this.asks, this.section.querySelector(".note")];
-    this.nextAt = Infinity;
-    try {
-      const { rows, is_cut: isCut } = await post(`/page/${this.name}`, {});
-      if (ask !== this.asks) return;
-      this.draw(rows ?? []);
-      say(note, !rows ? "Searching the keys." : isCut ? `There are more; ${this.command} shows all.` : rows.length ? "" : this.none);
-      note.classList.remove("bad");
-      await this.onDrawn(rows ?? []);
-    } catch (error) {
-      say(note, `Not up to date: ${error.message}`);
-      note.classList.add("bad");
-    }
-    this.nextAt = Date.now() + Math.min(PAUSE_MS_MAX, Math.max(AGAIN_MS, PAUSE_FACTOR * (Date.now() - began)));
+  async read() {
+    const ask = ++this.asks;
+    const { rows, is_cut: isCut } = await post(`/page/${this.name}`, {});
+    if (ask !== this.asks) return;
+    this.draw(rows ?? []);
+    say(this.section.querySelector(".note"), !rows ? "Searching the keys." : isCut ? `There are more; ${this.command} shows all.` : rows.length ? "" : this.none);
+    await this.onDrawn(rows ?? []);
   }
 
   draw(rows) {
@@ -62,14 +44,14 @@ const queues = new Table("queues", {
   cells: ({ counts, oldest_waiting_s: oldest }) => [...[counts.waiting, counts.running, counts.delayed, counts.failed].map(count), elapsed(oldest)],
   decorate(line, queue) {
     const cell = line.children[4];
-    const button = cell.children[1] ?? cell.appendChild(element("button", { class: "danger", title: "Show the failed jobs", onclick: () => chooseQueue(queue, () => queues.show()) }));
+    const button = cell.children[1] ?? cell.appendChild(element("button", { class: "danger", title: "Show the failed jobs", onclick: () => chooseQueue(queue, () => queues.part.readNow()) }));
     say(button, count(queue.counts.failed));
     button.hidden = !queue.counts.failed;
     cell.firstChild.hidden = !button.hidden;
   },
   async onDrawn(rows) {
     showFailedCount(rows.filter((queue) => queue.counts.failed));
-    if (queues.isSeen) await showFailed();
+    if (queues.part.isSeen) await showFailed();
   },
   unseenAgainMs: UNSEEN_AGAIN_MS,
 });
@@ -83,7 +65,7 @@ function showFailedCount(failing) {
 
 const member = (one) => [one.process ?? `lease ${one.lease}`, one.value && one.value !== one.process ? `(${one.value})` : ""].join(" ").trim();
 
-const locks = new Table("locks", {
+new Table("locks", {
   none: "No lock that you may read is held.",
   command: "raftkv locks",
   cells({ kind, slots, holders, waiters, waiting }) {
@@ -103,7 +85,7 @@ function stateOf({ processes, last_run: lastRun, last_success: lastSuccess, is_d
   return overdue >= LATE_S ? `${run}, ${duration(overdue)} overdue` : run;
 }
 
-const schedules = new Table("schedules", {
+new Table("schedules", {
   none: "There is no schedule that you may read.",
   command: "raftkv queue schedules",
   cells: (one) => [`${one.period} ${one.timezone}`.trim() || "–", count(one.processes), stateOf(one), time(one.last_success), time(one.next_run)],
@@ -112,7 +94,3 @@ const schedules = new Table("schedules", {
     line.children[3].classList.toggle("bad", /given up|overdue/.test(stateOf(one)));
   },
 });
-
-export function showApplication() {
-  for (const table of [queues, locks, schedules]) table.showIfDue();
-}

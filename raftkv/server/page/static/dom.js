@@ -29,19 +29,16 @@ export function say(node, text) {
 
 /** Keep one child for each item, in order. Existing children are reused, so they keep the focus. */
 export function keep(parent, items, keyOf, make, update = () => {}) {
+  const keys = items.map((item) => String(keyOf(item)));
+  const wanted = new Set(keys);
+  for (const child of [...parent.children]) if (!wanted.has(child.dataset.key)) child.remove();
   const there = new Map([...parent.children].map((child) => [child.dataset.key, child]));
   items.forEach((item, at) => {
-    const key = String(keyOf(item));
-    let child = there.get(key);
-    if (!child) {
-      child = make(item);
-      child.dataset.key = key;
-    }
-    there.delete(key);
+    const child = there.get(keys[at]) ?? make(item);
+    child.dataset.key = keys[at];
     if (parent.children[at] !== child) parent.insertBefore(child, parent.children[at] ?? null);
     update(child, item);
   });
-  for (const child of there.values()) child.remove();
 }
 
 export const count = (number) => Math.round(number).toLocaleString("en");
@@ -71,6 +68,9 @@ export function duration(seconds) {
   }
   return "a moment";
 }
+
+/** Milliseconds on a clock that nobody can set. */
+export const now = () => performance.timeOrigin + performance.now();
 
 export const clock = (at) => new Date(at * 1000).toLocaleTimeString("en-GB");
 export const precise = (at) => `${clock(at)}.${String(Math.floor((at % 1) * 1000)).padStart(3, "0")}`;

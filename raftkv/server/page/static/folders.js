@@ -1,19 +1,21 @@
 // The list of keys: one level of folders, or the keys that contain a text, now or at a revision.
 
 import { folderOf, go, place } from "./address.js";
-import { byId, count, counted, element, say } from "./dom.js";
+import { byId, count, counted, element, keep, say } from "./dom.js";
 import { hasDraft } from "./editor.js";
 import { createKey, markOpenKey, openKey } from "./keys.js";
+import { Part, storeRevision } from "./parts.js";
 import { post, userName } from "./server.js";
 import { exactText, fromBase64, toBase64, visible, visibleName } from "./text.js";
 
 const SLASH = 0x2f;
-const SEARCH_RESULTS = 100;
+const ROWS = 100;
 const entries = document.querySelector("#keys ul");
 
 let prefix = new Uint8Array(); // Not read from its field, which cannot hold every key.
 let listing = null;
-let hasFailed = false;
+
+new Part(entries.parentElement, () => read(listing, [], ""), { isCurrent, isEager: true });
 
 byId("prefix").addEventListener("input", (event) => {
   prefix = new TextEncoder().encode(event.target.value);
@@ -42,9 +44,10 @@ export function showFolder(next, earlier) {
   list();
 }
 
-/** Repeat a listing that failed during an outage. */
-export function listAgain() {
-  if (hasFailed) list();
+/** Whether another request would add nothing: one is under way, or the store has not changed since the last one. */
+function isCurrent() {
+  const { request, readAt, question } = listing;
+  return Boolean(request) || (readAt !== null && (question.revision > 0 || readAt === storeRevision()));
 }
 
 /** Go to a list, or read it again. The open key closes, unless it has a draft. */
@@ -60,7 +63,7 @@ function enter(folder) {
 
 function list() {
   const { folder, search, revision } = place();
-  listing = { question: { name: folder, text: search, revision }, folder: folderOf(fromBase64(folder)), after: "" };
+  listing = { question: { name: folder, text: search, revision }, folder: folderOf(fromBase64(folder)), rows: [], after: "", wanted: 0, readAt: null };
   entries.replaceChildren();
   drawPath(listing.folder);
   return more();
@@ -75,32 +78,58 @@ function drawPath(folder) {
 
 async function more() {
   const asked = listing;
-  const { question } = asked;
-  const before = entries.children.length;
-  hasFailed = false;
+  asked.wanted = asked.rows.length + ROWS;
   byId("more").hidden = true;
-  say(byId("count"), question.text ? "searching" : "reading");
+  say(byId("count"), asked.question.text ? "searching" : "reading");
   try {
-    let found;
-    do {
-      found = await post(question.text ? "/page/search" : "/page/folder", { ...question, after: asked.after });
-      if (asked !== listing) return; // A newer listing has replaced this one.
-      asked.after = found.after;
-      entries.append(...found.entries.map((one) => element("li", {}, entry(one, asked))));
-      markOpenKey();
-    } while (question.text && found.after && entries.children.length - before < SEARCH_RESULTS);
-    const matching = question.text ? `${count(entries.children.length)}${found.after ? " or more" : ""} of ` : "";
-    say(byId("count"), found.count ? matching + counted(found.count, "key") : "no keys");
+    await read(asked, asked.rows, asked.after);
   } catch (error) {
-    if (asked !== listing) return;
-    hasFailed = !asked.after && !error.isLasting;
-    say(byId("count"), error.message);
-    if (error.isDenied) await offerPermitted(asked);
+    if (asked === listing) say(byId("count"), error.message);
   }
-  if (asked === listing) byId("more").hidden = !asked.after;
 }
 
-/** List the prefixes and keys that the user's roles may read, instead of a folder that it may not. */
+/** Continue `rows` after a name, until the listing has as many as are wanted. */
+async function read(asked, rows, after) {
+  const { question } = asked;
+  const request = { revision: after ? asked.readAt : (storeRevision() ?? 0) };
+  const isWanted = () => asked === listing && asked.request === request; // A newer request replaces this one.
+  asked.request = request;
+  asked.readAt = null;
+  try {
+    let found = { after };
+    do {
+      found = await post(question.text ? "/page/search" : "/page/folder", { ...question, after: found.after });
+      if (!isWanted()) return;
+      rows = [...rows, ...found.entries];
+      if (rows.length > asked.rows.length) draw(asked, rows, found.after);
+    } while (found.after && rows.length < asked.wanted);
+    draw(asked, rows, found.after);
+    asked.readAt = request.revision;
+    const matching = question.text ? `${count(rows.length)}${found.after ? " or more" : ""} of ` : "";
+    say(byId("count"), found.count ? matching + counted(found.count, "key") : "no keys");
+  } catch (error) {
+    if (!isWanted()) return;
+    if (!error.isLasting) throw error;
+    if (error.isDenied && (await offerPermitted(asked))) return;
+    if (!isWanted()) return;
+    draw(asked, [], "");
+    say(byId("count"), error.message);
+  } finally {
+    if (isWanted()) {
+      asked.request = null;
+      byId("more").hidden = !asked.after;
+    }
+  }
+}
+
+function draw(asked, rows, after, folder = asked.folder) {
+  Object.assign(asked, { rows, after });
+  const showSize = (line, { keys, is_folder: isFolder }) => say(line.querySelector("small"), isFolder && keys ? counted(keys, "key") : "");
+  keep(entries, rows, (one) => `${one.is_folder} ${one.name} ${folder.length}`, (one) => element("li", {}, entry(one, folder)), showSize);
+  markOpenKey();
+}
+
+/** List the prefixes and keys that the user's roles may read, instead of a folder that it may not. Returns whether there are any. */
 async function offerPermitted(asked) {
   let permissions;
   try {
@@ -109,19 +138,18 @@ async function offerPermitted(asked) {
     permissions = found.flatMap((role) => role.perm ?? []).filter((one) => one.permType !== "WRITE");
   } catch (error) {
     console.debug(error); // The denial stays on the page.
-    return;
+    return false;
   }
-  if (asked !== listing || !permissions.length) return;
+  if (asked !== listing || !permissions.length) return false;
   const isFolder = new Map(permissions.map((one) => [one.key, Boolean(one.range_end)]));
-  const whole = { folder: [] };
-  entries.replaceChildren(...[...isFolder].map(([name, is]) => element("li", {}, entry({ name, is_folder: is }, whole))));
+  draw(asked, [...isFolder].map(([name, is]) => ({ name, is_folder: is })), "", []);
   say(byId("count"), `permission denied for this folder; ${userName()} may read these:`);
+  return true;
 }
 
-function entry({ name, is_folder: isFolder, keys }, { folder }) {
+function entry({ name, is_folder: isFolder }, folder) {
   const bytes = fromBase64(name);
   const label = element("span", {}, visibleName(bytes.length > folder.length ? bytes.subarray(folder.length) : bytes));
   const onclick = isFolder ? () => enter(bytes) : () => openKey(name);
-  const size = isFolder && keys ? element("small", {}, counted(keys, "key")) : null;
-  return element("button", { class: isFolder ? "key folder" : "key", title: visible(bytes), "data-key": name, onclick }, label, size);
+  return element("button", { class: isFolder ? "key folder" : "key", title: visible(bytes), "data-key": name, onclick }, label, element("small"));
 }

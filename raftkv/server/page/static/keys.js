@@ -4,12 +4,12 @@ import { go, place } from "./address.js";
 import { byId, bytes as sized, count, duration, element, say } from "./dom.js";
 import { deleteIfUnchanged, editableText, editor, failureOf, hasLease, mayDiscard, putIfUnchanged } from "./editor.js";
 import { indented } from "./json.js";
+import { Part } from "./parts.js";
 import { post } from "./server.js";
 import { difference, fromBase64, hasCrlf, textOf, visible, visibleText } from "./text.js";
 import { revisionOf, versionsOf } from "./versions.js";
 
 const SHOWN_CHARACTERS = 100_000;
-const AGAIN_MS = 2000;
 const article = byId("key");
 
 /**
@@ -18,7 +18,8 @@ const article = byId("key");
  */
 let shown = null;
 let isAsStored = false;
-let refreshAt = 0;
+
+new Part(article, refresh, { isCurrent: () => !(shown?.versions || shown?.mayRetry), unseenAgainMs: 0 });
 
 const isSameKey = (one, other) => one.key === (other?.key ?? "") && (!one.key || one.revision === other.revision);
 
@@ -98,46 +99,32 @@ async function open(takesFocus = true, message = null) {
   article.hidden = false;
   article.replaceChildren(title(key));
   if (takesFocus) article.focus({ preventScroll: true });
-  await read(state);
+  try {
+    await read(state);
+  } catch (error) {
+    state.mayRetry = !error.isLasting;
+    if (state === shown && !state.versions) article.replaceChildren(title(key), element("p", { class: "bad" }, error.message));
+  }
   // A smooth scroll would end too early if the page grows above the key meanwhile, as it does with a new finding.
   if (state === shown && document.activeElement === article) article.scrollIntoView({ block: "nearest", behavior: "instant" });
 }
 
 /** Read the versions, and draw them. An older version stays chosen. */
 async function read(state) {
-  try {
-    const found = await versionsOf(state.key, state.revision);
-    if (state !== shown) return;
-    const older = state.chosen !== state.versions?.[0] && found.versions.find((one) => one.mod_revision === state.chosen.mod_revision);
-    Object.assign(state, found, { chosen: older || found.versions[0] });
-    draw(state);
-    await showExpiry(state);
-  } catch (error) {
-    if (state !== shown) return;
-    state.mayRetry = !error.isLasting;
-    if (state.versions) say(byId("outdated"), `Not up to date: ${error.message}`);
-    else article.replaceChildren(title(state.key), element("p", { class: "bad" }, error.message));
-  }
+  const found = await versionsOf(state.key, state.revision);
+  if (state !== shown) return;
+  const older = state.chosen !== state.versions?.[0] && found.versions.find((one) => one.mod_revision === state.chosen.mod_revision);
+  Object.assign(state, found, { chosen: older || found.versions[0] });
+  draw(state);
+  await showExpiry(state);
 }
 
-/** Follow changes of the open key, if that is due. */
-export async function refreshKey() {
+/** Follow changes of the open key. */
+async function refresh() {
   const state = shown;
-  if (!(state?.versions || state?.mayRetry) || document.hidden || Date.now() < refreshAt) return;
-  refreshAt = Infinity;
-  try {
-    if (!state.versions || (await revisionOf(state.key)) !== state.current?.mod_revision) {
-      state.message = null;
-      await read(state);
-    } else if (state === shown) {
-      say(byId("outdated"), "");
-      await showExpiry(state);
-    }
-  } catch (error) {
-    if (state === shown) say(byId("outdated"), `Not up to date: ${error.message}`);
-  } finally {
-    refreshAt = Date.now() + AGAIN_MS;
-  }
+  if (state.versions && (await revisionOf(state.key)) === state.current?.mod_revision) return showExpiry(state);
+  state.message = null;
+  return read(state);
 }
 
 async function showExpiry(state) {
@@ -156,8 +143,7 @@ function draw(state) {
   const focused = article.contains(document.activeElement) ? document.activeElement : null;
   const absence = state.revision ? `The key did not exist at revision ${count(state.revision)}.` : "The key does not exist.";
   const parts = state.chosen ? partsOf(state) : [element("p", {}, absence)];
-  const outdated = element("p", { id: "outdated", class: "bad" });
-  article.replaceChildren(...[title(state.key), ...parts, outdated, state.message].filter(Boolean));
+  article.replaceChildren(...[title(state.key), ...parts, state.message].filter(Boolean));
   if (focused) (byId(focused.id) ?? article).focus({ preventScroll: true });
 }
 

@@ -1,28 +1,19 @@
 // Leases with their keys, requested every few seconds while the section is visible.
 
 import { byId, count, duration, element, keep, say } from "./dom.js";
+import { Part } from "./parts.js";
 import { post } from "./server.js";
 import { fromBase64, visible } from "./text.js";
 
 const SHOWN = 30;
 const AGAIN_MS = 5000;
-let askedAt = 0;
-let isSeen = false;
 
-new IntersectionObserver(([entry]) => {
-  isSeen = entry.isIntersecting;
-}).observe(byId("leases"));
+new Part(byId("leases"), read, { againMs: AGAIN_MS });
 
-export async function showLeases() {
-  if (!isSeen || Date.now() - askedAt < AGAIN_MS) return;
-  askedAt = Date.now();
-  try {
-    const { leases = [] } = await post("/v3/lease/leases", {});
-    const shown = await Promise.all(leases.slice(0, SHOWN).map(({ ID }) => post("/v3/lease/timetolive", { ID, keys: true })));
-    draw(shown.filter((lease) => Number(lease.TTL) > 0), leases.length);
-  } catch (error) {
-    say(byId("no-leases"), error.message);
-  }
+async function read() {
+  const { leases = [] } = await post("/v3/lease/leases", {});
+  const shown = await Promise.all(leases.slice(0, SHOWN).map(({ ID }) => post("/v3/lease/timetolive", { ID, keys: true })));
+  draw(shown.filter((lease) => Number(lease.TTL) > 0), leases.length);
 }
 
 function draw(leases, all) {

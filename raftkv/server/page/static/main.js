@@ -1,90 +1,27 @@
-// Follows the cluster through the node that served the page, and switches to another node if that one fails.
+// Starts the page: connects its sections to the node's reports, to the address, and to the keyboard.
 
 import { followAddress, go } from "./address.js";
-import { byId, duration, say } from "./dom.js";
-import { showApplication } from "./application.js";
+import "./application.js";
 import { showBackup } from "./backup.js";
-import { showDrill } from "./drill.js";
-import { hasDraft } from "./editor.js";
-import { listAgain, showFolder } from "./folders.js";
-import { mayMove, refreshKey, showKey } from "./keys.js";
-import { showLeases } from "./leases.js";
 import { Charts } from "./charts.js";
-import { showMembers, showState } from "./members.js";
-import { continued, listen } from "./server.js";
+import { follow } from "./connection.js";
+import { byId, say } from "./dom.js";
+import { showDrill } from "./drill.js";
+import { showFolder } from "./folders.js";
+import { mayMove, showKey } from "./keys.js";
+import "./leases.js";
+import { showMembers, showState, showUnknown } from "./members.js";
 import { showStories } from "./stories.js";
 
-const AGAIN_MS = 300;
-const ELSEWHERE_AFTER_MS = 1200;
-
 const charts = new Charts(document.querySelector("#load .charts"));
-let others = [];
-let lostAt = 0;
 
-function tell(name, data) {
-  if (name === "cluster") {
-    lostAt = 0;
-    byId("lost").hidden = true;
-    others = data.members.filter((member) => member.name !== data.by && !member.trouble).flatMap((member) => member.client_urls);
-    const contact = byId("contact");
-    contact.className = "";
-    contact.textContent = `served by ${data.by}`;
-    byId("version").textContent = `raftkv ${data.version}, cluster ${data.cluster_id}`;
-    showState(data);
-    showMembers(data);
-    charts.add(data);
-    showDrill(data.drill);
-    showBackup(data.backup);
-    showLeases();
-    showApplication();
-    if (data.has_quorum) {
-      listAgain();
-      refreshKey();
-    }
-  } else if (name === "stories") {
-    showStories(data);
-  }
-}
-
-/** Resolve to the URL if its member serves the page. Loading its icon tests that, because images may be cross-origin. */
-function reachable(url) {
-  return new Promise((found) => {
-    const picture = new Image();
-    picture.onload = () => found(url);
-    picture.onerror = () => found(null);
-    picture.src = `${url}/page/icon.svg?${Date.now()}`;
-  });
-}
-
-/** Continue at another member. A draft would be lost, so the user can open that member beside it instead. */
-async function goElsewhere() {
-  let found = null;
-  for (const url of others) {
-    if (new URL(url).origin !== location.origin) found ??= await reachable(url);
-  }
-  if (found && !hasDraft()) location.replace(continued(found));
-  const button = byId("lost").querySelector("button");
-  button.hidden = !found;
-  button.onclick = () => open(continued(found), "_blank", "noopener");
-  say(byId("lost").firstChild, `This node does not answer. ${hasDraft() ? "Your text stays here until it is back." : "What you see might be outdated."} `);
-  byId("lost").hidden = false;
-}
-
-async function follow() {
-  for (;;) {
-    try {
-      if (await listen("/page/live", tell)) continue;
-    } catch (error) {
-      console.debug(error);
-    }
-    lostAt ||= Date.now();
-    const contact = byId("contact");
-    contact.className = "lost";
-    contact.textContent = `This node has not answered for ${duration((Date.now() - lostAt) / 1000)}.`;
-    byId("state").dataset.level = "unknown";
-    if (Date.now() - lostAt > ELSEWHERE_AFTER_MS) await goElsewhere();
-    await new Promise((later) => setTimeout(later, AGAIN_MS));
-  }
+function showCluster(cluster) {
+  say(byId("version"), `raftkv ${cluster.version}, cluster ${cluster.cluster_id}`);
+  showState(cluster);
+  showMembers(cluster);
+  charts.add(cluster);
+  showDrill(cluster.drill);
+  showBackup(cluster.backup);
 }
 
 const SECTIONS = [...document.querySelectorAll("nav a")];
@@ -117,4 +54,4 @@ followAddress({
     showKey(place, earlier);
   },
 });
-follow();
+follow({ cluster: showCluster, stories: showStories, unknown: showUnknown });

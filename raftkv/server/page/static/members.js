@@ -38,6 +38,18 @@ export function showState(cluster) {
   showFindings(cluster.findings);
 }
 
+/** Withdraw the claims of the last report. The table of members stays, in grey. */
+export function showUnknown(why) {
+  byId("state").dataset.level = "unknown";
+  byId("zones").hidden = true;
+  say(byId("spare").querySelector("b"), "?");
+  say(byId("spare").querySelector("span"), why);
+  say(document.querySelector("#leading h1"), "raftkv");
+  say(byId("since"), "The state of the cluster is unknown.");
+  for (const cell of document.querySelectorAll("#members .health")) say(cell, "unknown");
+  document.title = "raftkv";
+}
+
 function showFindings(findings) {
   const section = byId("findings");
   section.hidden = !findings.length;

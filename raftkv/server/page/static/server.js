@@ -149,20 +149,17 @@ export async function* answers(path, ...requests) {
   }
 }
 
-const SILENCE_MS = 4000;
+const RECONNECT_MS = 8000; // A connection can die without notice.
 
-/**
- * Server-sent events, until the connection ends or falls silent. Calls `tell(name, data)` with each.
- * Returns true if the user had to log in instead.
- */
+/** Server-sent events, until the connection ends or falls silent. Calls `tell(name, data)` with each. */
 export async function listen(path, tell) {
   const silence = streamControl();
-  let timer = setTimeout(() => silence.abort(), SILENCE_MS);
+  let timer = setTimeout(() => silence.abort(), RECONNECT_MS);
   try {
     const answer = await fetch(onThisNode(path), { headers: headers(), signal: silence.signal });
     if (answer.status === 401) {
       await logIn(await answer.text());
-      return true;
+      return;
     }
     if (!answer.ok) throw new Refused(await answer.text());
     const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -171,7 +168,7 @@ export async function listen(path, tell) {
       const { value, done } = await reader.read();
       if (done) return;
       clearTimeout(timer);
-      timer = setTimeout(() => silence.abort(), SILENCE_MS);
+      timer = setTimeout(() => silence.abort(), RECONNECT_MS);
       text += value;
       const events = text.split("\n\n");
       text = events.pop();

@@ -1,0 +1,96 @@
+// The connection to the node that served the page. It decides whether the page is current, and moves to another member if not.
+
+import { byId, duration, now, say } from "./dom.js";
+import { hasDraft } from "./editor.js";
+import { refreshParts, SILENCE_MS } from "./parts.js";
+import { continued, listen } from "./server.js";
+
+const TICK_MS = 250;
+const AGAIN_MS = 300;
+const BROKEN_MS = 1200; // A closed connection is clearer than silence, so the page waits less.
+const PROBE_MS = 2000;
+const MOVE_MS = 10_000; // A second move would cancel the first one, which might only be slow.
+
+let cluster = null;
+let heardAt = 0;
+let lostAt = Infinity; // The node counts as lost from this time, unless it answers before.
+let searchAt = 0;
+
+const isLost = () => now() >= lostAt;
+
+/** Call `show[name](data)` with each event of the node, and `show.unknown(why)` while there is no current one. */
+export async function follow(show) {
+  lostAt = now() + SILENCE_MS;
+  setInterval(() => judge(show), TICK_MS);
+  for (;;) {
+    try {
+      await listen("/page/live", (name, data) => receive(show, name, data));
+    } catch (error) {
+      console.debug(error);
+    }
+    lostAt = Math.min(lostAt, now() + BROKEN_MS);
+    await new Promise((later) => setTimeout(later, AGAIN_MS));
+  }
+}
+
+function receive(show, name, data) {
+  show[name](data);
+  if (name !== "cluster") return;
+  cluster = data;
+  heardAt = now();
+  lostAt = heardAt + SILENCE_MS;
+  judge(show);
+}
+
+/** Why the page does not know the state of the cluster; empty if it does. */
+function doubt() {
+  if (isLost()) return "no answer";
+  return now() - heardAt < SILENCE_MS ? "" : "loading";
+}
+
+function judge(show) {
+  const why = doubt();
+  document.body.classList.toggle("stale", Boolean(why));
+  if (why) show.unknown(why);
+  refreshParts(why || (cluster.has_quorum ? "" : "no quorum"), cluster?.revision);
+  const silence = heardAt ? `This node has not answered for ${duration((now() - heardAt) / 1000)}.` : "This node has not answered.";
+  byId("contact").className = isLost() ? "lost" : "";
+  say(byId("contact"), isLost() ? silence : why ? "" : `served by ${cluster.by}`);
+  byId("lost").hidden = !isLost();
+  if (!isLost()) return;
+  say(byId("lost").firstChild, `This node does not answer. ${hasDraft() ? "Your text stays here until it is back." : "Everything in grey is old."} `);
+  if (now() >= searchAt) goElsewhere();
+}
+
+/** Continue at another member. A draft would be lost, so the user can open that member beside it instead. */
+async function goElsewhere() {
+  searchAt = Infinity;
+  const found = await answeringMember();
+  const button = byId("lost").querySelector("button");
+  button.hidden = !found;
+  button.onclick = () => open(continued(found), "_blank", "noopener");
+  const moves = found && isLost() && !hasDraft();
+  searchAt = now() + (moves ? MOVE_MS : AGAIN_MS);
+  if (moves) location.replace(continued(found));
+}
+
+/** The URL of another member that serves the page, or null. All are asked at once: one that was down might be back. */
+async function answeringMember() {
+  const others = (cluster?.members ?? []).filter((member) => member.name !== cluster.by);
+  const urls = others.flatMap((member) => member.client_urls).filter((url) => !`${url}/`.startsWith(`${location.origin}/`));
+  return Promise.any(urls.map(probe)).catch(() => null);
+}
+
+/** Resolve to the URL if its member sends its icon in time. The icon is all that a member gives to other origins. */
+function probe(url) {
+  return new Promise((resolve, reject) => {
+    const picture = new Image();
+    picture.onload = () => resolve(url);
+    picture.onerror = reject;
+    picture.src = `${url}/page/icon.svg?${now()}`;
+    setTimeout(() => {
+      picture.removeAttribute("src"); // This frees the connection to a member that hangs.
+      reject();
+    }, PROBE_MS);
+  });
+}

@@ -1,0 +1,72 @@
+// The parts of the page that make their own requests: tables and keys. Each is current, or says how old it is.
+
+import { duration, element, now, say } from "./dom.js";
+
+/** After this time without an answer, nothing looks current. */
+export const SILENCE_MS = 4000;
+const PAUSE_FACTOR = 20; // A large part is read less often, so that it keeps the node busy for little of the time.
+const PAUSE_MS_MAX = 60_000;
+
+const parts = [];
+let outage = "loading";
+let revision = 0;
+
+/** The revision of the store in the node's last report. */
+export const storeRevision = () => revision;
+
+/** Read the parts that are due, and mark the old ones. `why` is the reason that the cluster cannot answer, or empty. */
+export function refreshParts(why, reported) {
+  if (outage && !why) for (const part of parts) part.dueAt = part.isSeen || part.isEager ? 0 : now();
+  outage = why;
+  revision = reported;
+  for (const part of parts) part.refresh();
+}
+
+export class Part {
+  /**
+   * `read()` requests and draws the content of `box` while that is in view, unless `isCurrent()` knows that nothing has changed.
+   * If `isEager`, it also does so out of view at the start, and after an outage.
+   */
+  constructor(box, read, { isCurrent = () => false, againMs = 2000, unseenAgainMs = Infinity, isEager = false } = {}) {
+    Object.assign(this, { box, read, isCurrent, againMs, unseenAgainMs, isEager, isSeen: false, dueAt: 0, readAt: 0, lastMs: 0, request: null, error: "" });
+    this.note = box.closest("section").querySelector("h2").appendChild(element("small", { class: "age" }));
+    new IntersectionObserver((entries) => {
+      this.isSeen = entries.at(-1).isIntersecting;
+    }).observe(box);
+    parts.push(this);
+  }
+
+  refresh() {
+    if (!outage && !this.request && !document.hidden) {
+      if (this.isCurrent()) Object.assign(this, { readAt: now(), error: "" });
+      else if (this.isDue()) this.readNow();
+    }
+    this.mark();
+  }
+
+  isDue() {
+    return !this.dueAt || now() >= this.dueAt + (this.isSeen ? 0 : this.unseenAgainMs);
+  }
+
+  async readNow() {
+    const request = { at: now() };
+    this.request = request;
+    const error = await this.read().then(() => "", ({ message }) => message);
+    if (request !== this.request) return;
+    // One slow answer has probably waited for a leader. Only two in a row show that the part is large.
+    const tookMs = error ? 0 : now() - request.at;
+    const pauseMs = Math.min(PAUSE_MS_MAX, Math.max(this.againMs, PAUSE_FACTOR * Math.min(tookMs, this.lastMs)));
+    Object.assign(this, { request: null, error, lastMs: tookMs, dueAt: now() + pauseMs });
+    if (!error) this.readAt = now();
+    this.mark();
+  }
+
+  mark() {
+    const isLate = this.request && now() - this.request.at > SILENCE_MS;
+    const why = outage || this.error || (isLate ? "no answer yet" : "");
+    const age = this.readAt && now() - this.readAt > this.againMs + SILENCE_MS ? `Read ${duration((now() - this.readAt) / 1000)} ago.` : "";
+    const trouble = why && why !== "loading" ? `Not up to date: ${why}` : "";
+    this.box.classList.toggle("old", Boolean(why));
+    say(this.note, this.box.hidden ? "" : `${age} ${trouble}`.trim());
+  }
+}
