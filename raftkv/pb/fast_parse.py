@@ -50,9 +50,9 @@ def has_only_key_and_value(raw: bytes) -> bool:
 @lru_cache(maxsize=4096)
 def _value_heads(field_bytes: int) -> tuple[bytes, ...]:
     """Return the possible prefixes (tag and length) of a field `PutRequest.value` whose total size is `field_bytes`.
-    The result is empty if no field has this size, or if the value would have 16 KiB or more.
+    The result is empty if no field has this size, or if the value would be empty, or have 16 KiB or more.
     """
-    sizes = [size for size in (field_bytes - 2, field_bytes - 3) if size >= 0]
+    sizes = [size for size in (field_bytes - 2, field_bytes - 3) if size > 0]
     heads = [tags.PUT_VALUE + varint(size) for size in sizes if 1 + len(varint(size)) + size == field_bytes]
     return tuple(heads)
 

@@ -197,6 +197,7 @@ class CallGroups(Generic[T]):
         together = RequestGroup(
             group.requests, caller, self._timeout_s(group.calls[0].deadline), connection, group.calls
         )
+        group.requests = []  # The calls can wait long, and must not keep their parsed requests.
         self._execute(together, partial(self._answer, group, self._loop.time()))
         # Calls that are answered at once never overlap, so they would always look like those of a lone caller.
         self._is_lone = count == 1 and was_idle and self._in_flight > 0

@@ -1,25 +1,25 @@
 """The one way by which the commands of clients enter the log.
 
-    bytes ──► parse ──► check ──────────────► Checked ──► submit ──► the log
-                 ├────► check_if_plain ─────────┤
-                 └────► check_txn ──────────────┘
+    the request of a call ──► check ──────────┐
+    a command of a batch ───► check_command ──┼──► Checked ──► admission ──► submit ──► the log
+    plain puts ─────────────► check_if_plain ─┘
 
 Every member applies an entry, also after each restart, so one bad entry stops them all. Protobuf has many encodings for
-a message, and a field can replace an earlier one. The door therefore trusts no look at raw bytes. It parses commands at
-the depth that they have in an entry, validates the result, and logs the usual encoding of that result.
+a message, and a field can replace an earlier one. The door therefore validates the parsed request, and logs its usual
+encoding. It accepts unparsed bytes only if they are exactly that encoding of a key and a value.
 
-Services have validated their requests before, to give each call etcd's error (`write_checks`). The door does not rely
-on that. The txn of a unary call is validated only here, to save time. Permissions depend on the state, so the state machine
-checks them.
+Each command is validated once, here, and by itself, so that an invalid one fails no other. Checks that depend on the
+state come later: admission (`write_checks`), and permissions in the state machine.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 
 from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import InvalidArgument
@@ -29,22 +29,40 @@ from raftkv.node import Node
 from raftkv.node.requests.deadlines import Reply
 from raftkv.node.requests.turns import Reaches
 from raftkv.node.requests.write_queue import Renewal
-from raftkv.pb import store_pb2
-from raftkv.pb.encode_requests import command_head
+from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb.encode_requests import as_batch, command_head
+from raftkv.pb.fast_parse import has_only_key_and_value
 from raftkv.pb.txns import Txn
 from raftkv.server.calls.context import Context
+from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.state.auth import Caller
 from raftkv.state.auth.authorization import is_for_members
-from raftkv.state.machine.plain_puts import MANY_COMMANDS, plain_puts
-from raftkv.state.machine.write_cost import Reach, reach_of, reach_of_txn
+from raftkv.state.machine.plain_puts import plain_puts
+from raftkv.state.machine.write_cost import Reach, reach_of
 from raftkv.state.mvcc import validate
 
 WRITES: Final = frozenset(CLIENT_COMMANDS) - {"range"}
-"""The kinds of commands that clients may encode themselves. Services build the other kinds, and name them."""
+"""The kinds of commands that clients may encode themselves. Services build the other kinds."""
 KIND_NOT_ALLOWED: Final = "raftkv: this call cannot write a command of the kind {kind}"
+NO_LIMITS: Final = WriteChecks(request_bytes_max=sys.maxsize, txn_ops_max=sys.maxsize)
+
+_KINDS: Final[Mapping[type, str]] = {
+    rpc_pb2.PutRequest: "put",
+    rpc_pb2.DeleteRangeRequest: "delete_range",
+    Txn: "txn",
+    rpc_pb2.CompactionRequest: "compaction",
+    rpc_pb2.LeaseGrantRequest: "lease_grant",
+    rpc_pb2.LeaseRevokeRequest: "lease_revoke",
+}
+_USE_RESERVE: Final = frozenset({"lock", "claim"})  # Jobs might take locks.
+_CAN_USE_RESERVE: Final = frozenset({"txn", "lease_grant"})
 
 _parse = store_pb2.BatchRequest.FromString
+# These take any message. Looking up a method on a message takes half as long as calling it.
 _kind_of = store_pb2.Command.WhichOneof
+_discard_unknown: Callable[[Any], None] = store_pb2.Command.DiscardUnknownFields
+_serialize: Callable[[Any], bytes] = store_pb2.Command.SerializeToString
+_new = tuple.__new__  # Twice as fast as the constructor of a named tuple.
 
 
 class Checked(NamedTuple):
@@ -52,15 +70,85 @@ class Checked(NamedTuple):
 
     Attributes:
         reaches: what they might read, by position (`write_cost`). The node lets costly commands take turns.
+        weight: the time to apply them, in plain puts.
+        kind, request: the command, for its admission. Plain puts and joined commands have neither.
+        uses_reserve: whether the command may use the room that a full store keeps for locks and jobs.
     """
 
     data: bytes
     command_count: int
-    reaches: Mapping[int, Reach] | None = None
+    reaches: Mapping[int, Reach] | None
+    weight: int
+    kind: str = ""
+    request: Any = None
+    uses_reserve: bool = False
+
+
+def check(request: Message | Txn, limits: WriteChecks) -> Checked:
+    """Validate the request of a call, and encode it as a command. A txn is passed in its decoded form.
+
+    Raises:
+        InvalidArgument: the request is malformed or too large, with etcd's texts and in etcd's order.
+    """
+    return _check(_KINDS[type(request)], request, limits, None)
+
+
+def check_command(command: store_pb2.Command, limits: WriteChecks) -> Checked:
+    """Like `check`, for a command that a client has encoded. It must be one of `WRITES`."""
+    kind = _kind_of(command, "operation")
+    if kind not in WRITES:
+        raise InvalidArgument(KIND_NOT_ALLOWED.format(kind=kind))
+    return _check(kind, getattr(command, kind), limits, command)
+
+
+def check_built(command: store_pb2.Command, caller: Caller) -> Checked:
+    """Like `check`, for a command of any kind that this member has built. Some kinds need a member as their caller."""
+    kind = _kind_of(command, "operation")
+    if kind is None or (is_for_members(command) and not caller.is_node):
+        raise InvalidArgument(KIND_NOT_ALLOWED.format(kind=kind))
+    return _check(kind, getattr(command, kind), NO_LIMITS, command)
+
+
+def _check(kind: str, request: Any, limits: WriteChecks, command: store_pb2.Command | None) -> Checked:
+    """`command` contains the request, if that has arrived in one."""
+    decoded, weight, has_nested = request, 1, False
+    if kind == "txn":
+        if command is not None:
+            decoded = Txn(request, validate.TXN_OPS_TOTAL * limits.txn_ops_max)
+        validate.check_decoded(decoded, limits.txn_ops_max)
+        request, weight, has_nested = decoded.request, decoded.weight, decoded.has_nested
+    elif kind == "put":  # The most frequent kind saves two calls.
+        validate.check_put(request)
+    elif kind in WRITES:
+        validate.check_request(kind, request)
+        weight = CLIENT_COMMANDS[kind].weight(request)
+
+    uses_reserve = kind in _USE_RESERVE
+    if kind in _CAN_USE_RESERVE and request.usesReserve:
+        uses_reserve = True
+        request.usesReserve = False  # It is only for the admission.
+
+    # A later release could give a meaning to an unknown field.
+    if has_nested:
+        _discard_nested(decoded)
+    if command is None:
+        _discard_unknown(request)
+        serialized = _serialize(request)
+        data = command_head(kind, len(serialized)) + serialized
+    else:
+        _discard_unknown(command)
+        data = as_batch(_serialize(command))
+    if has_nested:  # Any other command has only a few levels.
+        parse(data)
+    if len(data) > limits.request_bytes_max:  # The limit does not count the few bytes around the command.
+        limits.check_size(command or parse(data).commands[0])
+
+    reach = reach_of(kind, decoded)
+    return _new(Checked, (data, 1, None if reach is None else {0: reach}, weight, kind, request, uses_reserve))
 
 
 def parse(data: bytes) -> store_pb2.BatchRequest:
-    """Parse serialized commands. Raises InvalidArgument if the members could not."""
+    """Parse serialized commands at the depth that they have in an entry. Raises InvalidArgument if members could not."""
     try:
         return _parse(data)
     except DecodeError:  # The request itself was parsed, so only the levels around it can be too many.
@@ -68,86 +156,63 @@ def parse(data: bytes) -> store_pb2.BatchRequest:
 
 
 def check_if_plain(batch: store_pb2.BatchRequest) -> Checked | None:
-    """Like `check` for a batch of plain puts, which are valid. Returns None for any other batch."""
+    """Return a batch of plain puts, which are valid; None for any other batch. See `WriteChecks.admits` for its size."""
     commands = batch.commands
     if not (commands and commands[0].HasField("put")):
         return None
     batch.DiscardUnknownFields()
-    data = batch.SerializeToString()
-    return None if plain_puts(batch, data) is None else Checked(data, len(commands))
+    data, count = batch.SerializeToString(), len(commands)
+    return None if plain_puts(batch, data) is None else _new(Checked, (data, count, None, count, "", None, False))
 
 
-def check(batch: store_pb2.BatchRequest, kinds: Container[str] = WRITES, *, is_node: bool = False) -> Checked:
-    """Validate commands, and remove their unknown fields, to which a later release could give a meaning.
-
-    Raises:
-        InvalidArgument: a command is malformed, not one of `kinds`, or only for members although a client has sent it.
-    """
-    commands = batch.commands
-    if len(commands) >= MANY_COMMANDS and "put" in kinds and (plain := check_if_plain(batch)) is not None:
-        return plain
-    reaches = {}
-    for position, command in enumerate(commands[:]):
-        kind, txn = _kind_of(command, "operation"), None
-        if kind in WRITES and kind in kinds:
-            txn = validate.check_command(command, sys.maxsize)  # Services enforce the configured limit.
-            if txn is not None and txn.has_nested:
-                _discard_nested(txn)
-        elif kind not in kinds or (is_for_members(command) and not is_node):
-            raise InvalidArgument(KIND_NOT_ALLOWED.format(kind=kind))
-        if (reach := reach_of(command, kind, txn)) is not None:
-            reaches[position] = reach
-    batch.DiscardUnknownFields()
-    return Checked(batch.SerializeToString(), len(commands), reaches)
+def check_if_plain_put(raw: bytes) -> Checked | None:
+    """Like `check_if_plain`, for a serialized PutRequest that has only a short key and a value."""
+    if not has_only_key_and_value(raw):
+        return None
+    return _new(Checked, (command_head("put", len(raw)) + raw, 1, None, 1, "", None, False))
 
 
-def check_txn(txn: Txn, ops_max: int) -> Checked:
-    """Like `check`, for the txn of a parsed request. See `validate.check_decoded` for the arguments."""
-    validate.check_decoded(txn, ops_max)
-    request = txn.request
-    request.DiscardUnknownFields()
-    if txn.has_nested:
-        _discard_nested(txn)
-    serialized = request.SerializeToString()
-    data = command_head("txn", len(serialized)) + serialized
-    if txn.has_nested:  # Any other txn has only a few levels.
-        parse(data)
-    reach = reach_of_txn(txn)
-    return Checked(data, 1, None if reach is None else {0: reach})
+def renewals(lease_ids: Iterable[int]) -> Checked:
+    """Return the commands that renew leases. Any ID is valid."""
+    batch = store_pb2.BatchRequest()
+    for lease_id in lease_ids:
+        batch.commands.add().lease_renew.ID = lease_id
+    count = len(batch.commands)
+    return Checked(batch.SerializeToString(), count, None, count)
 
 
 def joined(parts: Sequence[Checked]) -> Checked:
     """Return the commands of several parts, in their order."""
     if len(parts) == 1:
         return parts[0]
-    count, reaches = 0, {}
-    for _, part_count, part_reaches in parts:
-        if part_reaches:
-            for position, reach in part_reaches.items():
-                reaches[count + position] = reach
-        count += part_count
-    return Checked(b"".join([part.data for part in parts]), count, reaches)
+    pieces, counts, found, weights, *_ = zip(*parts, strict=True)
+    reaches = {}
+    if any(found):
+        for first, part_reaches in zip(accumulate(counts, initial=0), found, strict=False):
+            if part_reaches:
+                for position, reach in part_reaches.items():
+                    reaches[first + position] = reach
+    return Checked(b"".join(pieces), sum(counts), reaches, sum(weights))
 
 
 def _discard_nested(txn: Txn) -> None:
     """`DiscardUnknownFields` silently stops at about 64 levels, so each nested txn needs its own call."""
     for step in txn.success + txn.failure:
         if type(step) is Txn:
-            step.request.DiscardUnknownFields()
+            _discard_unknown(step.request)
             _discard_nested(step)
 
 
 def submit(node: Node, commands: Checked, context: Context, *, operations: int = 0) -> Awaitable[Sequence[Any]]:
     """Call `Node.submit` with the caller, the connection and the remaining time of a request."""
-    data, count, reaches = commands
     return node.submit(
-        data,
-        count,
+        commands.data,
+        commands.command_count,
         caller=context.caller,
         timeout_s=context.timeout_s,
         operations=operations,
         connection=context.address,
-        reaches=Reaches(reaches) if reaches else None,
+        reaches=Reaches(commands.reaches) if commands.reaches else None,
     )
 
 
@@ -167,11 +232,10 @@ def submit_then(
 
     `calls` has the call of each command, if they can come from several connections. See `Reaches` for `answer_one`.
     """
-    data, count, found = commands
-    reaches = _reaches_of(found, calls, answer_one) if found else None
+    reaches = _reaches_of(commands.reaches, calls, answer_one) if commands.reaches else None
     return node.submit_then(
-        data,
-        count,
+        commands.data,
+        commands.command_count,
         respond,
         caller=caller,
         timeout_s=timeout_s,

@@ -1,6 +1,6 @@
 """Admits writes to the log. The same steps apply to unary calls, JSON and the commands of a batch.
 
-    validate ──► try_admit ──────────────────────────────────► the log
+    the door ──► try_admit ──────────────────────────────────► the log
        │           │  └──► wait ──► check again ─────────────────┘
        ▼           ▼                    ▼
     invalid     refused              refused
@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import (
@@ -39,12 +40,13 @@ from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES, SMALL_BYTES_MAX
 from raftkv.pb.txns import Txn
 from raftkv.server.calls.context import Context
-from raftkv.server.space.keeper import SpaceKeeper
 from raftkv.state.machine import Alarms
-from raftkv.state.mvcc import validate
+
+if TYPE_CHECKING:
+    from raftkv.server.calls.door import Checked
+    from raftkv.server.space.keeper import SpaceKeeper
 
 EVICTION_WAIT_MAX_S = 5.0
-WITH_RESERVE = ("lock", "claim")  # Jobs might take locks.
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -64,108 +66,95 @@ class WriteChecks:
     """Returns whether this node's data is wrong, while a quorum of the others serves."""
 
     def admits(self, size: int) -> bool:
-        """Return whether valid commands of this size may skip `try_admit`. A txn with `usesReserve` never may."""
+        """Return whether checked commands of this size may skip `try_admit`."""
         if size > self.request_bytes_max or (self.space is not None and self.space.is_near()):
             return False
         return not (self.is_full() or self.is_making_room() or self.alarms())
 
-    def validate(self, command: store_pb2.Command) -> Txn | None:
-        """Raise the same errors as etcd if a client may not send this command. For a txn, returns its decoded form.
-
-        Raises:
-            InvalidArgument: the request is malformed or too large.
-        """
-        txn = validate.check_command(command, self.txn_ops_max)
-        self.check_size(command)
-        return txn
-
     def check_size(self, command: store_pb2.Command) -> None:
-        """The rest of `validate`, for a command that is well-formed."""
+        """Raise InvalidArgument if a command is too large."""
         if command.ByteSize() > self.request_bytes_max:
             raise InvalidArgument(REQUEST_TOO_LARGE)
 
-    def try_admit(self, command: store_pb2.Command) -> bool:
-        """Admit a valid command and return True, or return False if it must wait.
+    def try_admit(self, write: Checked) -> bool:
+        """Admit a write and return True, or return False if it must wait.
 
         Raises:
             DataLoss, ResourceExhausted, Unavailable: see `admit`. Waiting would not help.
         """
         alarms, is_making_room = self.alarms(), self.is_making_room()
         try:
-            self._check(command, alarms, is_making_room=is_making_room)
+            self._check(write, alarms, is_making_room=is_making_room)
         except RequestError:
             if alarms or is_making_room:
                 return False
             raise
         if self.space is not None and self.space.is_near():
-            sizes = _small_evictable_sizes(command)
+            sizes = _small_evictable_sizes(write)
             if sizes and not self.space.try_admit_small(sum(sizes)):
                 return False
-        self._accept(command)
+        self._accept(write)
         return True
 
-    async def admit(self, node: Node, command: store_pb2.Command, context: Context) -> None:
-        """Admit a valid command. A wait takes at most half of the remaining time.
+    async def admit(self, node: Node, write: Checked, context: Context) -> None:
+        """Admit a write. A wait takes at most half of the remaining time.
 
         Raises:
-            ResourceExhausted: the command might add data, although the database is full.
-            DataLoss: the command writes, although the data of a member differs from that of the others.
+            ResourceExhausted: the write might add data, although the database is full.
+            DataLoss: the write writes, although the data of a member differs from that of the others.
             Unavailable: this member's data is wrong, but the others still serve.
         """
-        if not self.try_admit(command):
-            is_making_room = await self._wait(node, [command], context)
-            self._check(command, self.alarms(), is_making_room=is_making_room)
-            self._accept(command)
+        if not self.try_admit(write):
+            is_making_room = await self._wait(node, [write], context)
+            self._check(write, self.alarms(), is_making_room=is_making_room)
+            self._accept(write)
 
-    async def admit_later(
-        self, node: Node, commands: Sequence[store_pb2.Command], context: Context
-    ) -> list[RequestError | None]:
-        """Like `admit`, for commands that `try_admit` has not admitted. Returns the error of each; None if admitted."""
-        is_making_room = await self._wait(node, commands, context)
+    async def admit_later(self, node: Node, writes: Sequence[Checked], context: Context) -> list[RequestError | None]:
+        """Like `admit`, for writes that `try_admit` has not admitted. Returns the error of each; None if admitted."""
+        is_making_room = await self._wait(node, writes, context)
         errors: list[RequestError | None] = []
-        for command in commands:
+        for write in writes:
             try:
-                self._check(command, self.alarms(), is_making_room=is_making_room)
-                self._accept(command)
+                self._check(write, self.alarms(), is_making_room=is_making_room)
+                self._accept(write)
                 errors.append(None)
             except RequestError as error:
                 errors.append(as_result(error))
         return errors
 
-    def _check(self, command: store_pb2.Command, alarms: Alarms, *, is_making_room: bool) -> None:
-        """Raise an error if the state of the store forbids a command.
+    def _check(self, write: Checked, alarms: Alarms, *, is_making_room: bool) -> None:
+        """Raise an error if the state of the store forbids a write.
 
         The leader refuses new data as soon as its database exceeds the limit. It also raises the alarm NOSPACE
         (`space`), which makes the others refuse. An alarm that an operator has raised leaves no reserve.
         """
+        assert write.kind, "plain puts and joined commands can only be admitted by `admits`"
         is_above_limit = is_making_room or self.is_full()
         if not (alarms or is_above_limit):
             return
         kinds = {alarm.kind for alarm in alarms}
-        if rpc_pb2.CORRUPT in kinds and not _only_reads(command):
+        if rpc_pb2.CORRUPT in kinds and not _only_reads(write):
             raise Unavailable(CORRUPT, outcome=Outcome.NOT_APPLIED) if self.is_outvoted() else DataLoss(CORRUPT)
         lacks_room = rpc_pb2.NOSPACE in kinds or is_above_limit
-        if lacks_room and _adds_data(command):
+        if lacks_room and _adds_data(write):
             has_reserve = all(alarm.by_itself for alarm in alarms) and self.has_reserve()
-            if not (has_reserve and _uses_reserve(command)):
+            if not (has_reserve and write.uses_reserve):
                 raise ResourceExhausted(NO_SPACE)
 
-    def _accept(self, command: store_pb2.Command) -> None:
-        """Take room for large evictable values, or raise ResourceExhausted. Then prepare the command for the log."""
-        if command.txn.usesReserve:
-            command.txn.usesReserve = False
-        elif self.space is not None and self.space.is_near() and _may_be_dropped(command):
-            self.space.admit_large(command.ByteSize())
+    def _accept(self, write: Checked) -> None:
+        """Take room for large evictable values, or raise ResourceExhausted."""
+        if self.space is not None and self.space.is_near() and _may_be_dropped(write):
+            self.space.admit_large(len(write.data))
 
-    async def _wait(self, node: Node, commands: Sequence[store_pb2.Command], context: Context) -> bool:
-        """Wait until the commands might be accepted, and return whether a compaction is still making room.
+    async def _wait(self, node: Node, writes: Sequence[Checked], context: Context) -> bool:
+        """Wait until the writes might be accepted, and return whether a compaction is still making room.
 
         Half of the time remains for applying them.
         """
         timeout_s = context.timeout_s
         waiting = context.with_timeout(timeout_s / 2)
         if self.space is not None and self.space.is_near():
-            sizes = [size for command in commands for size in _small_evictable_sizes(command)]
+            sizes = [size for write in writes for size in _small_evictable_sizes(write)]
             if sizes:
                 await self.space.admit_small(len(sizes), sum(sizes), timeout_s=min(timeout_s / 4, EVICTION_WAIT_MAX_S))
         if self.alarms():
@@ -175,33 +164,31 @@ class WriteChecks:
         return self.space is not None and await self.space.wait_for_room(waiting.timeout_s)
 
 
-def _adds_data(command: store_pb2.Command) -> bool:
-    operation: str = command.WhichOneof("operation")
-    if operation in CLIENT_COMMANDS:
-        return CLIENT_COMMANDS[operation].adds_data(getattr(command, operation))
-    return operation == "lease_grant"
+def _adds_data(write: Checked) -> bool:
+    if write.kind in CLIENT_COMMANDS:
+        return CLIENT_COMMANDS[write.kind].adds_data(write.request)
+    return write.kind == "lease_grant"
 
 
-def _uses_reserve(command: store_pb2.Command) -> bool:
-    if command.WhichOneof("operation") in WITH_RESERVE:
-        return True
-    return command.txn.usesReserve or command.lease_grant.usesReserve
-
-
-def _small_evictable_sizes(command: store_pb2.Command) -> list[int]:
-    puts = (put for put in _puts_of(command) if put.lease in EVICTABLE_LEASES)
+def _small_evictable_sizes(write: Checked) -> list[int]:
+    puts = (put for put in _puts_of(write) if put.lease in EVICTABLE_LEASES)
     return [put.ByteSize() for put in puts if len(put.value) <= SMALL_BYTES_MAX]
 
 
-def _puts_of(command: store_pb2.Command) -> list[rpc_pb2.PutRequest]:
-    """Return the puts of a command that succeeds, with an empty one for each other operation."""
-    return [operation.request_put for operation in command.txn.success] or [command.put]
+def _puts_of(write: Checked) -> list[rpc_pb2.PutRequest]:
+    """Return the puts of a write that succeeds, with an empty one for each other operation of a txn."""
+    if write.kind == "txn":
+        return [operation.request_put for operation in write.request.success]
+    return [write.request] if write.kind == "put" else []
 
 
-def _may_be_dropped(command: store_pb2.Command) -> bool:
-    """Return whether a command only puts large values of evictable keys."""
-    return all(put.lease in EVICTABLE_LEASES and len(put.value) > SMALL_BYTES_MAX for put in _puts_of(command))
+def _may_be_dropped(write: Checked) -> bool:
+    """Return whether a write only puts large values of evictable keys."""
+    puts = _puts_of(write)
+    if write.uses_reserve or not puts:
+        return False
+    return all(put.lease in EVICTABLE_LEASES and len(put.value) > SMALL_BYTES_MAX for put in puts)
 
 
-def _only_reads(command: store_pb2.Command) -> bool:
-    return command.HasField("range") or (command.HasField("txn") and Txn(command.txn).is_readonly)
+def _only_reads(write: Checked) -> bool:
+    return write.kind == "txn" and Txn(write.request).is_readonly

@@ -1,6 +1,6 @@
 """raftkv's own gRPC service, which processes batches of operations from many callers, and opens client sessions.
 
-The writes of a batch are copied to the log without being converted. The reads of a batch share one ReadIndex round and
+The writes of a batch enter the log together. The reads of a batch share one ReadIndex round and
 a size limit. The operations of a batch run concurrently, as if different callers had sent them. A caller that needs a
 certain order must wait for each response before it sends the next operation.
 
@@ -20,7 +20,6 @@ from functools import cache, partial
 from typing import Any
 
 from raftkv import wire
-from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import (
     BATCH_ANSWERS_TOO_LARGE,
     NO_LEADER,
@@ -55,6 +54,7 @@ from raftkv.state.auth import Caller
 from raftkv.state.lease.validate import granted_ttl_s
 from raftkv.state.machine import StateMachine
 from raftkv.state.machine.plain_puts import PutResponses
+from raftkv.state.mvcc import validate
 from raftkv.state.mvcc.responses import LARGE_BYTES, LargeResponse
 from raftkv.state.mvcc.work_limit import WorkLimit
 from raftkv.system.memory_budget import SMALL_BYTES, Share, Use
@@ -78,8 +78,8 @@ LONE_BYTES_MAX = 16 * 1024
 QUIET_S = 0.05
 SEND_AWAY_MAX_S = 0.4
 
-_Weights = dict[int, int]
-"""The time to apply each write of a batch, in plain puts, by its position."""
+_Writes = dict[int, door.Checked]
+"""The writes of a batch, by their positions."""
 
 
 @dataclass(slots=True)
@@ -88,8 +88,8 @@ class _Steps:
 
     reads: list[int] = field(default_factory=list)
     local_reads: list[int] = field(default_factory=list)
-    writes: _Weights = field(default_factory=dict)
-    waiting_writes: _Weights = field(default_factory=dict)
+    writes: _Writes = field(default_factory=dict)
+    waiting_writes: _Writes = field(default_factory=dict)
     """Not admitted yet. They must not delay the other writes."""
 
 
@@ -188,7 +188,7 @@ class StoreService:
         try:
             self._check_serving(request)
             if self._limits.admits(len(raw)) and (puts := door.check_if_plain(request)) is not None:
-                answers = await self._put_all(puts, context)
+                answers = await self._submit(puts, context)
             else:
                 with self._slots.memory.share(Use.READS, context.caller.user) as share:
                     await self._execute(request, known, context, share)
@@ -227,9 +227,9 @@ class StoreService:
         room = WorkLimit(ANSWERS_BYTES_MAX)
         work: list[Coroutine[Any, Any, None]] = []
         if steps.writes:
-            work.append(self._write(request, steps.writes, answers, context))
+            work.append(self._write(steps.writes, answers, context))
         if steps.waiting_writes:
-            work.append(self._write_later(request, steps.waiting_writes, answers, context))
+            work.append(self._write_later(steps.waiting_writes, answers, context))
         if steps.reads:
             work.append(self._read(request, steps.reads, answers, context, room, share, self._node.read))
         if steps.local_reads:
@@ -246,17 +246,16 @@ class StoreService:
         steps = _Steps()
         for position, command in enumerate(request.commands):
             try:
-                txn = limits.validate(command)
                 operation = command.WhichOneof("operation")
-                if operation == "range":
+                if operation not in door.WRITES:
+                    validate.check_command(command)  # Only a range passes.
+                    limits.check_size(command)
                     (steps.local_reads if command.range.serializable else steps.reads).append(position)
                     continue
                 if operation == "lock" and command.lock.grant_ttl:
                     command.lock.grant_ttl = granted_ttl_s(command.lock.grant_ttl, min_s=self._min_ttl_s)
-                uses_reserve = operation == "claim" or (operation == "txn" and command.txn.usesReserve)
-                is_admitted = (admits_all and not uses_reserve) or limits.try_admit(command)
-                weight = txn.weight if txn else CLIENT_COMMANDS[operation].weight(getattr(command, operation))
-                (steps.writes if is_admitted else steps.waiting_writes)[position] = weight
+                write = door.check_command(command, limits)
+                (steps.writes if admits_all or limits.try_admit(write) else steps.waiting_writes)[position] = write
             except RequestError as error:
                 answers[position] = as_result(error)
         return steps
@@ -270,40 +269,33 @@ class StoreService:
         request.salt = secrets.randbits(64)
         return await submit_command(self._node, store_pb2.Command(open_session=request), context)
 
-    async def _put_all(self, puts: door.Checked, context: Context) -> Sequence[Any]:
-        """Return the answers to a batch of plain puts, which need no further checks."""
+    async def _submit(self, writes: door.Checked, context: Context) -> Sequence[Any]:
+        """Return the answer to each of the admitted writes."""
         try:
-            return await door.submit(self._node, puts, context)
+            return await door.submit(self._node, writes, context, operations=writes.weight)
         except RequestError as error:
-            return [as_result(error)] * puts.command_count
+            return [as_result(error)] * writes.command_count
 
-    async def _write_later(
-        self, request: store_pb2.BatchRequest, positions: _Weights, answers: list[Any], context: Context
-    ) -> None:
-        commands = [request.commands[position] for position in positions]
-        errors = await self._limits.admit_later(self._node, commands, context)
-        for position, error in zip(positions, errors, strict=True):
-            answers[position] = error
-        admitted = {position: weight for position, weight in positions.items() if answers[position] is None}
-        if admitted:
-            await self._write(request, admitted, answers, context)
+    async def _write_later(self, writes: _Writes, answers: list[Any], context: Context) -> None:
+        errors = await self._limits.admit_later(self._node, list(writes.values()), context)
+        for position, error in zip(list(writes), errors, strict=True):
+            if error is not None:
+                answers[position] = error
+                del writes[position]
+        if writes:
+            await self._write(writes, answers, context)
 
-    async def _write(
-        self, request: store_pb2.BatchRequest, positions: _Weights, answers: list[Any], context: Context
-    ) -> None:
-        parts = _parts(positions)
-        if len(parts) > 1:  # One log entry with so many commands would take too long to apply.
-            await asyncio.gather(*(self._write(request, part, answers, context) for part in parts))
-            return
-        if len(positions) == len(request.commands):
-            batch = request
-        else:
-            batch = store_pb2.BatchRequest(commands=[request.commands[position] for position in positions])
-        try:
-            results = await door.submit(self._node, door.check(batch), context, operations=sum(positions.values()))
-        except RequestError as error:
-            results = [as_result(error)] * len(positions)
-        for position, result in zip(positions, results, strict=True):
+    async def _write(self, writes: _Writes, answers: list[Any], context: Context) -> None:
+        """Submit admitted writes. Empties `writes`, so that a waiting batch keeps no further copy of its values."""
+        parts = [(list(part), door.joined(list(part.values()))) for part in _parts(writes)]
+        writes.clear()
+        if len(parts) == 1:
+            await self._write_part(*parts[0], answers, context)
+        else:  # One log entry with so many commands would take too long to apply.
+            await asyncio.gather(*(self._write_part(*part, answers, context) for part in parts))
+
+    async def _write_part(self, positions: list[int], part: door.Checked, answers: list[Any], context: Context) -> None:
+        for position, result in zip(positions, await self._submit(part, context), strict=True):
             answers[position] = result
 
     async def _read_locally(
@@ -392,16 +384,16 @@ def _not_too_many(raw: bytes) -> store_pb2.BatchRequest:
     return request
 
 
-def _parts(weights: _Weights) -> list[_Weights]:
+def _parts(writes: _Writes) -> list[_Writes]:
     """Divide the writes of a batch into parts that take about as long as BATCH_COMMANDS_MAX plain puts."""
-    parts: list[_Weights] = [{}]
+    parts: list[_Writes] = [{}]
     total = 0
-    for position, weight in weights.items():
-        if total and total + weight > BATCH_COMMANDS_MAX:
+    for position, write in writes.items():
+        if total and total + write.weight > BATCH_COMMANDS_MAX:
             parts.append({})
             total = 0
-        parts[-1][position] = weight
-        total += weight
+        parts[-1][position] = write
+        total += write.weight
     return parts
 
 

@@ -31,7 +31,7 @@ from raftkv.net.timelines import add_branches
 from raftkv.node import Node
 from raftkv.node.health.waits import PATIENCE_S
 from raftkv.node.requests.write_queue import Renewal
-from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb import rpc_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NO_NODE
 from raftkv.server.calls import door
@@ -176,11 +176,8 @@ class Renewals:
                 answers = [as_result(answers)] * len(leases)
             respond_to(dict(zip(leases, answers, strict=True)))
 
-        batch = store_pb2.BatchRequest()
-        for lease_id in leases:
-            batch.commands.add().lease_renew.ID = lease_id
         self._timers[caller] = self._loop.call_later(POLL_INTERVAL_S, self._look, caller, began, POLL_INTERVAL_S)
-        checked = door.check(batch, ("lease_renew",))
+        checked = door.renewals(leases)
         renewal = Renewal(list(leases), respond_to)
         door.submit_then(self._node, checked, complete, caller=caller, timeout_s=self._timeout_s, renewal=renewal)
 

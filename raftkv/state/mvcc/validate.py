@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from dataclasses import dataclass, field
+from typing import Any
 
 from raftkv.errors import (
     DUPLICATE_KEY,
@@ -95,34 +96,39 @@ def check_decoded(txn: Txn, max_txn_ops: int) -> None:
             _changes(txn.failure)
 
 
-def check_command(command: store_pb2.Command, max_txn_ops: int = MAX_TXN_OPS) -> Txn | None:
-    """Check one command of a batch. For a txn, returns its decoded form.
+def check_command(command: store_pb2.Command, max_txn_ops: int = MAX_TXN_OPS) -> None:
+    """Check one command of a batch.
 
     Raises:
         InvalidArgument: the command is invalid, or clients are not allowed to send commands of this kind.
     """
-    match command.WhichOneof("operation"):
+    kind = command.WhichOneof("operation")
+    check_request(kind, kind and getattr(command, kind), max_txn_ops)
+
+
+def check_request(kind: str | None, request: Any, max_txn_ops: int = MAX_TXN_OPS) -> None:
+    """Like `check_command`, for the request in the field `kind` of a command."""
+    match kind:
         case "put":
-            check_put(command.put)
-        case "range":
-            check_range(command.range)
+            check_put(request)
         case "delete_range":
-            check_delete_range(command.delete_range)
+            check_delete_range(request)
+        case "range":
+            check_range(request)
         case "txn":
-            return check_txn(command.txn, max_txn_ops)
+            check_txn(request, max_txn_ops)
         case "increment":
-            if not command.increment.key:
+            if not request.key:
                 raise InvalidArgument(KEY_NOT_PROVIDED)
         case "lock":
-            if not command.lock.lease or not command.lock.prefix.endswith(b"/"):
+            if not request.lease or not request.prefix.endswith(b"/"):
                 raise InvalidArgument("raftkv: a lock needs the ID of a lease, and a prefix that ends with a slash")
         case "claim":
-            _check_claim(command.claim)
+            _check_claim(request)
         case "compaction":
             pass
         case _:
             raise InvalidArgument(KEY_NOT_FOUND)  # etcd returns this error for an empty operation in a txn.
-    return None
 
 
 def check_queue(prefix: bytes) -> None:

@@ -10,10 +10,9 @@ from raftkv.errors import Outcome, RequestError, ResourceExhausted
 from raftkv.node.requests import branch_windows, turns, write_queue
 from raftkv.node.requests.turns import Reaches
 from raftkv.pb.store_pb2 import Command
-from raftkv.pb.txns import Txn
+from raftkv.server.calls import door
 from raftkv.state.auth import NOBODY, THE_NODE, Caller
 from raftkv.state.auth.caller import ALWAYS_VALID
-from raftkv.state.machine.write_cost import reach_of
 from tests.node.support import STILL, TIMEOUT_S, commands, member, settled
 from tests.state.auth.support import BOTH, switching_on, user_with
 from tests.state.machine.support import put
@@ -44,11 +43,7 @@ class Writer:
         self.results = {}
 
     def send(self, connection, *several, timeout_s=TIMEOUT_S, caller=NOBODY, **group):
-        found = {
-            position: reach_of(one, one.WhichOneof("operation"), Txn(one.txn) if one.HasField("txn") else None)
-            for position, one in enumerate(several)
-        }
-        by_position = {position: reach for position, reach in found.items() if reach is not None}
+        by_position = door.joined([door.check_built(one, THE_NODE) for one in several]).reaches or {}
         return self.only.node.submit_then(
             commands(*several),
             len(several),

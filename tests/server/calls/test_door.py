@@ -7,11 +7,13 @@ import pytest
 
 import raftkv
 from raftkv.command_table import COMMANDS
-from raftkv.errors import KEY_NOT_PROVIDED, InvalidArgument
+from raftkv.errors import KEY_NOT_PROVIDED, REQUEST_TOO_LARGE, InvalidArgument
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.txns import Txn
 from raftkv.pb.varint import varint
 from raftkv.server.calls import door
+from raftkv.server.calls.write_checks import WriteChecks
+from raftkv.state.auth import NOBODY, THE_NODE
 from raftkv.state.machine.plain_puts import plain_puts
 from raftkv.state.mvcc.validate import NESTED_TOO_DEEPLY, TXN_NESTING_MAX
 
@@ -34,6 +36,20 @@ def batch(*commands):
     return b"".join(field(15, one if isinstance(one, bytes) else one.SerializeToString()) for one in commands)
 
 
+def checked(data, limits=door.NO_LIMITS):
+    return door.joined([door.check_command(one, limits) for one in door.parse(data).commands])
+
+
+def checked_call(data, limits=door.NO_LIMITS):
+    """Like `checked`, as if the one command had arrived as the request of a call."""
+    (command,) = door.parse(data).commands
+    kind = command.WhichOneof("operation")
+    return door.check(Txn(command.txn) if kind == "txn" else getattr(command, kind), limits)
+
+
+both_routes = pytest.mark.parametrize("check", [checked, checked_call])
+
+
 def nested_put(depth, unknown_levels):
     """A command whose innermost put has an unknown group."""
     txn = field(2, field(2, field(1, b"k") + b"\x7b" * unknown_levels + b"\x7c" * unknown_levels))
@@ -42,32 +58,60 @@ def nested_put(depth, unknown_levels):
     return field(3, txn)
 
 
-def test_commands_enter_the_log_in_their_usual_encoding_without_other_fields():
+@both_routes
+def test_commands_enter_the_log_in_their_usual_encoding_without_other_fields(check):
     twice = field(1, field(1, b"other") + field(1, b"k")) + field(1, field(2, b"v")) + field(99, b"unknown")
     callers = store_pb2.CommandBatch(origin=1, callers=[{"is_node": True, "commands": 1}]).SerializeToString()
 
-    assert door.check(door.parse(callers + batch(twice))) == (batch(PUT), 1, {})
+    assert check(callers + batch(twice))[:3] == (batch(PUT), 1, None)
 
 
 @pytest.mark.parametrize("depth", [0, 30, 31, TXN_NESTING_MAX])
-def test_unknown_fields_are_removed_at_every_depth(depth):
-    assert door.check(door.parse(batch(nested_put(depth, 20)))).data == batch(nested_put(depth, 0))
+@both_routes
+def test_unknown_fields_are_removed_at_every_depth(depth, check):
+    assert check(batch(nested_put(depth, 20))).data == batch(nested_put(depth, 0))
 
 
-@pytest.mark.parametrize("depth", [0, 1, 31])
-def test_the_txn_of_a_call_enters_the_log_like_one_in_a_batch(depth):
-    request = store_pb2.Command.FromString(nested_put(depth, 20)).txn
-
-    assert door.check_txn(Txn(request), 128).data == batch(nested_put(depth, 0))
+@both_routes
+@pytest.mark.parametrize("fields", [{"put": {}}, {"delete_range": {}}, {"txn": {"success": [{"request_put": {}}]}}])
+def test_an_invalid_command_is_refused_before_its_size_counts(check, fields):
     with pytest.raises(InvalidArgument, match=KEY_NOT_PROVIDED):
-        door.check_txn(Txn(rpc_pb2.TxnRequest(success=[{"request_put": {}}])), 128)
+        check(batch(store_pb2.Command(**fields)), WriteChecks(request_bytes_max=1, txn_ops_max=1))
+
+
+@both_routes
+def test_the_size_limit_counts_the_command_without_the_bytes_around_it(check):
+    assert check(batch(PUT), WriteChecks(request_bytes_max=PUT.ByteSize(), txn_ops_max=1)).data == batch(PUT)
+    with pytest.raises(InvalidArgument, match=REQUEST_TOO_LARGE):
+        check(batch(PUT), WriteChecks(request_bytes_max=PUT.ByteSize() - 1, txn_ops_max=1))
+
+
+@both_routes
+@pytest.mark.parametrize("uses_reserve", [False, True])
+def test_only_the_admission_learns_that_a_txn_uses_the_reserve(check, uses_reserve):
+    success = [{"request_put": PUT.put}]
+
+    write = check(batch(store_pb2.Command(txn={"success": success, "usesReserve": uses_reserve})))
+
+    assert (write.uses_reserve, write.data) == (uses_reserve, batch(store_pb2.Command(txn={"success": success})))
+
+
+def test_an_unparsed_put_passes_only_in_its_usual_encoding():
+    usual = PUT.put.SerializeToString()
+    changed = [usual[:at] + bytes([byte]) + usual[at + 1 :] for at in range(len(usual) + 1) for byte in range(256)]
+    others = [field(1, b"k") + field(2, b""), field(1, b"") + field(2, b"v"), usual + field(1, b""), usual[:-1]]
+
+    passed = {raw: put.data for raw in changed + others if (put := door.check_if_plain_put(raw))}
+
+    assert len(passed) == 511  # Any byte as the key, or as the value.
+    assert passed == {raw: door.check(rpc_pb2.PutRequest.FromString(raw), door.NO_LIMITS).data for raw in passed}
 
 
 def test_joined_commands_keep_the_positions_of_their_reaches():
     increment = store_pb2.Command(increment={"key": b"n"})
     parts = [batch(PUT, increment), batch(PUT), batch(increment)]
 
-    assert door.joined([door.check(door.parse(one)) for one in parts]) == door.check(door.parse(b"".join(parts)))
+    assert door.joined([checked(one) for one in parts])[:4] == (b"".join(parts), 4, {1: b"n", 3: b"n"}, 4)
 
 
 def test_a_txn_is_refused_if_only_its_log_entry_would_be_too_deep():
@@ -79,9 +123,11 @@ def test_a_txn_is_refused_if_only_its_log_entry_would_be_too_deep():
 
 
 @pytest.mark.parametrize("others", [0, 20])
-def test_an_invalid_command_is_refused_although_no_service_has_noticed(others):
-    with pytest.raises(InvalidArgument, match=KEY_NOT_PROVIDED):
-        door.check(door.parse(batch(*[PUT] * others, store_pb2.Command(put=rpc_pb2.PutRequest(value=b"v")))))
+def test_a_batch_with_an_invalid_put_is_not_plain(others):
+    invalid = store_pb2.Command(put=rpc_pb2.PutRequest(value=b"v"))
+
+    assert door.check_if_plain(door.parse(batch(*[PUT] * others, invalid))) is None
+    assert door.check_if_plain(door.parse(batch(*[PUT] * others, PUT))).command_count == others + 1
 
 
 @pytest.mark.parametrize("kind", [None, *sorted(set(COMMANDS) - door.WRITES)])
@@ -92,7 +138,7 @@ def test_a_command_that_begins_as_a_put_counts_as_the_kind_with_which_it_ends(ki
 
     assert door.check_if_plain(parsed) is None
     with pytest.raises(InvalidArgument, match=f"kind {kind}"):
-        door.check(parsed)
+        door.check_command(parsed.commands[-1], door.NO_LIMITS)
 
 
 def test_a_batch_of_the_usual_size_is_not_taken_for_one_in_the_usual_encoding():
@@ -107,9 +153,9 @@ def test_a_batch_of_the_usual_size_is_not_taken_for_one_in_the_usual_encoding():
 
 @pytest.mark.parametrize("command", FOR_MEMBERS, ids=lambda one: one.WhichOneof("operation"))
 def test_a_service_can_write_the_commands_of_members_only_in_the_name_of_its_member(command):
-    assert door.check(door.parse(batch(command)), COMMANDS, is_node=True).data == batch(command)
+    assert door.check_built(command, THE_NODE).data == batch(command)
     with pytest.raises(InvalidArgument, match="cannot write"):
-        door.check(door.parse(batch(command)), COMMANDS)
+        door.check_built(command, NOBODY)
 
 
 def test_only_the_door_submits_commands_of_clients():

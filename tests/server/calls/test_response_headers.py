@@ -11,15 +11,16 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from raftkv.net.listeners.call import whole
 from raftkv.net.listeners.rpc import MethodCounts
 from raftkv.pb import rpc_pb2
+from raftkv.server.calls import door
 from raftkv.server.calls.call_groups import RequestGroup
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.calls.read_calls import ReadCalls
-from raftkv.server.calls.responses import submit_all
+from raftkv.server.calls.responses import submit_group
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.services.kv import KvService
 from raftkv.state.auth import NOBODY
-from tests.node.support import commands, put
+from tests.node.support import put
 from tests.server.calls.test_call_groups import FakeCall
 
 COMPLETE = rpc_pb2.ResponseHeader(cluster_id=5, member_id=2, revision=7, raft_term=3)
@@ -46,7 +47,7 @@ def test_the_last_header_of_a_write_response_is_complete() -> None:
     node = node_with(submit_then=lambda _raw, _count, complete, **_: complete([written]))
     responses: list[Any] = []
 
-    submit_all(node, RequestGroup([commands(put(b"k"))], NOBODY, 1.0), responses.extend)
+    submit_group(node, RequestGroup([door.check_built(put(b"k"), NOBODY)], NOBODY, 1.0), responses.extend)
 
     assert [last_header(one) for one in responses] == [COMPLETE]
 

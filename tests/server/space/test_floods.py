@@ -11,9 +11,11 @@ import pytest
 from raftkv.config import ServerConfig
 from raftkv.errors import ResourceExhausted
 from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.server.calls import door
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.profiles import profile_of
 from raftkv.server.space.keeper import SpaceKeeper
+from raftkv.state.auth import NOBODY
 from tests.server.gates import by_nobody
 from tests.server.profiles import profiles_of
 
@@ -75,14 +77,14 @@ PUTS = [{"request_put": {"key": b"a"}}]
 @pytest.mark.parametrize(
     ("operation", "message", "has_reserve", "is_refused"),
     [
-        ("put", rpc_pb2.PutRequest(), True, True),
+        ("put", rpc_pb2.PutRequest(key=b"a"), True, True),
         ("lease_grant", rpc_pb2.LeaseGrantRequest(), True, True),
         ("txn", rpc_pb2.TxnRequest(success=PUTS), True, True),
         ("txn", rpc_pb2.TxnRequest(success=PUTS, usesReserve=True), True, False),
         ("txn", rpc_pb2.TxnRequest(success=[{"request_delete_range": {"key": b"a"}}]), False, False),
-        ("delete_range", rpc_pb2.DeleteRangeRequest(), False, False),
-        ("claim", store_pb2.ClaimRequest(), True, False),
-        ("claim", store_pb2.ClaimRequest(), False, True),
+        ("delete_range", rpc_pb2.DeleteRangeRequest(key=b"a"), False, False),
+        ("claim", store_pb2.ClaimRequest(prefix=b"q/", lease=1), True, False),
+        ("claim", store_pb2.ClaimRequest(prefix=b"q/", lease=1), False, True),
     ],
 )
 async def test_if_room_comes_too_late_only_what_a_full_store_accepts_passes(
@@ -99,14 +101,14 @@ async def test_if_room_comes_too_late_only_what_a_full_store_accepts_passes(
     )
 
     with pytest.raises(ResourceExhausted) if is_refused else nullcontext():
-        await limits.admit(None, store_pb2.Command(**{operation: message}), by_nobody(0.01))
+        await limits.admit(None, door.check_built(store_pb2.Command(**{operation: message}), NOBODY), by_nobody(0.01))
 
 
 @pytest.mark.parametrize("is_batch", [False, True], ids=["unary", "batch"])
 async def test_commits_between_any_two_looks_at_the_size_refuse_no_write(monkeypatch, is_batch):
     monkeypatch.setattr("raftkv.server.space.keeper.ROOM_POLL_INTERVAL_S", 0)
     keeper, capacity = await measured([], None)
-    put = store_pb2.Command(put={"key": b"a"})
+    put = door.check(rpc_pb2.PutRequest(key=b"a"), door.NO_LIMITS)
 
     for looks in product([False, True], repeat=7):
         capacity.is_making_room = partial(next, iter(looks), False)
@@ -121,6 +123,6 @@ async def test_commits_between_any_two_looks_at_the_size_refuse_no_write(monkeyp
 def test_a_write_is_not_refused_for_an_alarm_that_ends_during_its_check():
     looks = iter([(SimpleNamespace(kind=rpc_pb2.NOSPACE, by_itself=True),)])
     limits = WriteChecks(request_bytes_max=99, txn_ops_max=9, alarms=partial(next, looks, ()))
-    put = store_pb2.Command(put={"key": b"a"})
+    put = door.check(rpc_pb2.PutRequest(key=b"a"), door.NO_LIMITS)
 
     assert [limits.try_admit(put), limits.try_admit(put)] == [False, True]

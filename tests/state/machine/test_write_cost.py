@@ -36,7 +36,7 @@ def machine(tmp_path):
 
 def cost(machine, command):
     kind = command.WhichOneof("operation")
-    reach = reach_of(command, kind, Txn(command.txn) if kind == "txn" else None)
+    reach = reach_of(kind, Txn(command.txn) if kind == "txn" else getattr(command, kind))
     if reach is None:
         return 0
     machine.inspect(lambda store: Estimator().predict(store, reach, LIMIT))
