@@ -26,9 +26,12 @@ LOST_MEANWHILE: Final = "raftkv: the caller has lost its permission during the c
 
 
 class Permit:
-    """The admission of one call of the method at `path`. Refusals are the errors of `Gate.admit`."""
+    """The admission of a call of the method at `path`. Refusals are the errors of `Gate.admit`.
 
-    def __init__(self, gate: Gate, call: Call, path: str, caller: Caller) -> None:
+    `call` is None for a group of calls, which have the same caller, but can have different tokens.
+    """
+
+    def __init__(self, gate: Gate, call: Call | None, path: str, caller: Caller) -> None:
         self._gate = gate
         self._call = call
         self._access = ACCESS[path]
@@ -37,7 +40,7 @@ class Permit:
 
     @property
     def is_from_go_client(self) -> bool:
-        return any(name == GO_CLIENT_HEADER for name, _ in self._call.metadata)
+        return self._call is not None and any(name == GO_CLIENT_HEADER for name, _ in self._call.metadata)
 
     async def begin(self, *, timeout_s: float) -> None:
         """Call this before the service."""
@@ -54,6 +57,8 @@ class Permit:
         try:
             self._gate.check(self._caller, self._access)
         except (InvalidArgument, Unauthenticated):
+            if self._call is None:
+                raise
             # A member that was behind might not have known the token when the call arrived.
             self._caller = self._gate.identify(self._call, self._access)
         return self._caller
