@@ -168,7 +168,7 @@ class Twins:
         for path, method in METHODS.items():
             user = "bob" if path == AUTH + "AuthDisable" else "root"
             for route in ("gRPC", "JSON") if path in JSON_ROUTES else ("gRPC",):
-                if path != paths.BATCHES:
+                if path not in (paths.BATCHES, paths.SKIP_REVISIONS):  # A jump follows each twin's clock.
                     self._compare(route, path, method.request_type(**fields.get(path, {})), user, rng)
 
     def try_random_requests(self, seed, count, *, only=None):
