@@ -13,7 +13,7 @@ from typing import Any
 import grpc
 import pytest
 
-from raftkv.errors import TOO_MANY_REQUESTS, Code, RequestError, ResourceExhausted
+from raftkv.errors import CORRUPT, NO_LEADER, TOO_MANY_REQUESTS, Code, RequestError, ResourceExhausted
 from raftkv.net.grpc_messages import framed
 from raftkv.net.http2 import ErrorCode, frames, hpack
 from raftkv.net.listeners.listener import Listener
@@ -185,3 +185,28 @@ async def test_only_a_watch_stream_that_finds_no_room_is_sent_elsewhere(path: st
         await rpc.streaming(None, call)
 
     assert raised.value.code is code
+
+
+@pytest.mark.parametrize("path", [paths.LEASE_LEASES, paths.RANGE_STREAM, paths.WATCH])
+@pytest.mark.parametrize(
+    ("state", "metadata", "text"),
+    [
+        ("is_leaderless", (("hasleader", "true"),), NO_LEADER),
+        ("is_leaderless", (), "served"),
+        ("is_data_wrong", (), CORRUPT),
+    ],
+)
+async def test_every_route_checks_the_leader_and_the_data_before_its_service(
+    path: str, state: str, metadata: Any, text: str
+) -> None:
+    def serve(*_: object) -> Any:
+        raise ResourceExhausted("served")
+
+    node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
+    setattr(node.serving, state, True)
+    call: Any = SimpleNamespace(metadata=metadata, deadline=None, connection="", identity=None)
+    routes = {"many": {paths.RANGE_STREAM: serve}, "streams": {paths.WATCH: serve}}
+    rpc = Services(node, {paths.LEASE_LEASES: serve}, gate=nobody_signs_in(node), timeout_s=1.0, **routes).rpcs[path]
+
+    with pytest.raises(RequestError, match=text):
+        await (rpc.unary or rpc.many or rpc.streaming)(b"", call)

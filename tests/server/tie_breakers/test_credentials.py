@@ -85,5 +85,7 @@ def test_a_login_file_without_a_password_is_refused(tmp_path: Path) -> None:
     login = tmp_path / "login"
     login.write_text("root\n")
 
-    with pytest.raises(ConfigError, match=r"^--tie-breaker-login-file: .*: expected one line, NAME:PASSWORD, in UTF-8$"):
+    with pytest.raises(
+        ConfigError, match=r"^--tie-breaker-login-file: .*: expected one line, NAME:PASSWORD, in UTF-8$"
+    ):
         opened("http://127.0.0.1:1", login=login)
