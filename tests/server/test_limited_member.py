@@ -321,6 +321,16 @@ def test_a_large_batch_is_counted_before_it_is_parsed(empty: Target) -> None:
         assert {one.number: one.failure.message for one in responses if one.number} == {1: TOO_MANY_OPERATIONS, 2: ""}
 
 
+def test_the_count_of_a_batch_allows_for_a_raised_limit_of_operations(tmp_path: Path) -> None:
+    flags = ["--max-txn-ops=40000", "--max-request-bytes=4000000"]
+    with LocalCluster.temporary(nodes=1, proxy=False, flags=flags, parent=tmp_path) as cluster:
+        cluster.up()
+        with raftkv.connect(cluster.endpoint("n1"), timeout=WAIT_S) as kv:
+            puts = [kv.op.put(f"{number:08}", bytes(30)) for number in range(40_000)]
+
+            assert kv.txn().then(*puts).commit().succeeded
+
+
 def test_the_longest_valid_txn_passes_that_count(empty: Target) -> None:
     puts = [{"request_put": {"key": b"long/%d" % number, "value": bytes(1200)}} for number in range(128)]
     with empty.caller() as caller:

@@ -41,6 +41,7 @@ from raftkv.pb.evictable import EVICTABLE_LEASES, SMALL_BYTES_MAX
 from raftkv.pb.txns import Txn
 from raftkv.server.calls.context import Context
 from raftkv.state.machine import Alarms
+from raftkv.state.mvcc import validate
 
 if TYPE_CHECKING:
     from raftkv.server.calls.door import Checked
@@ -64,6 +65,11 @@ class WriteChecks:
     """Returns the alarms that this node obeys, according to its applied state."""
     is_outvoted: Callable[[], bool] = lambda: False
     """Returns whether this node's data is wrong, while a quorum of the others serves."""
+
+    @property
+    def txn_fields_max(self) -> int:
+        """The most fields of a valid txn. An operation is two fields, and two more allow for unknown ones."""
+        return 4 * validate.TXN_OPS_TOTAL * self.txn_ops_max
 
     def admits(self, size: int) -> bool:
         """Return whether checked commands of this size may skip `try_admit`."""

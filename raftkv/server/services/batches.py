@@ -63,7 +63,7 @@ TOO_MANY_COMMANDS = f"raftkv: too many commands in one batch: more than {BATCH_C
 UNCOUNTED_BYTES = 1280 << 10
 FIELDS_MAX = 1 << 16
 """A larger batch is counted before it is parsed, because a comparison of two bytes takes eighty. raftkv's client sends
-only single operations of this size.
+only single operations of this size. The fields of the longest valid txn are allowed in addition.
 """
 ANSWERS_BYTES_MAX = 64 * 1024 * 1024
 """Maximum total size of the range responses in a batch. Thousands of small requests could each return a megabyte."""
@@ -144,7 +144,7 @@ class StoreService:
             return None
         began = time.monotonic()
         try:
-            request = _parse(raw)
+            request = _parse(raw, self._limits)
         except RequestError:
             return None
         if len(request.commands) != 1:
@@ -179,7 +179,7 @@ class StoreService:
         """
         began = time.monotonic()
         try:
-            request = _parse(raw)
+            request = _parse(raw, self._limits)
         except RequestError as error:
             self._counts.add(None, error.code, time.monotonic() - began)
             raise
@@ -370,14 +370,16 @@ def _last_fields(cluster_version: int, timeline: int) -> bytes:
     return store_pb2.BatchResponse(cluster_version=cluster_version, timeline=timeline).SerializeToString()
 
 
-def _parse(raw: bytes) -> store_pb2.BatchRequest:
+def _parse(raw: bytes, limits: WriteChecks) -> store_pb2.BatchRequest:
+    if len(raw) > UNCOUNTED_BYTES:
+        fields_max = FIELDS_MAX + limits.txn_fields_max
+        if batch_field_count(raw, fields_max) > fields_max:
+            raise InvalidArgument(TOO_MANY_OPERATIONS)
     return parsed(_not_too_many, raw)
 
 
 def _not_too_many(raw: bytes) -> store_pb2.BatchRequest:
     """Parse a batch, and check its number of commands. The size limit is not enough, as a command can be two bytes."""
-    if len(raw) > UNCOUNTED_BYTES and batch_field_count(raw, FIELDS_MAX) > FIELDS_MAX:
-        raise InvalidArgument(TOO_MANY_OPERATIONS)
     request = store_pb2.BatchRequest.FromString(raw)
     if len(request.commands) > BATCH_COMMANDS_MAX:
         raise InvalidArgument(TOO_MANY_COMMANDS)
