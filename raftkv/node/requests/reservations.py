@@ -10,7 +10,7 @@ from typing import Final, Protocol
 
 from raftkv.pb.txns import Deletion, Txn
 from raftkv.state.machine.write_cost import BYTES_PER_KEY, Reach
-from raftkv.system.memory_budget import SMALL_BYTES, MemoryBudget, Share, Use
+from raftkv.system.memory_budget import LONE_BYTES_MAX, SMALL_BYTES, MemoryBudget, Share, Use
 
 RESPONSE_COPIES: Final = 3
 """A value is read, becomes a part of a message, and is serialized."""
@@ -55,11 +55,17 @@ class Reservations:
         return (self.budget.room.size_bytes - self.budget.used_bytes) // RESPONSE_COPIES
 
     def try_add(self, reply: Done, user: str, size_bytes: int) -> bool:
-        """Take memory until `reply` is done, if there is room. Only a first reservation may be reduced."""
+        """Take memory until `reply` is done, if there is room. Only a first reservation may be reduced.
+
+        One modest reservation at a time may use all free memory, and passes waiting reads. Otherwise, a slow reader of a
+        large range would stop the txns of locks, whose cost is far above the size of their responses.
+        """
         share = self._shares.get(reply) or self.budget.share(Use.READS, user)
         room_bytes = int(ROOM_PART_MAX * self.budget.room.size_bytes)
         more = min(RESPONSE_COPIES * size_bytes, room_bytes)
-        if share.bytes + more > room_bytes or not share.try_add(more):
+        if not self._shares and more <= LONE_BYTES_MAX and size_bytes <= self.free_bytes:
+            share.add(more)
+        elif share.bytes + more > room_bytes or not share.try_add(more):
             return False
         self._shares[reply] = share
         return True
