@@ -60,7 +60,7 @@ class Distance(NamedTuple):
     steady_s: float
 
 
-class Pace:
+class LinkMonitor:
     """The measurements of one stream. They end with the stream."""
 
     def __init__(self, node: NodeId, stream: PeerStream, report: Callable[[TransportEvent], None]) -> None:
@@ -115,7 +115,7 @@ class Pace:
         self._reported_at = None
 
     def receive(self, frame: peer_pb2.Frame) -> None:
-        """Process the fields of a frame that the peer's `Pace` has sent."""
+        """Process the fields of a frame that the peer's `LinkMonitor` has sent."""
         if frame.ping:
             self._send(peer_pb2.Frame(pong=True))
         if frame.pong and self._pings:

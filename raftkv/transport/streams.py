@@ -34,7 +34,7 @@ from raftkv.transport.events import (
 from raftkv.transport.failure_detection import has_died
 from raftkv.transport.handshake import Handshake, UnsupportedRelease
 from raftkv.transport.link import PeerLink, Pieces
-from raftkv.transport.pace import Pace
+from raftkv.transport.pace import LinkMonitor
 from raftkv.transport.packed import packed_in, unpack
 from raftkv.transport.peer_stream import CLOSED, NotConnected, PeerStream, StreamRefused
 
@@ -253,7 +253,7 @@ class Streams:
     async def _run(self, link: PeerLink, stream: PeerStream, hello: peer_pb2.Hello) -> None:
         """Send and receive messages until the stream ends, and then report an event to the node."""
         reason = CLOSED
-        pace = Pace(link.node, stream, self._report)
+        pace = LinkMonitor(link.node, stream, self._report)
         link.attach(stream, pace)
         has_restarted = bool(link.run_id) and link.run_id != hello.run_id
         link.run_id = hello.run_id
@@ -311,7 +311,7 @@ class Streams:
             log.debug("%s does not respond to a ping", link.name)
             stream.close("no response to a ping")
 
-    def _receive(self, link: PeerLink, stream: PeerStream, pace: Pace, pieces: Pieces, data: bytes) -> None:
+    def _receive(self, link: PeerLink, stream: PeerStream, pace: LinkMonitor, pieces: Pieces, data: bytes) -> None:
         try:
             if packed := packed_in(data):
                 messages = [unpack(packed, link.node, self._node_id)]

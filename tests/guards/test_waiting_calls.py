@@ -10,7 +10,7 @@ from raftkv.node.membership.members import Members
 from raftkv.pb import paths, peer_pb2, rpc_pb2, store_pb2
 from raftkv.server.auth import access
 from raftkv.server.auth.access import Access
-from raftkv.server.auth.authentication import USERS_UNCONFIRMED, Gate
+from raftkv.server.auth.authentication import USERS_UNCONFIRMED, Authenticator
 from raftkv.server.auth.blank_member import BlankMember
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.calls.call_groups import same_answer
@@ -61,8 +61,12 @@ class AdminsCall:
 
 def rpc_of(member, path, serve=None, **handlers):
     records = member.machine.records
-    gate = Gate(member.node, users=lambda: records.users, tokens=lambda: records.tokens, takes_certificates=True)
-    return Services(member.node, {path: serve} if serve else {}, gate=gate, timeout_s=TIMEOUT_S, **handlers).rpcs[path]
+    authenticator = Authenticator(
+        member.node, users=lambda: records.users, tokens=lambda: records.tokens, takes_certificates=True
+    )
+    return Services(
+        member.node, {path: serve} if serve else {}, authenticator=authenticator, timeout_s=TIMEOUT_S, **handlers
+    ).rpcs[path]
 
 
 @pytest.fixture
@@ -258,8 +262,12 @@ async def test_a_watch_that_began_at_a_blank_member_continues_only_in_a_cluster_
             await blank.catch_up(timeout_s=TIMEOUT_S)
             await call.write(b"an old event")
 
-        gate = Gate(late.node, users=lambda: records.users, tokens=lambda: records.tokens, blank=blank)
-        rpc = Services(late.node, {}, gate=gate, streams={paths.WATCH: serve}, timeout_s=TIMEOUT_S).rpcs[paths.WATCH]
+        authenticator = Authenticator(
+            late.node, users=lambda: records.users, tokens=lambda: records.tokens, blank=blank
+        )
+        rpc = Services(
+            late.node, {}, authenticator=authenticator, streams={paths.WATCH: serve}, timeout_s=TIMEOUT_S
+        ).rpcs[paths.WATCH]
 
         await asyncio.gather(rpc.streaming(None, call), return_exceptions=True)
 

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftkv.server.auth.authentication import Gate
+from raftkv.server.auth.authentication import Authenticator
 from raftkv.server.calls.context import Context
 from raftkv.state.auth import NOBODY, UserTable
 from raftkv.state.auth.tokens import Tokens
 
 
-def nobody_signs_in(node: Any) -> Gate:
+def nobody_signs_in(node: Any) -> Authenticator:
     """For tests with authentication disabled."""
     users, tokens = UserTable(), Tokens()
-    return Gate(node, users=lambda: users, tokens=lambda: tokens)
+    return Authenticator(node, users=lambda: users, tokens=lambda: tokens)
 
 
 def by_nobody(timeout_s: float) -> Context:

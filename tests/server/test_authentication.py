@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftkv.server.auth.access import Access
-from raftkv.server.auth.authentication import Gate
+from raftkv.server.auth.authentication import Authenticator
 from raftkv.state.auth import UserTable
 from raftkv.state.auth.tokens import Tokens
 
@@ -16,12 +16,12 @@ from raftkv.state.auth.tokens import Tokens
 @pytest.mark.long
 def test_invalid_tokens_are_not_cached() -> None:
     users, tokens = UserTable(is_on=True), Tokens()
-    gate = Gate(None, users=lambda: users, tokens=lambda: tokens)
+    authenticator = Authenticator(None, users=lambda: users, tokens=lambda: tokens)
 
     tracemalloc.start()
     for number in range(500):
         shown = (("token", f"{number:060000}"),)
-        assert gate.find(SimpleNamespace(metadata=shown, identity=None), Access.BY_KEYS) is None
+        assert authenticator.find(SimpleNamespace(metadata=shown, identity=None), Access.BY_KEYS) is None
     kept_bytes, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
 

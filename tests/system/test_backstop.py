@@ -139,7 +139,7 @@ def test_strangers_go_first_as_soon_as_a_request_lacks_room() -> None:
     member = Member(Client("ann", 60), *(Client("", 1) for _ in range(40)))
     assert member.check() == []
 
-    member.budget.share(Use.READS).refusal(MIB)
+    member.budget.reservation(Use.READS).refusal(MIB)
 
     assert [client.user for client in member.check()] == [""] * 24
 

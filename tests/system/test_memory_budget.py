@@ -23,7 +23,7 @@ def budget_of(size_bytes: int = 400 * MIB) -> MemoryBudget:
 def test_a_flood_of_one_use_leaves_room_for_the_others() -> None:
     budget = budget_of()
 
-    while budget.share(Use.JSON).try_add(MIB):
+    while budget.reservation(Use.JSON).try_add(MIB):
         pass
 
     assert budget.used_bytes == 100 * MIB
@@ -32,9 +32,9 @@ def test_a_flood_of_one_use_leaves_room_for_the_others() -> None:
 
 def test_small_work_and_one_large_request_pass_while_the_budget_is_used_up() -> None:
     budget = budget_of()
-    budget.share(Use.RESPONSES).add(500 * MIB)
+    budget.reservation(Use.RESPONSES).add(500 * MIB)
 
-    assert budget.share(Use.UPLOADS).try_add(2 * MIB)
+    assert budget.reservation(Use.UPLOADS).try_add(2 * MIB)
     assert not budget.has_room(Use.UPLOADS, 2 * MIB)
     assert not budget.has_room(Use.READS, SMALL_BYTES + 1)
     assert budget.has_room(Use.UPLOADS, SMALL_BYTES)
@@ -44,7 +44,7 @@ def test_small_work_and_one_large_request_pass_while_the_budget_is_used_up() -> 
 def test_many_small_uploads_are_limited_too() -> None:
     budget = budget_of()
 
-    while budget.share(Use.UPLOADS).try_add(SMALL_BYTES):
+    while budget.reservation(Use.UPLOADS).try_add(SMALL_BYTES):
         pass
 
     assert budget.used_bytes == 208 * MIB
@@ -52,7 +52,7 @@ def test_many_small_uploads_are_limited_too() -> None:
 
 def test_one_read_at_a_time_may_take_the_whole_budget() -> None:
     budget = budget_of()
-    first, second = budget.share(Use.READS), budget.share(Use.READS)
+    first, second = budget.reservation(Use.READS), budget.reservation(Use.READS)
 
     assert first.try_add(150 * MIB, may_exceed=True)
     assert not second.try_add(150 * MIB, may_exceed=True)
@@ -67,14 +67,14 @@ def test_shares_that_are_taken_in_advance_do_not_count_as_allocated(monkeypatch:
     monkeypatch.setattr(memory_budget, "MEASURE_S", 0.0)
     budget = MemoryBudget(lambda allocated_bytes: Room(0, allocated_bytes))
     for use in Use:
-        budget.share(use).add(MIB)
+        budget.reservation(use).add(MIB)
 
     assert budget.room.size_bytes == 2 * MIB
 
 
 async def test_close_to_the_limit_only_small_work_passes_and_a_long_read_ends() -> None:
     budget = MemoryBudget(lambda _: Room(0, 400 * MIB, excess_bytes=1))
-    read = budget.share(Use.READS)
+    read = budget.reservation(Use.READS)
     assert read.try_add(40 * MIB)
 
     with pytest.raises(ResourceExhausted):
@@ -86,7 +86,7 @@ async def test_close_to_the_limit_only_small_work_passes_and_a_long_read_ends() 
 
 async def test_waiting_requests_get_room_in_the_order_of_their_arrival() -> None:
     budget = budget_of()
-    holder, large, later = (budget.share(Use.WRITES) for _ in range(3))
+    holder, large, later = (budget.reservation(Use.WRITES) for _ in range(3))
     holder.add(90 * MIB)
     waits = [asyncio.create_task(large.wait_to_add(95 * MIB, WAIT_S))]
     waits.append(asyncio.create_task(later.wait_to_add(6 * MIB, WAIT_S)))
@@ -105,8 +105,8 @@ async def test_waiting_requests_get_room_in_the_order_of_their_arrival() -> None
 async def test_a_waiting_request_notices_that_the_budget_has_grown() -> None:
     room = [Room(0, 100 * MIB)]
     budget = MemoryBudget(lambda _: room[0])
-    budget.share(Use.RESPONSES).add(100 * MIB)
-    waiting = asyncio.create_task(budget.share(Use.READS).wait_to_add(MIB, WAIT_S))
+    budget.reservation(Use.RESPONSES).add(100 * MIB)
+    waiting = asyncio.create_task(budget.reservation(Use.READS).wait_to_add(MIB, WAIT_S))
     await settled()
 
     room[0] = Room(0, 200 * MIB)
@@ -115,18 +115,18 @@ async def test_a_waiting_request_notices_that_the_budget_has_grown() -> None:
 
 
 async def test_what_can_never_fit_is_refused_soon_with_the_limit_and_the_remedy() -> None:
-    share = budget_of().share(Use.READS)
+    reservation = budget_of().reservation(Use.READS)
 
     with pytest.raises(ResourceExhausted, match=r"too large: .* limit of 800 MiB leaves 400 MiB .* read in pages"):
-        await asyncio.wait_for(share.wait_to_add(401 * MIB, 3600.0, may_exceed=True), WAIT_S)
+        await asyncio.wait_for(reservation.wait_to_add(401 * MIB, 3600.0, may_exceed=True), WAIT_S)
 
 
 async def test_a_request_that_finds_no_room_in_time_gets_too_many_requests() -> None:
     budget = budget_of()
-    budget.share(Use.RESPONSES).add(400 * MIB)
+    budget.reservation(Use.RESPONSES).add(400 * MIB)
 
     with pytest.raises(ResourceExhausted, match=r"^etcdserver: too many requests$") as raised:
-        await budget.share(Use.READS).wait_to_add(MIB, 0.01)
+        await budget.reservation(Use.READS).wait_to_add(MIB, 0.01)
 
     assert "limit of 800 MiB" in raised.value.advice
     assert budget.used[Use.READS] == 0
@@ -138,7 +138,7 @@ def test_refusals_are_logged_once_with_their_user(caplog: pytest.LogCaptureFixtu
 
     with caplog.at_level(logging.WARNING):
         for _ in range(100):
-            budget.share(Use.READS, "ann").refusal(MIB)
+            budget.reservation(Use.READS, "ann").refusal(MIB)
 
     assert ["user 'ann'" in line for line in caplog.messages] == [True]
     assert "user 'ann'" in budget.recent_refusal
@@ -154,7 +154,7 @@ async def test_a_stalled_client_ends_early_only_while_memory_is_short(monkeypatc
     await asyncio.sleep(0.05)
     assert not stalled.done()
 
-    budget.share(Use.READS).refusal(MIB)
+    budget.reservation(Use.READS).refusal(MIB)
 
     with pytest.raises(TimeoutError):
         await stalled

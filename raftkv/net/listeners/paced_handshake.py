@@ -1,4 +1,4 @@
-"""The server's side of one TLS handshake, whose steps wait for a `Pacer`.
+"""The server's side of one TLS handshake, whose steps wait for a `TimePerIteration`.
 
     during the handshake   socket ─► `_Gate` ─► pacer ─► the event loop's TLS
     afterwards             socket ─────────────────────► the event loop's TLS ─► the protocol
@@ -17,7 +17,7 @@ import ssl
 from collections.abc import Callable
 from typing import Final, cast
 
-from raftkv.net.listeners.pacer import Pacer
+from raftkv.net.listeners.pacer import TimePerIteration
 
 HANDSHAKE_RECORD: Final = b"\x16"
 """The first byte from a client that uses TLS (RFC 8446 §5.1)."""
@@ -27,7 +27,7 @@ async def shake_hands(
     connection: socket.socket,
     context: ssl.SSLContext,
     make_protocol: Callable[[], asyncio.Protocol],
-    pacer: Pacer,
+    pacer: TimePerIteration,
     *,
     timeout_s: float,
 ) -> None:
@@ -65,7 +65,7 @@ class _EarlyData(asyncio.Protocol):
 class _Gate(asyncio.Protocol):
     """Passes the events of a socket to the event loop's TLS. While data waits for the pacer, nothing more is read."""
 
-    def __init__(self, connection: socket.socket, pacer: Pacer) -> None:
+    def __init__(self, connection: socket.socket, pacer: TimePerIteration) -> None:
         self._socket = connection
         self._pacer = pacer
         self._tls: asyncio.BufferedProtocol | None = None

@@ -20,7 +20,7 @@ INFLATED_BYTE_S: Final = 2e-8
 """Estimated time to parse and copy a byte of a decompressed request."""
 
 
-class Pacer:
+class TimePerIteration:
     """Runs steps in the order of their arrival, for about `TURN_S` in each turn of the event loop.
 
     Attributes:

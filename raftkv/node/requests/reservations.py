@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from typing import Final, Protocol
 
 from raftkv.pb.txns import Deletion, Txn
-from raftkv.state.machine.write_cost import BYTES_PER_KEY, Reach
-from raftkv.system.memory_budget import LONE_BYTES_MAX, SMALL_BYTES, MemoryBudget, Share, Use
+from raftkv.state.machine.write_cost import BYTES_PER_KEY, ReadSet
+from raftkv.system.memory_budget import LONE_BYTES_MAX, SMALL_BYTES, MemoryBudget, Reservation, Use
 
 RESPONSE_COPIES: Final = 3
 """A value is read, becomes a part of a message, and is serialized."""
@@ -26,17 +26,17 @@ class Done(Protocol):
     def done(self) -> bool: ...
 
 
-def response_bytes(reaches: Mapping[int, Reach], cost: float) -> int:
+def response_bytes(read_sets: Mapping[int, ReadSet], cost: float) -> int:
     """Return how large the responses to a write of this cost can be; 0 if they are small, and need no room."""
-    count = sum(map(returns_values, reaches.values()))
+    count = sum(map(returns_values, read_sets.values()))
     size = int(min(BYTES_PER_KEY * cost, count * RESPONSE_BYTES_MAX))
     return size if size > SMALL_BYTES * count else 0
 
 
-def returns_values(reach: Reach) -> bool:
-    if isinstance(reach, Txn):
-        return reach.answer_reads > 0
-    return reach.prev_kv if isinstance(reach, Deletion) else isinstance(reach, bytes)
+def returns_values(read_set: ReadSet) -> bool:
+    if isinstance(read_set, Txn):
+        return read_set.answer_reads > 0
+    return read_set.prev_kv if isinstance(read_set, Deletion) else isinstance(read_set, bytes)
 
 
 class Reservations:
@@ -44,10 +44,10 @@ class Reservations:
 
     def __init__(self) -> None:
         self.budget = MemoryBudget()
-        self._shares: dict[Done, Share] = {}
+        self._reservations: dict[Done, Reservation] = {}
 
     def __contains__(self, reply: Done) -> bool:
-        return reply in self._shares
+        return reply in self._reservations
 
     @property
     def free_bytes(self) -> int:
@@ -60,16 +60,16 @@ class Reservations:
         One modest reservation at a time may use all free memory, and passes waiting reads. Otherwise, a slow reader of a
         large range would stop the txns of locks, whose cost is far above the size of their responses.
         """
-        share = self._shares.get(reply) or self.budget.share(Use.READS, user)
+        reservation = self._reservations.get(reply) or self.budget.reservation(Use.READS, user)
         room_bytes = int(ROOM_PART_MAX * self.budget.room.size_bytes)
         more = min(RESPONSE_COPIES * size_bytes, room_bytes)
-        if not self._shares and more <= LONE_BYTES_MAX and size_bytes <= self.free_bytes:
-            share.add(more)
-        elif share.bytes + more > room_bytes or not share.try_add(more):
+        if not self._reservations and more <= LONE_BYTES_MAX and size_bytes <= self.free_bytes:
+            reservation.add(more)
+        elif reservation.bytes + more > room_bytes or not reservation.try_add(more):
             return False
-        self._shares[reply] = share
+        self._reservations[reply] = reservation
         return True
 
     def drop_ended(self) -> None:
-        for reply in [reply for reply in self._shares if reply.done()] if self._shares else ():
-            self._shares.pop(reply).release()
+        for reply in [reply for reply in self._reservations if reply.done()] if self._reservations else ():
+            self._reservations.pop(reply).release()

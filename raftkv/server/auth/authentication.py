@@ -47,7 +47,7 @@ USERS_OUTDATED: Final = (
 USERS_UNCONFIRMED: Final = "raftkv: this request needs a quorum, which confirms that the caller is still permitted"
 
 
-class Gate:
+class Authenticator:
     """Authenticates the clients of one member.
 
     Args:
@@ -281,9 +281,9 @@ class Gate:
 
 def gate_of(
     node: Node, machine: StateMachine, config: ServerConfig, profiles: Callable[[], Collection[peer_pb2.Profile]]
-) -> Gate:
+) -> Authenticator:
     """Raises ConfigError if the audit log cannot be written, or if the keys for signed tokens are invalid."""
-    return Gate(
+    return Authenticator(
         node,
         users=lambda: machine.records.users,
         tokens=lambda: machine.records.tokens,

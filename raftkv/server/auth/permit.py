@@ -2,7 +2,7 @@
 
     arrival ──► (a quorum confirms the users) ──► the service ──► each response
        ▲                     ▲                         ▲                ▲
-     `Gate`              `confirm`                  `judge`      `judge_response`
+`Authenticator`          `confirm`                 `recheck`     `judge_response`
 
 A member applies entries in order. If a caller is still allowed after a read, that read has therefore seen nothing from
 after the caller's removal. A change cannot be taken back, so it is judged before. `access.timing_of` says which steps a
@@ -20,19 +20,19 @@ from raftkv.server.auth.access import ACCESS, Timing, timing_of
 from raftkv.state.auth import Caller
 
 if TYPE_CHECKING:
-    from raftkv.server.auth.authentication import Gate
+    from raftkv.server.auth.authentication import Authenticator
 
 LOST_MEANWHILE: Final = "raftkv: the caller has lost its permission during the call, which might have taken effect"
 
 
 class Permit:
-    """The admission of a call of the method at `path`. Refusals are the errors of `Gate.admit`.
+    """The admission of a call of the method at `path`. Refusals are the errors of `Authenticator.admit`.
 
     `call` is None for a group of calls, which have the same caller, but can have different tokens.
     """
 
-    def __init__(self, gate: Gate, call: Call | None, path: str, caller: Caller) -> None:
-        self._gate = gate
+    def __init__(self, authenticator: Authenticator, call: Call | None, path: str, caller: Caller) -> None:
+        self._authenticator = authenticator
         self._call = call
         self._access = ACCESS[path]
         self._timing = timing_of(path)
@@ -48,19 +48,19 @@ class Permit:
             await self.confirm(timeout_s=timeout_s)
 
     async def confirm(self, *, timeout_s: float, is_required: bool = False) -> None:
-        """Judge the call by users that a quorum has confirmed. See `Gate.confirm_users`."""
-        await self._gate.confirm_users(timeout_s=timeout_s, is_required=is_required)
-        self.judge()
+        """Judge the call by users that a quorum has confirmed. See `Authenticator.confirm_users`."""
+        await self._authenticator.confirm_users(timeout_s=timeout_s, is_required=is_required)
+        self.recheck()
 
-    def judge(self) -> Caller:
+    def recheck(self) -> Caller:
         """Return the caller, if the users that this member has applied allow the call. Its token may have expired."""
         try:
-            self._gate.check(self._caller, self._access)
+            self._authenticator.check(self._caller, self._access)
         except (InvalidArgument, Unauthenticated):
             if self._call is None:
                 raise
             # A member that was behind might not have known the token when the call arrived.
-            self._caller = self._gate.identify(self._call, self._access)
+            self._caller = self._authenticator.identify(self._call, self._access)
         return self._caller
 
     def judge_response(self) -> None:
@@ -68,7 +68,7 @@ class Permit:
         if self._timing is Timing.AT_EXECUTION:
             return
         try:
-            self.judge()
+            self.recheck()
         except RequestError:
             if self._timing is Timing.AT_RESPONSE:
                 raise
@@ -77,4 +77,4 @@ class Permit:
     def judge_failure(self, error: RequestError) -> None:
         """Call this before an error of the service is sent. It can reveal data, too, such as the name of a new user."""
         if error.outcome is Outcome.NOT_APPLIED:
-            self.judge()
+            self.recheck()

@@ -38,9 +38,9 @@ class Context:
         """The remaining time."""
         return max(0.0, self.deadline - time.monotonic())
 
-    def judge(self) -> Caller:
-        """See `Permit.judge`."""
-        return self.caller if self.permit is None else self.permit.judge()
+    def recheck(self) -> Caller:
+        """See `Permit.recheck`."""
+        return self.caller if self.permit is None else self.permit.recheck()
 
     def with_timeout(self, timeout_s: float) -> Context:
         return Context(self.caller, timeout_s, self.address, self.common_name, self.permit)

@@ -27,7 +27,7 @@ from raftkv.net.listeners.rpc import PendingCall
 from raftkv.net.listeners.served import Served
 from raftkv.node import Node
 from raftkv.node.requests.deadlines import Reply
-from raftkv.node.requests.turns import Reaches
+from raftkv.node.requests.turns import ReadSets
 from raftkv.node.requests.write_queue import Renewal
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.encode_requests import as_batch, command_head
@@ -38,7 +38,7 @@ from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.state.auth import Caller
 from raftkv.state.auth.authorization import is_for_members
 from raftkv.state.machine.plain_puts import plain_puts
-from raftkv.state.machine.write_cost import Reach, reach_of
+from raftkv.state.machine.write_cost import ReadSet, read_set_of
 from raftkv.state.mvcc import validate
 
 WRITES: Final = frozenset(CLIENT_COMMANDS) - {"range"}
@@ -69,7 +69,7 @@ class Checked(NamedTuple):
     """Serialized commands that may enter the log. Only this module creates them.
 
     Attributes:
-        reaches: what they might read, by position (`write_cost`). The node lets costly commands take turns.
+        read_sets: what they might read, by position (`write_cost`). The node lets costly commands take turns.
         weight: the time to apply them, in plain puts.
         kind, request: the command, for its admission. Plain puts and joined commands have neither.
         uses_reserve: whether the command may use the room that a full store keeps for locks and jobs.
@@ -77,28 +77,28 @@ class Checked(NamedTuple):
 
     data: bytes
     command_count: int
-    reaches: Mapping[int, Reach] | None
+    read_sets: Mapping[int, ReadSet] | None
     weight: int
     kind: str = ""
     request: Any = None
     uses_reserve: bool = False
 
 
-def check(request: Message | Txn, limits: WriteChecks) -> Checked:
+def check(request: Message | Txn, checks: WriteChecks) -> Checked:
     """Validate the request of a call, and encode it as a command. A txn is passed in its decoded form.
 
     Raises:
         InvalidArgument: the request is malformed or too large, with etcd's texts and in etcd's order.
     """
-    return _check(_KINDS[type(request)], request, limits, None)
+    return _check(_KINDS[type(request)], request, checks, None)
 
 
-def check_command(command: store_pb2.Command, limits: WriteChecks) -> Checked:
+def check_command(command: store_pb2.Command, checks: WriteChecks) -> Checked:
     """Like `check`, for a command that a client has encoded. It must be one of `WRITES`."""
     kind = _kind_of(command, "operation")
     if kind not in WRITES:
         raise InvalidArgument(KIND_NOT_ALLOWED.format(kind=kind))
-    return _check(kind, getattr(command, kind), limits, command)
+    return _check(kind, getattr(command, kind), checks, command)
 
 
 def check_built(command: store_pb2.Command, caller: Caller) -> Checked:
@@ -109,13 +109,13 @@ def check_built(command: store_pb2.Command, caller: Caller) -> Checked:
     return _check(kind, getattr(command, kind), NO_LIMITS, command)
 
 
-def _check(kind: str, request: Any, limits: WriteChecks, command: store_pb2.Command | None) -> Checked:
+def _check(kind: str, request: Any, checks: WriteChecks, command: store_pb2.Command | None) -> Checked:
     """`command` contains the request, if that has arrived in one."""
     decoded, weight, has_nested = request, 1, False
     if kind == "txn":
         if command is not None:
-            decoded = Txn(request, validate.TXN_OPS_TOTAL * limits.txn_ops_max)
-        validate.check_decoded(decoded, limits.txn_ops_max)
+            decoded = Txn(request, validate.TXN_OPS_TOTAL * checks.txn_ops_max)
+        validate.check_decoded(decoded, checks.txn_ops_max)
         request, weight, has_nested = decoded.request, decoded.weight, decoded.has_nested
     elif kind == "put":  # The most frequent kind saves two calls.
         validate.check_put(request)
@@ -140,11 +140,11 @@ def _check(kind: str, request: Any, limits: WriteChecks, command: store_pb2.Comm
         data = as_batch(_serialize(command))
     if has_nested:  # Any other command has only a few levels.
         parse(data)
-    if len(data) > limits.request_bytes_max:  # The limit does not count the few bytes around the command.
-        limits.check_size(command or parse(data).commands[0])
+    if len(data) > checks.request_bytes_max:  # The limit does not count the few bytes around the command.
+        checks.check_size(command or parse(data).commands[0])
 
-    reach = reach_of(kind, decoded)
-    return _new(Checked, (data, 1, None if reach is None else {0: reach}, weight, kind, request, uses_reserve))
+    read_set = read_set_of(kind, decoded)
+    return _new(Checked, (data, 1, None if read_set is None else {0: read_set}, weight, kind, request, uses_reserve))
 
 
 def parse(data: bytes) -> store_pb2.BatchRequest:
@@ -186,13 +186,13 @@ def joined(parts: Sequence[Checked]) -> Checked:
     if len(parts) == 1:
         return parts[0]
     pieces, counts, found, weights, *_ = zip(*parts, strict=True)
-    reaches = {}
+    read_sets = {}
     if any(found):
-        for first, part_reaches in zip(accumulate(counts, initial=0), found, strict=False):
-            if part_reaches:
-                for position, reach in part_reaches.items():
-                    reaches[first + position] = reach
-    return Checked(b"".join(pieces), sum(counts), reaches, sum(weights))
+        for first, part_read_sets in zip(accumulate(counts, initial=0), found, strict=False):
+            if part_read_sets:
+                for position, read_set in part_read_sets.items():
+                    read_sets[first + position] = read_set
+    return Checked(b"".join(pieces), sum(counts), read_sets, sum(weights))
 
 
 def _discard_nested(txn: Txn) -> None:
@@ -212,7 +212,7 @@ def submit(node: Node, commands: Checked, context: Context, *, operations: int =
         timeout_s=context.timeout_s,
         operations=operations,
         connection=context.address,
-        reaches=Reaches(commands.reaches) if commands.reaches else None,
+        read_sets=ReadSets(commands.read_sets) if commands.read_sets else None,
     )
 
 
@@ -230,9 +230,9 @@ def submit_then(
 ) -> Reply:
     """Like `submit`, but pass the responses or the error to `respond`, possibly before this call returns.
 
-    `calls` has the call of each command, if they can come from several connections. See `Reaches` for `answer_one`.
+    `calls` has the call of each command, if they can come from several connections. See `ReadSets` for `answer_one`.
     """
-    reaches = _reaches_of(commands.reaches, calls, answer_one) if commands.reaches else None
+    read_sets = _read_sets_of(commands.read_sets, calls, answer_one) if commands.read_sets else None
     return node.submit_then(
         commands.data,
         commands.command_count,
@@ -241,17 +241,17 @@ def submit_then(
         timeout_s=timeout_s,
         connection=connection,
         renewal=renewal,
-        reaches=reaches,
+        read_sets=read_sets,
     )
 
 
-def _reaches_of(
-    found: Mapping[int, Reach], calls: Sequence[PendingCall], answer_one: Callable[[int, Any], None] | None
-) -> Reaches:
+def _read_sets_of(
+    found: Mapping[int, ReadSet], calls: Sequence[PendingCall], answer_one: Callable[[int, Any], None] | None
+) -> ReadSets:
     def has_left(position: int) -> bool:
         call = calls[position]
         return isinstance(call, Served) and call.is_over
 
     return (
-        Reaches(found, lambda position: calls[position].connection, has_left, answer_one) if calls else Reaches(found)
+        ReadSets(found, lambda position: calls[position].connection, has_left, answer_one) if calls else ReadSets(found)
     )

@@ -6,7 +6,7 @@ import asyncio
 from collections import deque
 
 
-class Pace:
+class TasksPerIteration:
     """Lets at most `at_once` waiting tasks continue in each iteration of the event loop.
 
     Thousands can be ready at the same time, for example when one log entry answers them all. If they ran in one

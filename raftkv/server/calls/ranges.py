@@ -24,7 +24,7 @@ from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX
 from raftkv.state.mvcc.work_limit import WorkLimit
-from raftkv.system.memory_budget import Share
+from raftkv.system.memory_budget import Reservation
 
 R = TypeVar("R", bound="RangeReading")
 
@@ -121,8 +121,8 @@ class RangeReading:
         """Whether the response is complete with one part for its keys, and one for its header."""
         return self._rest is None and len(self._parts) <= 2
 
-    async def read_rest(self, node: Node, slot: Slot, share: Share | None = None) -> None:
-        """Wait for a turn among the long reads, and then read the rest of the range. `share` must include `held_bytes`,
+    async def read_rest(self, node: Node, slot: Slot, reservation: Reservation | None = None) -> None:
+        """Wait for a turn among the long reads, and then read the rest of the range. `reservation` must include `held_bytes`,
         and grows with it. The node's own reads have none.
 
         Raises:
@@ -137,18 +137,20 @@ class RangeReading:
                 held_bytes = self.held_bytes
                 async with slot.scan_step() if self._is_first_scan else nullcontext():
                     await node.read_local(self.read_on, timeout_s=slot.left_s, weight=READ_WEIGHT)
-                if share is not None:
-                    await share.wait_to_add(self.held_bytes - held_bytes, slot.left_s / 2, may_exceed=True)
-                    if self._unweighed is not None and self.is_long and share.is_huge:
+                if reservation is not None:
+                    await reservation.wait_to_add(self.held_bytes - held_bytes, slot.left_s / 2, may_exceed=True)
+                    if self._unweighed is not None and self.is_long and reservation.is_huge:
                         request, self._unweighed = self._unweighed, None
-                        await self._wait_until_it_fits(request, node, slot, share)
+                        await self._wait_until_it_fits(request, node, slot, reservation)
         except BaseException:
             self._parts = []
             raise
         finally:
             self.close(node)
 
-    async def _wait_until_it_fits(self, request: rpc_pb2.RangeRequest, node: Node, slot: Slot, share: Share) -> None:
+    async def _wait_until_it_fits(
+        self, request: rpc_pb2.RangeRequest, node: Node, slot: Slot, reservation: Reservation
+    ) -> None:
         """Wait for room for the whole response, as far as its size is known. Raises ResourceExhausted."""
         revision = request.revision if request.revision > 0 else self.revision
         sizes = await node.read_local(lambda machine: machine.range_sizes(request, revision), timeout_s=slot.left_s)
@@ -156,8 +158,8 @@ class RangeReading:
         while (size := await node.read_local(lambda _: next(sizes, None), timeout_s=slot.left_s)) is not None:
             least_bytes = size
         if (more := least_bytes - self.held_bytes) > 0:
-            await share.wait_to_add(more, slot.left_s / 2, may_exceed=True)
-            share.add(-more)  # The budget takes the shares of reads for allocated memory.
+            await reservation.wait_to_add(more, slot.left_s / 2, may_exceed=True)
+            reservation.add(-more)  # The budget takes the reservations of reads for allocated memory.
 
     def take(self) -> bytes:
         """Return the part of the serialized response that was read since the last call of this method."""
@@ -219,8 +221,10 @@ async def catch_up(node: Node, revision: int, timeout_s: float) -> None:
             await node.read(lambda _: None, timeout_s=min(timeout_s / 2, CATCH_UP_S), is_short=True)
 
 
-async def begin_with_room(node: Node, begin: Callable[[], Awaitable[R]], share: Share, timeout_s: float) -> R:
-    """Take the first step of a read, and add its memory to the empty `share`.
+async def begin_with_room(
+    node: Node, begin: Callable[[], Awaitable[R]], reservation: Reservation, timeout_s: float
+) -> R:
+    """Take the first step of a read, and add its memory to the empty `reservation`.
 
     Only that step shows how much it needs. If there is no room, its result is dropped, and it is repeated later.
     Otherwise, thousands of waiting reads would hold a megabyte each.
@@ -230,11 +234,11 @@ async def begin_with_room(node: Node, begin: Callable[[], Awaitable[R]], share: 
     """
     reading = await begin()
     held_bytes = reading.held_bytes
-    if share.try_add(held_bytes):
+    if reservation.try_add(held_bytes):
         return reading
     reading.close(node)
     del reading
-    await share.wait_to_add(held_bytes, timeout_s / 2)
+    await reservation.wait_to_add(held_bytes, timeout_s / 2)
     reading = await begin()
-    share.resize(reading.held_bytes)
+    reservation.resize(reading.held_bytes)
     return reading

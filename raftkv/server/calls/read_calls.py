@@ -237,7 +237,7 @@ class _SharedRead:
                 request = _as_message(self._requests.pop(place))
                 method.continue_alone(request, self._calls.pop(place), context, self._began)
             else:
-                short.append(method.memory.share(Use.READS, caller.user).refusal(len(answer)))
+                short.append(method.memory.reservation(Use.READS, caller.user).refusal(len(answer)))
         return short
 
 

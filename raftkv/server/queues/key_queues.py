@@ -28,7 +28,7 @@ from raftkv.node.requests.deadlines import Unanswered
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.pace import Pace
+from raftkv.server.calls.pace import TasksPerIteration
 from raftkv.server.queues.inner_watch import InnerWatch
 from raftkv.server.queues.queue_view import QueueView
 from raftkv.server.services.kv import KvService
@@ -82,7 +82,7 @@ class KeyQueues:
         self._leases = leases
         self._watches = watches
         self._timeout_s = timeout_s
-        self._pace = Pace(STEPS_AT_ONCE)
+        self._pace = TasksPerIteration(STEPS_AT_ONCE)
         self._ended: deque[tuple[bytes, asyncio.Future[QueueEntry], Context]] = deque()
         """Calls that have failed, and whose queue entries must be deleted, with the prefixes of the queues."""
         self._leaving: asyncio.Task[None] | None = None

@@ -17,7 +17,7 @@ from raftkv.pb import paths, store_pb2
 from raftkv.pb.key_queue_requests import key_of
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
-from raftkv.server.calls.pace import Pace
+from raftkv.server.calls.pace import TasksPerIteration
 from raftkv.server.queues.inner_watch import InnerWatch
 from raftkv.server.queues.key_queues import STEPS_AT_ONCE, KeyQueues
 from raftkv.server.queues.queue_view import QueueView
@@ -40,7 +40,7 @@ class TurnWaiters:
     def __init__(self, queues: KeyQueues, watches: WatchService) -> None:
         self._queues = queues
         self._watches = watches
-        self._pace = Pace(STEPS_AT_ONCE)
+        self._pace = TasksPerIteration(STEPS_AT_ONCE)
         self._count = 0
         self._views: dict[_Name, QueueView] = {}
         self._closing: dict[QueueView, asyncio.TimerHandle] = {}

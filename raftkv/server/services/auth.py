@@ -28,7 +28,7 @@ from raftkv.node import Node
 from raftkv.pb import auth_pb2, rpc_pb2, store_pb2
 from raftkv.pb.services import methods
 from raftkv.server.auth.access import Access
-from raftkv.server.auth.authentication import Gate
+from raftkv.server.auth.authentication import Authenticator
 from raftkv.server.auth.logins_without_quorum import new_token
 from raftkv.server.auth.password_work import PasswordWork
 from raftkv.server.calls.context import Context
@@ -67,7 +67,7 @@ class AuthService:
     """Implements all methods of etcd's Auth service.
 
     Args:
-        gate: knows the users, and issues tokens that are not recorded in the log.
+        authenticator: knows the users, and issues tokens that are not recorded in the log.
         passwords: hashes passwords outside the event loop.
         token_ttl_s: how long a token is valid after its last use, in seconds.
     """
@@ -75,13 +75,13 @@ class AuthService:
     def __init__(
         self,
         node: Node,
-        gate: Gate,
+        authenticator: Authenticator,
         passwords: PasswordWork,
         *,
         token_ttl_s: float,
     ) -> None:
         self._node = node
-        self._gate = gate
+        self._authenticator = authenticator
         self._passwords = passwords
         self._token_ttl_ms = round(1000 * token_ttl_s)
 
@@ -126,12 +126,12 @@ class AuthService:
                 raise Unavailable(f"{advice}, and it has no such user ID and password", outcome=Outcome.NOT_APPLIED)
             raise InvalidArgument(AUTH_FAILED)
         context = context.with_timeout(timeout_s)  # Do not discard a password check that has waited for its turn.
-        if self._gate.jwt is not None:
+        if self._authenticator.jwt is not None:
             claims = request.name, users.revision, kept
-            token = await self._passwords.run(claims, partial(self._gate.jwt.sign, *claims))
+            token = await self._passwords.run(claims, partial(self._authenticator.jwt.sign, *claims))
             return rpc_pb2.AuthenticateResponse(header=await self._header(context), token=token)
         if not is_confirmed:
-            token = self._gate.issue_local_token(Caller(request.name, users.revision))
+            token = self._authenticator.issue_local_token(Caller(request.name, users.revision))
             return rpc_pb2.AuthenticateResponse(header=await self._header(context), token=token)
         token = new_token()
         entry = store_pb2.SignIn(
@@ -148,14 +148,14 @@ class AuthService:
         )
 
     async def _newest_users(self, context: Context) -> tuple[UserTable, bool]:
-        """Like `Gate.newest_users`. A blank member refuses, because its answer could be wrong.
+        """Like `Authenticator.newest_users`. A blank member refuses, because its answer could be wrong.
 
         etcd's Go client would give up, but it logs in again when another member asks for that. It therefore gets the
         answer. A token from such a login opens nothing here, and ends like any other with its password.
         """
         if context.permit is None or not context.permit.is_from_go_client:
-            await self._gate.catch_up(Access.SIGNED_IN, context.timeout_s)
-        return await self._gate.newest_users(timeout_s=context.timeout_s)
+            await self._authenticator.catch_up(Access.SIGNED_IN, context.timeout_s)
+        return await self._authenticator.newest_users(timeout_s=context.timeout_s)
 
     # Reads ------------------------------------------------------------------------------------------------------------
 

@@ -57,7 +57,7 @@ from raftkv.state.machine.plain_puts import PutResponses
 from raftkv.state.mvcc import validate
 from raftkv.state.mvcc.responses import LARGE_BYTES, LargeResponse
 from raftkv.state.mvcc.work_limit import WorkLimit
-from raftkv.system.memory_budget import SMALL_BYTES, Share, Use
+from raftkv.system.memory_budget import SMALL_BYTES, Reservation, Use
 
 TOO_MANY_COMMANDS = f"raftkv: too many commands in one batch: more than {BATCH_COMMANDS_MAX}"
 UNCOUNTED_BYTES = 1280 << 10
@@ -99,8 +99,8 @@ class StoreService:
     def __init__(
         self,
         node: Node,
-        limits: WriteChecks,
-        turns: LongReadLimit,
+        checks: WriteChecks,
+        long_reads: LongReadLimit,
         audit: AuditLog | None = None,
         *,
         counts: CallCounts | None = None,
@@ -114,8 +114,8 @@ class StoreService:
         self._node = node
         self._audit = audit
         self._counts = counts or CallCounts()
-        self._limits = limits
-        self._slots = turns
+        self._checks = checks
+        self._long_reads = long_reads
         self._asked_at = 0.0
 
     def methods(self) -> dict[str, Serve]:
@@ -137,14 +137,14 @@ class StoreService:
 
         `respond` gets the response, possibly before this call returns.
         """
-        node, limits, serving = self._node, self._limits, self._node.serving
+        node, checks, serving = self._node, self._checks, self._node.serving
         if self._audit is not None or serving.is_stopping or serving.reason:
             return None
-        if len(raw) > min(LONE_BYTES_MAX, limits.request_bytes_max):
+        if len(raw) > min(LONE_BYTES_MAX, checks.request_bytes_max):
             return None
         began = time.monotonic()
         try:
-            request = _parse(raw, self._limits)
+            request = _parse(raw, self._checks)
         except RequestError:
             return None
         if len(request.commands) != 1:
@@ -158,7 +158,7 @@ class StoreService:
             respond(self._response(request, answers))
 
         caller, timeout_s = context.caller, context.timeout_s
-        if (put := door.check_if_plain(request)) is not None and limits.admits(len(raw)):
+        if (put := door.check_if_plain(request)) is not None and checks.admits(len(raw)):
             return door.submit_then(node, put, complete, caller=caller, timeout_s=timeout_s, connection=context.address)
         if type(key := plain_key(request.commands[0].range.SerializeToString())) is bytes:
             return node.read_then(
@@ -167,7 +167,7 @@ class StoreService:
         return None
 
     def _has_room(self, response_bytes: int) -> bool:
-        return response_bytes <= SMALL_BYTES or self._slots.memory.has_room(Use.READS, response_bytes)
+        return response_bytes <= SMALL_BYTES or self._long_reads.memory.has_room(Use.READS, response_bytes)
 
     async def batch(self, raw: bytes, context: Context) -> list[bytes]:
         """Process the operations of a batch independently. Returns the pieces of the serialized BatchResponse.
@@ -179,7 +179,7 @@ class StoreService:
         """
         began = time.monotonic()
         try:
-            request = _parse(raw, self._limits)
+            request = _parse(raw, self._checks)
         except RequestError as error:
             self._counts.add(None, error.code, time.monotonic() - began)
             raise
@@ -187,11 +187,11 @@ class StoreService:
         answers: Sequence[Any] = known
         try:
             self._check_serving(request)
-            if self._limits.admits(len(raw)) and (puts := door.check_if_plain(request)) is not None:
+            if self._checks.admits(len(raw)) and (puts := door.check_if_plain(request)) is not None:
                 answers = await self._submit(puts, context)
             else:
-                with self._slots.memory.share(Use.READS, context.caller.user) as share:
-                    await self._execute(request, known, context, share)
+                with self._long_reads.memory.reservation(Use.READS, context.caller.user) as reservation:
+                    await self._execute(request, known, context, reservation)
         except BaseException as error:
             # If the client has disconnected, its writes might be applied nevertheless.
             self._record(request, [error if answer is None else answer for answer in known], context, began)
@@ -203,7 +203,7 @@ class StoreService:
         """The header has this node's revision, so that the client finds the highest one without reading each answer."""
         branches = self._node.branches
         last = _last_fields(self._cluster_version(), branches[-1].timeline if branches else 0)
-        return [*_respond(self._node, request, answers, self._limits, self._revision()), last]
+        return [*_respond(self._node, request, answers, self._checks, self._revision()), last]
 
     def _check_serving(self, request: store_pb2.BatchRequest) -> None:
         if self._node.serving.is_stopping:
@@ -220,9 +220,9 @@ class StoreService:
             self._audit.note_commands(request.commands, answers, context)
 
     async def _execute(
-        self, request: store_pb2.BatchRequest, answers: list[Any], context: Context, share: Share
+        self, request: store_pb2.BatchRequest, answers: list[Any], context: Context, reservation: Reservation
     ) -> None:
-        """Set the answer to each command. `share` grows with the responses to reads."""
+        """Set the answer to each command. `reservation` grows with the responses to reads."""
         steps = self._next_steps(request, answers)
         room = WorkLimit(ANSWERS_BYTES_MAX)
         work: list[Coroutine[Any, Any, None]] = []
@@ -231,9 +231,9 @@ class StoreService:
         if steps.waiting_writes:
             work.append(self._write_later(steps.waiting_writes, answers, context))
         if steps.reads:
-            work.append(self._read(request, steps.reads, answers, context, room, share, self._node.read))
+            work.append(self._read(request, steps.reads, answers, context, room, reservation, self._node.read))
         if steps.local_reads:
-            work.append(self._read_locally(request, steps.local_reads, answers, context, room, share))
+            work.append(self._read_locally(request, steps.local_reads, answers, context, room, reservation))
         if len(work) == 1:
             await work[0]  # Most batches contain only one kind of operation, and need no additional task.
         else:
@@ -241,21 +241,21 @@ class StoreService:
 
     def _next_steps(self, request: store_pb2.BatchRequest, answers: list[Any]) -> _Steps:
         """Validate and admit the commands, without waiting. Sets the answers to those that are refused."""
-        limits = self._limits
-        admits_all = limits.admits(0)
+        checks = self._checks
+        admits_all = checks.admits(0)
         steps = _Steps()
         for position, command in enumerate(request.commands):
             try:
                 operation = command.WhichOneof("operation")
                 if operation not in door.WRITES:
                     validate.check_command(command)  # Only a range passes.
-                    limits.check_size(command)
+                    checks.check_size(command)
                     (steps.local_reads if command.range.serializable else steps.reads).append(position)
                     continue
                 if operation == "lock" and command.lock.grant_ttl:
                     command.lock.grant_ttl = granted_ttl_s(command.lock.grant_ttl, min_s=self._min_ttl_s)
-                write = door.check_command(command, limits)
-                (steps.writes if admits_all or limits.try_admit(write) else steps.waiting_writes)[position] = write
+                write = door.check_command(command, checks)
+                (steps.writes if admits_all or checks.try_admit(write) else steps.waiting_writes)[position] = write
             except RequestError as error:
                 answers[position] = as_result(error)
         return steps
@@ -277,7 +277,7 @@ class StoreService:
             return [as_result(error)] * writes.command_count
 
     async def _write_later(self, writes: _Writes, answers: list[Any], context: Context) -> None:
-        errors = await self._limits.admit_later(self._node, list(writes.values()), context)
+        errors = await self._checks.admit_later(self._node, list(writes.values()), context)
         for position, error in zip(list(writes), errors, strict=True):
             if error is not None:
                 answers[position] = error
@@ -305,11 +305,11 @@ class StoreService:
         answers: list[Any],
         context: Context,
         room: WorkLimit,
-        share: Share,
+        reservation: Reservation,
     ) -> None:
         revision = max(request.commands[position].range.revision for position in positions)
         await catch_up(self._node, revision, context.timeout_s)
-        await self._read(request, positions, answers, context, room, share, self._node.read_local)
+        await self._read(request, positions, answers, context, room, reservation, self._node.read_local)
 
     async def _read(
         self,
@@ -318,7 +318,7 @@ class StoreService:
         answers: list[Any],
         context: Context,
         room: WorkLimit,
-        share: Share,
+        reservation: Reservation,
         read: Any,
     ) -> None:
         """Read the ranges of a batch in groups, and complete each group before the next one starts.
@@ -327,7 +327,7 @@ class StoreService:
         could wait for each other forever. Only the first step needs a confirmation by a quorum, because later steps
         read the same state or a newer one.
         """
-        with self._slots.slot(context.timeout_s) as slot:
+        with self._long_reads.slot(context.timeout_s) as slot:
             while positions:
                 ranges = [request.commands[position].range for position in positions[:JOB_GETS_MAX]]
                 try:
@@ -336,28 +336,30 @@ class StoreService:
                     readings = await read(job, timeout_s=slot.left_s, is_short=is_short)
                 except RequestError as error:
                     readings = [as_result(error)] * len(positions)
-                readings = self._with_room(readings, share)
+                readings = self._with_room(readings, reservation)
                 for position, reading in zip(positions, readings, strict=False):
-                    answers[position] = await self._finish(reading, slot, share)
+                    answers[position] = await self._finish(reading, slot, reservation)
                 positions = positions[len(readings) :]
                 read = self._node.read_local
 
-    def _with_room(self, readings: list[Any], share: Share) -> list[Any]:
-        """Add the results of one step to `share`, and replace the large ones with an error if there is no room."""
-        if share.try_add(ANSWER_COPIES * sum(one.held_bytes for one in readings if type(one) is RangeReading)):
+    def _with_room(self, readings: list[Any], reservation: Reservation) -> list[Any]:
+        """Add the results of one step to `reservation`, and replace the large ones with an error if there is no room."""
+        if reservation.try_add(ANSWER_COPIES * sum(one.held_bytes for one in readings if type(one) is RangeReading)):
             return readings
         for place, one in enumerate(readings):
-            if type(one) is RangeReading and not share.try_add(ANSWER_COPIES * one.held_bytes):
+            if type(one) is RangeReading and not reservation.try_add(ANSWER_COPIES * one.held_bytes):
                 one.close(self._node)
                 readings[place] = ResourceExhausted(BATCH_ANSWERS_TOO_LARGE)
         return readings
 
-    async def _finish(self, reading: RangeReading | RequestError, slot: Slot, share: Share) -> bytes | RequestError:
+    async def _finish(
+        self, reading: RangeReading | RequestError, slot: Slot, reservation: Reservation
+    ) -> bytes | RequestError:
         if isinstance(reading, RequestError):
             return reading
         try:
             if reading.is_long:
-                await reading.read_rest(self._node, slot, share)
+                await reading.read_rest(self._node, slot, reservation)
             if not self._has_room(reading.size):  # For the copy that joins its parts.
                 return ResourceExhausted(BATCH_ANSWERS_TOO_LARGE)
             return reading.take()
@@ -422,7 +424,7 @@ def _ranges(machine: StateMachine, requests: list[rpc_pb2.RangeRequest], caller:
 
 
 def _respond(
-    node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any], limits: WriteChecks, revision: int
+    node: Node, request: store_pb2.BatchRequest, answers: Sequence[Any], checks: WriteChecks, revision: int
 ) -> list[bytes]:
     """Return the pieces of a serialized BatchResponse. Only the batch has a full header; the header of each answer has
     just the revision. Large answers become separate pieces and are not copied, which works because protobuf merges
@@ -445,7 +447,7 @@ def _respond(
             slot.put.CopyFrom(answer)
         elif isinstance(answer, RequestError):
             slot.failure.CopyFrom(wire.encode_error(answer))
-            exceeded = {REQUEST_TOO_LARGE: limits.request_bytes_max, TOO_MANY_OPERATIONS: limits.txn_ops_max}
+            exceeded = {REQUEST_TOO_LARGE: checks.request_bytes_max, TOO_MANY_OPERATIONS: checks.txn_ops_max}
             slot.failure.limit = exceeded.get(answer.message, 0)
         elif isinstance(answer, bytes):
             slot.range.MergeFromString(answer)

@@ -16,7 +16,7 @@ from raftkv.pb import election_pb2, key_queue_requests, mvcc_pb2, paths, rpc_pb2
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve, ServeMany
 from raftkv.server.queues.key_queues import KeyQueues, as_unknown, unknown
-from raftkv.system.memory_budget import SMALL_BYTES, CountedParts, MemoryBudget, Share, Use
+from raftkv.system.memory_budget import SMALL_BYTES, CountedParts, MemoryBudget, Reservation, Use
 
 NO_LEADER_KEY = '"leader" field must be provided'
 NOT_LEADER = "election: not leader"
@@ -28,7 +28,7 @@ class _Published:
     """A large version of a leader's key, serialized, which exists once for all observers that have not read it yet."""
 
     field: bytes
-    share: Share
+    reservation: Reservation
     observer_count: int = 0
 
 
@@ -152,20 +152,20 @@ class ElectionService:
             field = election_pb2.LeaderResponse(kv=leader).SerializeToString()
             if len(field) <= SMALL_BYTES:
                 return nullcontext(head + field)
-            self._published[name] = _Published(field, self._memory.share(Use.RESPONSES))
+            self._published[name] = _Published(field, self._memory.reservation(Use.RESPONSES))
         return self._shared(head, name)
 
     @contextmanager
     def _shared(self, head: bytes, name: tuple[bytes, int]) -> Iterator[Response]:
         published = self._published[name]
-        published.share.resize(len(published.field))
+        published.reservation.resize(len(published.field))
         published.observer_count += 1
         try:
             yield CountedParts((head, published.field))
         finally:
             published.observer_count -= 1
             if not published.observer_count:
-                self._published.pop(name).share.release()
+                self._published.pop(name).reservation.release()
 
 
 def _versions_of_leader(

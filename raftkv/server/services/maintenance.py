@@ -126,13 +126,13 @@ class MaintenanceService:
             alarms, revision = await self._node.read(
                 lambda machine: (machine.records.alarms, machine.revision), timeout_s=context.timeout_s
             )
-            context.judge()
+            context.recheck()
             return rpc_pb2.AlarmResponse(header=header(self._node, revision), alarms=listed(alarms, request.alarm))
         # An alarm has no revision, so the response has the revision of the store. The revision is read before the alarm
         # changes, so that no error can occur after the change.
         revision = await self._node.read_local(lambda machine: machine.revision, timeout_s=context.timeout_s)
         if request.action == rpc_pb2.AlarmRequest.ACTIVATE and request.alarm == rpc_pb2.NONE:
-            context.judge()
+            context.recheck()
             return rpc_pb2.AlarmResponse(header=header(self._node, revision))  # As in etcd 3.7, NONE has no effect.
         command = store_pb2.Command(alarm=store_pb2.AlarmChange(request=request))
         response: rpc_pb2.AlarmResponse = await submit_command(self._node, command, context)
@@ -209,7 +209,7 @@ class MaintenanceService:
         raft = self._node.raft
         if raft.leader == raft.node_id and may_change_users(raft, after=raft.applied_index):
             await self._node.read(lambda _: None, timeout_s=context.timeout_s)
-        context.judge()
+        context.recheck()
         if request.anySuccessor:
             successor = await move_to_successor(self._node, timeout_s=context.timeout_s)
             return rpc_pb2.MoveLeaderResponse(successor=successor)

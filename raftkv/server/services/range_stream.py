@@ -35,7 +35,7 @@ from raftkv.server.calls.responses import timeline_header_bytes
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc import validate
-from raftkv.system.memory_budget import Share, Use
+from raftkv.system.memory_budget import Reservation, Use
 
 MESSAGE_BYTES_MIN: Final = 256 * 1024
 """A message is sent as soon as it has this size. It can be larger, because the data of one step is never divided. It
@@ -50,11 +50,11 @@ NO_REVISION_FILTERS: Final = "RangeStream does not support revision filters"
 
 
 class RangeStreamService:
-    """Implements RangeStream. `turns` limits how many long reads run at the same time on this node."""
+    """Implements RangeStream. `long_reads` limits how many long reads run at the same time on this node."""
 
-    def __init__(self, node: Node, turns: LongReadLimit) -> None:
+    def __init__(self, node: Node, long_reads: LongReadLimit) -> None:
         self._node = node
-        self._slots = turns
+        self._long_reads = long_reads
         self._sorted_slots = LongReadLimit()
 
     def many(self) -> dict[str, ServeMany]:
@@ -74,16 +74,16 @@ class RangeStreamService:
         _check(request)
         if request.serializable:
             await catch_up(self._node, request.revision, context.timeout_s)
-        share = self._slots.memory.share(Use.READS, context.caller.user)
-        with share, self._sorted_slots.slot(context.timeout_s) as slot:
+        reservation = self._long_reads.memory.reservation(Use.READS, context.caller.user)
+        with reservation, self._sorted_slots.slot(context.timeout_s) as slot:
             if request.sort_target != rpc_pb2.RangeRequest.KEY:
                 await slot.acquire()
-            async with aclosing(self._messages(request, context, share)) as messages:
+            async with aclosing(self._messages(request, context, reservation)) as messages:
                 async for message in messages:
                     yield message
 
     async def _messages(
-        self, request: rpc_pb2.RangeRequest, context: Context, share: Share
+        self, request: rpc_pb2.RangeRequest, context: Context, reservation: Reservation
     ) -> AsyncGenerator[bytes, None]:
         read, now = self._node.read_local if request.serializable else self._node.read, asyncio.get_running_loop().time
         began = now()
@@ -92,22 +92,22 @@ class RangeStreamService:
             first_step = partial(_StreamedRange, request=request, caller=context.caller)
             return read(first_step, timeout_s=context.timeout_s, weight=READ_WEIGHT)
 
-        reading = await begin_with_room(self._node, begin, share, context.timeout_s)
+        reading = await begin_with_room(self._node, begin, reservation, context.timeout_s)
         try:
             while reading.is_long:
                 if reading.size >= MESSAGE_BYTES_MIN and not reading.has_header:
                     await let_writes_pass(self._node, now() - began)
-                    share.add(-reading.size)  # The call counts what its client does not read at once.
+                    reservation.add(-reading.size)  # The call counts what its client does not read at once.
                     yield streamed_range(reading.take())
                     began = now()
-                with self._slots.slot(STEP_S) as slot:
+                with self._long_reads.slot(STEP_S) as slot:
                     await slot.acquire()
-                    await share.wait_to_add(STEP_BYTES, slot.left_s / 2, may_exceed=True)
+                    await reservation.wait_to_add(STEP_BYTES, slot.left_s / 2, may_exceed=True)
                     await self._node.read_local(reading.read_next, timeout_s=slot.left_s, weight=READ_WEIGHT)
-                    share.resize(reading.held_bytes)
+                    reservation.resize(reading.held_bytes)
         finally:
             reading.close(self._node)
-        share.release()
+        reservation.release()
         yield streamed_range(reading.take() + timeline_header_bytes(self._node, reading.revision))
 
 

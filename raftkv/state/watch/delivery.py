@@ -48,7 +48,7 @@ class Delivery:
         starve: Callable[[Watcher, int, int], None],
     ) -> None:
         self._memory = memory
-        self._share = memory.share(Use.READS)
+        self._reservation = memory.reservation(Use.READS)
         self._offered: HeldEvents | None = None
         self._starve = starve
         self._limits = limits
@@ -63,7 +63,7 @@ class Delivery:
         self._held = 0
         self._look_at = self._limits.events_gathered
         self._uncounted_bytes = 0
-        self._share.release()
+        self._reservation.release()
         if self._offered is not None:
             self._offered.release()
             self._offered = None
@@ -112,16 +112,16 @@ class Delivery:
     def _count(self, group: WatcherGroup, revision: int) -> Pieces:
         """Take memory for the latest events. Without room, keep at most one watcher, which might fit alone."""
         more, self._uncounted_bytes = self._uncounted_bytes, 0
-        if self._share.try_add(more, may_exceed=True):
+        if self._reservation.try_add(more, may_exceed=True):
             return
-        self._share.release()
+        self._reservation.release()
         wanted, self._wanted, self._held = self._wanted, {}, 0
         is_shared = len(wanted) > 1
         for watcher, events in wanted.items():
             size = sum(map(len, events)) + (EVENT_BYTES + REFERENCE_BYTES) * len(events)
             if watcher.group is not group:
                 continue
-            if is_shared and not self._wanted and self._share.try_add(size, may_exceed=True):
+            if is_shared and not self._wanted and self._reservation.try_add(size, may_exceed=True):
                 self._wanted[watcher], self._held = events, len(events)
             else:
                 self._starve(watcher, revision, size)
@@ -140,9 +140,9 @@ class Delivery:
 
         The header of a response has the revision of its last event, because some clients resume after that revision.
         """
-        if self._share.bytes:
-            self._offered = HeldEvents(self._memory, self._share.bytes + self._uncounted_bytes)
-            self._share.release()
+        if self._reservation.bytes:
+            self._offered = HeldEvents(self._memory, self._reservation.bytes + self._uncounted_bytes)
+            self._reservation.release()
         for watcher, events in self._wanted.items():
             is_there = watcher.group is group and watcher.next_revision <= revision
             if is_there and watcher.wants_events:

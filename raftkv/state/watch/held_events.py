@@ -10,11 +10,11 @@ from raftkv.system.memory_budget import MemoryBudget, Use
 class HeldEvents:
     """Counts `size_bytes` as unread responses until the creator and each caller of `retain` have called `release`."""
 
-    __slots__ = ("_holders", "_share")
+    __slots__ = ("_holders", "_reservation")
 
     def __init__(self, memory: MemoryBudget, size_bytes: int) -> None:
-        self._share = memory.share(Use.RESPONSES)
-        self._share.add(size_bytes)
+        self._reservation = memory.reservation(Use.RESPONSES)
+        self._reservation.add(size_bytes)
         self._holders = 1
 
     def retain(self) -> Self:
@@ -24,4 +24,4 @@ class HeldEvents:
     def release(self) -> None:
         self._holders -= 1
         if not self._holders:
-            self._share.release()
+            self._reservation.release()

@@ -19,7 +19,7 @@ from raftkv.net.listeners import pacer as pacing
 from raftkv.net.listeners import tls_server
 from raftkv.net.listeners.grpc_call import NEW_STREAM_S
 from raftkv.net.listeners.http2_protocol import Http2Protocol
-from raftkv.net.listeners.pacer import TURN_S, Pacer
+from raftkv.net.listeners.pacer import TURN_S, TimePerIteration
 from raftkv.net.listeners.rpc import MethodCounts, Rpc
 from raftkv.net.listeners.tls_server import TlsServer
 from raftkv.pb.services import methods
@@ -59,13 +59,13 @@ async def turns():
 async def test_a_lone_step_runs_at_once():
     done = []
 
-    Pacer().run(lambda: done.append(1))
+    TimePerIteration().run(lambda: done.append(1))
 
     assert done == [1]
 
 
 async def test_steps_beyond_the_time_of_a_turn_run_in_later_turns_in_order(turns):
-    pacer, done = Pacer(), []
+    pacer, done = TimePerIteration(), []
 
     def step(number):
         done.append(number)
@@ -127,7 +127,7 @@ def connections(count, pacer, note):
 
 @pytest.mark.parametrize(("method", "most"), [(WATCH, STREAMS_PER_TURN), (LOGIN, STREAMS_PER_TURN), (PUT, 200)])
 async def test_new_streams_and_logins_are_spread_over_turns_but_puts_are_not(turns, method, most):
-    for protocol in connections(200, Pacer(), lambda _: turns.note()):
+    for protocol in connections(200, TimePerIteration(), lambda _: turns.note()):
         protocol.data_received(request(method, 1))
 
     await eventually(lambda: turns.events.total() == 200)
@@ -136,7 +136,7 @@ async def test_new_streams_and_logins_are_spread_over_turns_but_puts_are_not(tur
 
 
 async def test_a_delayed_connection_keeps_the_order_of_its_requests_and_reads_no_more():
-    pacer, started = Pacer(), []
+    pacer, started = TimePerIteration(), []
     ((protocol, wire),) = connections(1, pacer, started.append).items()
     pacer.charge(TURN_S)
 
@@ -149,7 +149,7 @@ async def test_a_delayed_connection_keeps_the_order_of_its_requests_and_reads_no
 
 
 async def test_the_delayed_requests_of_a_lost_connection_are_dropped():
-    pacer, started = Pacer(), []
+    pacer, started = TimePerIteration(), []
     ((protocol, wire),) = connections(1, pacer, started.append).items()
     pacer.charge(TURN_S)
 

@@ -165,7 +165,7 @@ async def test_many_calls_without_a_request_have_a_weight(path, user, cause, mon
 
 async def test_many_small_calls_at_once_need_no_memory() -> None:
     async with served() as (address, budget), grpc.aio.insecure_channel(address) as channel:
-        budget.share(Use.UPLOADS).add(SIZE_BYTES)
+        budget.reservation(Use.UPLOADS).add(SIZE_BYTES)
 
         responses = await asyncio.gather(*(channel.unary_unary(paths.PUT)(b"a", timeout=WAIT_S) for _ in range(300)))
 
@@ -208,7 +208,7 @@ async def test_data_behind_an_endless_response_counts_for_its_caller(user, cause
 
 async def test_refused_callers_without_a_login_end_no_slow_streams_of_others() -> None:
     async with served() as (address, budget), grpc.aio.insecure_channel(address) as channel:
-        budget.share(Use.UPLOADS).add(SIZE_BYTES)
+        budget.reservation(Use.UPLOADS).add(SIZE_BYTES)
 
         with pytest.raises(grpc.aio.AioRpcError, match="no login"):
             await channel.unary_unary(paths.PUT)(REQUEST, timeout=WAIT_S)
@@ -218,7 +218,7 @@ async def test_refused_callers_without_a_login_end_no_slow_streams_of_others() -
 
 async def test_a_refusal_has_the_text_of_etcd_and_names_the_limit_beside_it() -> None:
     async with served() as (address, budget), grpc.aio.insecure_channel(address) as channel:
-        budget.share(Use.UPLOADS).add(SIZE_BYTES)
+        budget.reservation(Use.UPLOADS).add(SIZE_BYTES)
 
         with pytest.raises(grpc.aio.AioRpcError) as raised:
             await channel.unary_unary(paths.PUT)(REQUEST, metadata=[("token", "ann")], timeout=WAIT_S)
@@ -235,7 +235,7 @@ async def test_a_refusal_has_the_text_of_etcd_and_names_the_limit_beside_it() ->
 
 async def test_a_command_prints_the_limit_before_the_text_of_etcd(capfd) -> None:
     async with served(nobody="") as (address, budget):
-        budget.share(Use.UPLOADS).add(SIZE_BYTES)
+        budget.reservation(Use.UPLOADS).add(SIZE_BYTES)
         command = [sys.executable, "-m", "raftkv", "--endpoints", address, "--command-timeout", f"{WAIT_S}s"]
 
         done = await asyncio.to_thread(subprocess.run, [*command, "put", "key"], input=b"v" * len(REQUEST))
@@ -271,7 +271,7 @@ async def test_long_json_responses_are_converted_one_at_a_time(monkeypatch: pyte
 async def requests_without_room(body: bytes, piece_bytes: int, *, may_drop: bool) -> list[bytes]:
     """Return what a method reads from a stream with this body, while other uploads have used up the budget."""
     budget = MemoryBudget(lambda _: Room(0, SIZE_BYTES))
-    budget.share(Use.UPLOADS).add(SIZE_BYTES)
+    budget.reservation(Use.UPLOADS).add(SIZE_BYTES)
     requests = RequestStream(message_bytes_max=1 << 20, encoding=b"", memory=ClientMemory(budget), may_drop=may_drop)
     stream = SimpleNamespace(taken=lambda _: None, is_ended_by_peer=True, carrier=None)
     for start in range(0, len(body), piece_bytes):
@@ -345,7 +345,7 @@ async def test_only_a_steady_upload_continues_while_memory_is_short(
     upload = Upload(memory, None, errors.append, None)
 
     for _ in range(20):
-        memory.budget.share(Use.READS).refusal(1)
+        memory.budget.reservation(Use.READS).refusal(1)
         upload.expect_more(20 * arrived_bytes)
         await asyncio.sleep(0)
         time.sleep(0.001)  # noqa: ASYNC251 - at most one check is due in each turn
@@ -376,7 +376,7 @@ async def test_an_upload_that_waits_behind_other_requests_is_not_stalled(
     fields = hpack.encode([(b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/"), (b":authority", b"raftkv")])
     carrier.receive(frames.PREFACE + frames.settings({}) + frames.frame(frames.HEADERS, frames.END_HEADERS, 1, fields))
     if is_short:
-        memory.budget.share(Use.READS).refusal(1)
+        memory.budget.reservation(Use.READS).refusal(1)
     timers = SimpleNamespace(call_later=lambda _, check: checks.append(check))
     monkeypatch.setattr(uploads, "asyncio", SimpleNamespace(get_running_loop=lambda: timers))
     step_bytes = len(traffic) // uploads.SILENT_CHECKS_MAX

@@ -15,7 +15,7 @@ MIB = 1 << 20
 def beside_a_response(unread_mib: int) -> Reservations:
     reservations = Reservations()
     reservations.budget = MemoryBudget(lambda _: Room(256 * MIB, 140 * MIB))
-    reservations.budget.share(Use.RESPONSES).add(unread_mib * MIB)
+    reservations.budget.reservation(Use.RESPONSES).add(unread_mib * MIB)
     return reservations
 
 

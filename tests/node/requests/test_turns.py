@@ -8,7 +8,7 @@ import pytest
 
 from raftkv.errors import Outcome, RequestError, ResourceExhausted
 from raftkv.node.requests import branch_windows, turns, write_queue
-from raftkv.node.requests.turns import Reaches
+from raftkv.node.requests.turns import ReadSets
 from raftkv.pb.store_pb2 import Command
 from raftkv.server.calls import door
 from raftkv.state.auth import NOBODY, THE_NODE, Caller
@@ -43,7 +43,7 @@ class Writer:
         self.results = {}
 
     def send(self, connection, *several, timeout_s=TIMEOUT_S, caller=NOBODY, **group):
-        by_position = door.joined([door.check_built(one, THE_NODE) for one in several]).reaches or {}
+        by_position = door.joined([door.check_built(one, THE_NODE) for one in several]).read_sets or {}
         return self.only.node.submit_then(
             commands(*several),
             len(several),
@@ -51,7 +51,7 @@ class Writer:
             caller=caller,
             timeout_s=timeout_s,
             connection=connection,
-            reaches=Reaches(by_position, **group) if by_position else None,
+            read_sets=ReadSets(by_position, **group) if by_position else None,
         )
 
     async def log(self):

@@ -9,7 +9,7 @@ import pytest
 
 from raftkv.errors import Code, RequestError
 from raftkv.node.health.serving import Serving
-from raftkv.node.requests.turns import Reaches
+from raftkv.node.requests.turns import ReadSets
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.pb.txns import Deletion
@@ -40,7 +40,7 @@ class Store:
         self.applies.set()
         self.waits = 0
         self.keys = []
-        self.reaches = []
+        self.read_sets = []
         self.deadlines = []
         self.counts = CallCounts()
         self.serving = Serving(timeout_s=1)
@@ -68,8 +68,8 @@ class Store:
         await self.has_room.wait()
         return False
 
-    async def _submit(self, commands, count, *, timeout_s, reaches, **_):
-        self.reaches.append(reaches)
+    async def _submit(self, commands, count, *, timeout_s, read_sets, **_):
+        self.read_sets.append(read_sets)
         batch = store_pb2.BatchRequest.FromString(commands).commands
         self.keys += [one.put.key or one.delete_range.key for one in batch]
         self.deadlines.append(time.monotonic() + timeout_s)
@@ -157,7 +157,7 @@ async def test_the_node_gets_the_reach_of_a_range_deletion(route):
 
     assert await route(store, RANGE_DELETION) + await route(store, DELETION) == ["", ""]
 
-    assert store.reaches == [Reaches({0: Deletion(b"a", b"b", False)}), None]
+    assert store.read_sets == [ReadSets({0: Deletion(b"a", b"b", False)}), None]
 
 
 async def test_a_batch_that_is_refused_whole_counts_each_command():
@@ -209,7 +209,7 @@ async def test_a_batch_does_not_pause_after_a_large_page(monkeypatch):
 
 async def test_the_node_gets_the_reach_and_the_connection_of_each_deletion_in_a_group():
     store, given = Store(), []
-    store.node.submit_then = lambda *_, reaches, **__: given.append(reaches)
+    store.node.submit_then = lambda *_, read_sets, **__: given.append(read_sets)
     handler = store.kv.grouped()[paths.DELETE_RANGE]
     prepared = [handler.prepare(one.delete_range) for one in (DELETION, RANGE_DELETION)]
     calls = [SimpleNamespace(connection=name) for name in "ab"]

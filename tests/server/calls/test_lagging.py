@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.server.auth.authentication import Gate
+from raftkv.server.auth.authentication import Authenticator
 from raftkv.server.background.outvoted import leave_when_outvoted
 from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.calls.write_checks import WriteChecks
@@ -118,12 +118,14 @@ async def test_a_member_does_not_leave_because_of_an_alarm_that_has_ended(member
 
 async def test_every_member_reports_that_authentication_was_enabled(members: dict[int, Member]) -> None:
     late = members[2]
-    gate = Gate(late.node, users=lambda: late.machine.records.users, tokens=lambda: late.machine.records.tokens)
+    authenticator = Authenticator(
+        late.node, users=lambda: late.machine.records.users, tokens=lambda: late.machine.records.tokens
+    )
     late.applier.is_held = True
     changes = [store_pb2.Command(auth=change) for change in switching_on()]
     await members[1].node.submit(commands(*changes), len(changes), caller=THE_NODE, timeout_s=TIMEOUT_S)
 
-    service = AuthService(late.node, gate, None, token_ttl_s=1.0)  # type: ignore[arg-type]
+    service = AuthService(late.node, authenticator, None, token_ttl_s=1.0)  # type: ignore[arg-type]
     status = await answer_of(late, service.status(rpc_pb2.AuthStatusRequest(), by_nobody(TIMEOUT_S)))
 
     assert status.enabled

@@ -73,7 +73,7 @@ async def test_a_long_read_does_not_start_after_half_of_its_timeout(monkeypatch:
 @pytest.mark.long
 async def test_long_reads_wait_while_too_many_responses_are_unread() -> None:
     turns = LongReadLimit(at_once=1)
-    unread = turns.memory.share(Use.RESPONSES)
+    unread = turns.memory.reservation(Use.RESPONSES)
     unread.add(UNREAD_BYTES_MAX + 1)
     with turns.slot(0.01) as late, pytest.raises(ResourceExhausted, match="too many requests"):
         await late.acquire()

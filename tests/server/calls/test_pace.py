@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
-from raftkv.server.calls.pace import Pace
+from raftkv.server.calls.pace import TasksPerIteration
 
 
 async def test_tasks_continue_in_order_and_only_some_in_each_iteration() -> None:
-    pace, done = Pace(10), list[int]()
+    pace, done = TasksPerIteration(10), list[int]()
 
     async def work(number: int) -> None:
         await pace.turn()

@@ -24,7 +24,11 @@ SIZE_BYTES = 80 * len(VALUE)
 async def test_a_range_that_cannot_fit_is_refused_early(tmp_path, monkeypatch, limit: int) -> None:
     monkeypatch.setattr(memory_budget, "HOPELESS_S", 0.001)
     turns = LongReadLimit(MemoryBudget(lambda _: Room(0, SIZE_BYTES)))
-    with closing(open_machine(tmp_path)) as machine, turns.slot(60.0) as slot, turns.memory.share(Use.READS) as share:
+    with (
+        closing(open_machine(tmp_path)) as machine,
+        turns.slot(60.0) as slot,
+        turns.memory.reservation(Use.READS) as reservation,
+    ):
         for number in range(100):
             apply(machine, put(b"k%03d" % number, VALUE))
 
@@ -33,13 +37,13 @@ async def test_a_range_that_cannot_fit_is_refused_early(tmp_path, monkeypatch, l
 
         node = SimpleNamespace(read_local=read_local, run=lambda work: work(machine))
         reading = RangeReading(machine, rpc_pb2.RangeRequest(key=b"k", range_end=b"l", limit=limit), NOBODY)
-        share.add(reading.held_bytes)
+        reservation.add(reading.held_bytes)
 
         if limit:
-            await reading.read_rest(node, slot, share)
+            await reading.read_rest(node, slot, reservation)
             assert len(rpc_pb2.RangeResponse.FromString(reading.response).kvs) == limit
         else:
             with pytest.raises(ResourceExhausted, match="too large"):
-                await reading.read_rest(node, slot, share)
+                await reading.read_rest(node, slot, reservation)
             assert reading.size < SIZE_BYTES / 4
-        assert share.bytes == reading.size
+        assert reservation.bytes == reading.size

@@ -85,7 +85,7 @@ async def test_a_streamed_json_response_has_one_line_per_message() -> None:
 
     node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
     async with listener_to(
-        Services(node, {}, gate=nobody_signs_in(node), many={SNAPSHOT: snapshot}, timeout_s=1.0).rpcs
+        Services(node, {}, authenticator=nobody_signs_in(node), many={SNAPSHOT: snapshot}, timeout_s=1.0).rpcs
     ) as (_, port):
         status, text = await ask(port, "/v3/maintenance/snapshot", "{}")
 

@@ -103,7 +103,9 @@ async def serving(work: Work, address: str = "") -> AsyncIterator[tuple[Listener
     """A server for batches without a node, and a channel to it."""
     node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
     batches = BatchStreams(work)
-    rpcs = Services(node, {}, gate=nobody_signs_in(node), streams={paths.BATCHES: batches.serve}, timeout_s=HOLD_S).rpcs
+    rpcs = Services(
+        node, {}, authenticator=nobody_signs_in(node), streams={paths.BATCHES: batches.serve}, timeout_s=HOLD_S
+    ).rpcs
     address = address or f"127.0.0.1:{free_port()}"
     listener = Listener([f"http://{address}"], flag="--test", rpcs=rpcs, message_bytes_max=REQUEST_BYTES_MAX)
     listener.bind()

@@ -21,7 +21,7 @@ from raftkv.node.pacing import Pacer
 from raftkv.server import Server
 from raftkv.storage import WalOptions, wal
 from raftkv.transport import transport
-from raftkv.transport.pace import TCP_NOTSENT_LOWAT, Pace
+from raftkv.transport.pace import TCP_NOTSENT_LOWAT, LinkMonitor
 from tests.sim.swarm import MS
 from tests.sim.tier_three.fakes import Records, faked
 from tests.sim.tier_three.network import HostProcess, Network, Socket
@@ -232,7 +232,7 @@ def on_hardware(network: ShapedNetwork, records: Records, looked_at: Callable[..
     replaced = [
         # The first three are the originals, which `faked` replaces.
         (Server, "_open_monitor", Server._open_monitor),
-        (Pace, "_ping", Pace._ping),
+        (LinkMonitor, "_ping", LinkMonitor._ping),
         (transport, "DIAL_WAIT_MAX_S", transport.DIAL_WAIT_MAX_S),
         (watchdogs.DiskSpace, "start", look_at_space),
         (Pacer, "applied", applied),

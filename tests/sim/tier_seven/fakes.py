@@ -19,7 +19,7 @@ from raftkv.client.coordination import lease_validity, signatures
 from raftkv.client.pages import Pages
 from raftkv.client.scheduling import claims, job_store
 from raftkv.client.transport import near_search
-from raftkv.server.auth.authentication import Gate
+from raftkv.server.auth.authentication import Authenticator
 from raftkv.state.auth import passwords
 from tests.sim.tier_four.hardware import CLIENTS
 
@@ -67,7 +67,7 @@ def faked_client(rng: random.Random, now: Callable[[], float]) -> Iterator[None]
             patch.object(passwords, "_COST", 2),
             patch.dict(near_search._checked, clear=True),  # A failed run can leave connections there.
             patch.dict(Pages.__init__.__kwdefaults__, now=now),
-            patch.dict(Gate.__init__.__kwdefaults__, clock=now),
+            patch.dict(Authenticator.__init__.__kwdefaults__, clock=now),
         ):
             stack.enter_context(replacement)
         if gc.isenabled():  # The client has finalizers, and the time of a collection depends on earlier runs.

@@ -12,7 +12,7 @@ from unittest.mock import patch
 
 from raftkv.errors import RequestError
 from raftkv.node.requests import turns
-from raftkv.node.requests.turns import Reaches
+from raftkv.node.requests.turns import ReadSets
 from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.pb.store_pb2 import Command
 from raftkv.pb.txns import Txn
@@ -176,7 +176,7 @@ class Run(tier_four.Run):
         costly = Command(txn={"success": puts, "failure": [{"request_txn": {}}]})
         options = {"caller": self._owners.caller("root"), "timeout_s": PATIENT_S}
         if takes_turns:
-            options |= {"reaches": Reaches({0: Txn(costly.txn)}), "connection": f"caller {number % 3}"}
+            options |= {"read_sets": ReadSets({0: Txn(costly.txn)}), "connection": f"caller {number % 3}"}
         while True:
             await self._quietly(self._owners.write(costly, costly, **options))
             await asyncio.sleep(0.01)

@@ -27,7 +27,7 @@ from raftkv.startup import earlier_cluster, force_new_cluster, join, node_proces
 from raftkv.state.machine import StateMachine, StoreLimits
 from raftkv.storage import DataDir, WalOptions, WalQueue, set_aside, wal
 from raftkv.transport import dialing, failure_detection, transport
-from raftkv.transport.pace import Pace
+from raftkv.transport.pace import LinkMonitor
 from tests.sim.swarm import MS
 from tests.sim.tier_three.network import Network, PlainServer
 from tests.sim.tier_two.loop import PROCESS
@@ -156,7 +156,7 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
         dialing: {"is_ip_address": lambda _: True},
         failure_detection: {"is_ip_address": lambda _: True},
         channel: {"is_ip_address": lambda _: True},
-        Pace: {"_ping": _nothing},
+        LinkMonitor: {"_ping": _nothing},
         transport: {"DIAL_WAIT_MAX_S": 1.0},
         own_address: {"resolved": lambda *_: asyncio.sleep(0, ())},
         join: {"bound_sockets": network.bound_sockets},

@@ -13,7 +13,7 @@ import pytest
 from raftkv.errors import NO_LEADER, Unavailable
 from raftkv.pb import auth_pb2
 from raftkv.server.auth.access import Access
-from raftkv.server.auth.authentication import Gate
+from raftkv.server.auth.authentication import Authenticator
 from raftkv.state.auth import NOBODY, Caller, UserTable
 from raftkv.state.auth.caller import STRANGER
 from raftkv.state.auth.tokens import Tokens
@@ -50,21 +50,23 @@ def call_by(name: str) -> Any:
 
 async def test_a_node_that_lags_behind_knows_a_new_login_after_asking_a_quorum() -> None:
     node = Lagging(table_of(switching_on()))
-    gate = Gate(node, users=lambda: node.users, tokens=Tokens)  # type: ignore[arg-type]
+    authenticator = Authenticator(node, users=lambda: node.users, tokens=Tokens)  # type: ignore[arg-type]
     root = Caller("root", node.missing.revision)
-    call = call_with(gate.issue_local_token(root))
+    call = call_with(authenticator.issue_local_token(root))
 
-    assert gate.find(call, Access.BY_KEYS) is None
-    assert await gate.admit(call, Access.BY_KEYS, timeout_s=1.0) == root
+    assert authenticator.find(call, Access.BY_KEYS) is None
+    assert await authenticator.admit(call, Access.BY_KEYS, timeout_s=1.0) == root
 
 
 @pytest.mark.parametrize("applied", [[], switching_on()], ids=["authentication is off", "an earlier login"])
 def test_a_certificate_is_a_login_at_a_node_that_lags_behind(applied: list[Any]) -> None:
     """Nothing in the call tells the node that it lags behind, so the node does not ask a quorum."""
     missing = table_of([*switching_on(), change("disable"), change("enable")])
-    gate = Gate(Lagging(missing), users=lambda: table_of(applied), tokens=Tokens, takes_certificates=True)  # type: ignore[arg-type]
+    authenticator = Authenticator(
+        Lagging(missing), users=lambda: table_of(applied), tokens=Tokens, takes_certificates=True
+    )  # type: ignore[arg-type]
 
-    caller = gate.find(call_by("root"), Access.BY_KEYS)
+    caller = authenticator.find(call_by("root"), Access.BY_KEYS)
 
     assert caller is not None
     assert missing.rights_of(caller).is_root
@@ -72,9 +74,9 @@ def test_a_certificate_is_a_login_at_a_node_that_lags_behind(applied: list[Any])
 
 async def test_a_token_costs_one_confirmation_while_authentication_is_off() -> None:
     node = Lagging(UserTable())
-    gate = Gate(node, users=lambda: node.users, tokens=Tokens)  # type: ignore[arg-type]
+    authenticator = Authenticator(node, users=lambda: node.users, tokens=Tokens)  # type: ignore[arg-type]
 
-    callers = [await gate.admit(call_with("old"), Access.BY_KEYS, timeout_s=1.0) for _ in range(3)]
+    callers = [await authenticator.admit(call_with("old"), Access.BY_KEYS, timeout_s=1.0) for _ in range(3)]
 
     assert (callers, node.reads) == ([NOBODY] * 3, 1)
 
@@ -86,9 +88,9 @@ async def test_without_a_quorum_a_new_token_is_not_taken_for_no_login_while_auth
         async def read(self, _job: object, *, timeout_s: float) -> None:
             raise Unavailable(NO_LEADER)
 
-    gate = Gate(CutOff(), users=UserTable, tokens=Tokens)  # type: ignore[arg-type]
+    authenticator = Authenticator(CutOff(), users=UserTable, tokens=Tokens)  # type: ignore[arg-type]
 
-    assert await gate.admit(call_with("new"), Access.BY_WATCH, timeout_s=0.1) == STRANGER
+    assert await authenticator.admit(call_with("new"), Access.BY_WATCH, timeout_s=0.1) == STRANGER
 
 
 @pytest.fixture

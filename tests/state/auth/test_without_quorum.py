@@ -16,7 +16,7 @@ from raftkv.errors import NO_LEADER, UNKNOWN_LOGIN, USER_NOT_FOUND, Unavailable
 from raftkv.lab.cluster import LocalCluster
 from raftkv.server.auth import logins_without_quorum
 from raftkv.server.auth.access import Access
-from raftkv.server.auth.authentication import Gate
+from raftkv.server.auth.authentication import Authenticator
 from raftkv.server.auth.logins_without_quorum import UNCONFIRMED_S_MAX, LocalTokens
 from raftkv.state.auth import Caller
 from raftkv.state.auth.tokens import Tokens, digest_of
@@ -200,23 +200,23 @@ class Quorum:
 async def test_a_member_that_is_without_a_quorum_for_too_long_refuses_every_login() -> None:
     quorum, now = Quorum(), [0.0]
     users = table_of(switching_on())
-    gate = Gate(quorum, users=lambda: users, tokens=Tokens, token_ttl_s=2e5, clock=lambda: now[0])  # type: ignore[arg-type]
-    token = gate.issue_local_token(Caller("root", users.revision))
+    authenticator = Authenticator(quorum, users=lambda: users, tokens=Tokens, token_ttl_s=2e5, clock=lambda: now[0])  # type: ignore[arg-type]
+    token = authenticator.issue_local_token(Caller("root", users.revision))
     call: Any = SimpleNamespace(metadata=(("token", token),), identity=None)
 
     quorum.answers = False
     now[0] = UNCONFIRMED_S_MAX
-    assert (await gate.newest_users(timeout_s=1.0)) == (users, False)
-    assert gate.find(call, Access.ROOT)
+    assert (await authenticator.newest_users(timeout_s=1.0)) == (users, False)
+    assert authenticator.find(call, Access.ROOT)
     now[0] += 1
     with pytest.raises(Unavailable, match="24 hours"):
-        await gate.newest_users(timeout_s=1.0)
+        await authenticator.newest_users(timeout_s=1.0)
     with pytest.raises(Unavailable, match="24 hours"):
-        await gate.admit(call, Access.ROOT, timeout_s=1.0)
+        await authenticator.admit(call, Access.ROOT, timeout_s=1.0)
 
     quorum.answers = True
-    assert (await gate.newest_users(timeout_s=1.0)) == (users, True)
-    assert gate.find(call, Access.ROOT)
+    assert (await authenticator.newest_users(timeout_s=1.0)) == (users, True)
+    assert authenticator.find(call, Access.ROOT)
 
 
 def test_a_local_token_is_valid_for_its_ttl_after_the_last_use() -> None:

@@ -11,7 +11,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.pb.store_pb2 import Command
 from raftkv.pb.txns import Deletion, Txn
 from raftkv.state.auth.caller import ALWAYS_VALID, Caller
-from raftkv.state.machine.write_cost import Estimator, is_permitted, reach_of
+from raftkv.state.machine.write_cost import Estimator, is_permitted, read_set_of
 from raftkv.state.mvcc.validate import check_command
 from raftkv.version import LONG_KEYS
 from tests.small_limits import SIZES, small_limits
@@ -36,11 +36,11 @@ def machine(tmp_path):
 
 def cost(machine, command):
     kind = command.WhichOneof("operation")
-    reach = reach_of(kind, Txn(command.txn) if kind == "txn" else getattr(command, kind))
-    if reach is None:
+    read_set = read_set_of(kind, Txn(command.txn) if kind == "txn" else getattr(command, kind))
+    if read_set is None:
         return 0
-    machine.inspect(lambda store: Estimator().predict(store, reach, LIMIT))
-    return machine.inspect(lambda store: Estimator().cost(store, reach, LIMIT))
+    machine.inspect(lambda store: Estimator().predict(store, read_set, LIMIT))
+    return machine.inspect(lambda store: Estimator().cost(store, read_set, LIMIT))
 
 
 def comparing(keys, target="MOD", times=1):
@@ -179,12 +179,12 @@ def test_estimates_between_steps_and_during_commits_change_no_result(tmp_path, s
 def test_a_long_look_counts_long_keys_by_their_size(machine, key_bytes, is_cheap):
     apply(machine, Command(raise_version=LONG_KEYS))
     apply(machine, put(b"many/001" + b"k" * key_bytes))
-    estimator, reach = Estimator(), Txn(comparing(FEW).txn)
+    estimator, read_set = Estimator(), Txn(comparing(FEW).txn)
     assert cost(machine, comparing(FEW)) == math.inf
 
     estimator.begin(is_short=False)
 
-    assert (machine.inspect(lambda store: estimator.cost(store, reach, LIMIT)) < LIMIT) == is_cheap
+    assert (machine.inspect(lambda store: estimator.cost(store, read_set, LIMIT)) < LIMIT) == is_cheap
 
 
 def txn_of(**fields):
@@ -205,8 +205,8 @@ def txn_of(**fields):
         (txn_of(failure=[{"request_txn": {"success": [{"request_range": {"key": b"secret"}}]}}]), False),
     ],
 )
-def test_a_look_needs_the_permissions_for_the_keys_of_its_write(reach, expected):
+def test_a_look_needs_the_permissions_for_the_keys_of_its_write(read_set, expected):
     grants = [(b"read/", b"read0", READ), (b"write/", b"write0", WRITE), (b"both/", b"both0", BOTH)]
     users = table_of([*user_with("bob", *grants), *switching_on()])
 
-    assert is_permitted(users, Caller("bob", ALWAYS_VALID), reach) == expected
+    assert is_permitted(users, Caller("bob", ALWAYS_VALID), read_set) == expected

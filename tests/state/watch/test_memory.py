@@ -94,7 +94,7 @@ def test_a_watcher_waits_for_memory_while_small_events_pass(store: Store) -> Non
     driver.create(client, b"large")
     driver.create(client, b"small")
 
-    with driver.memory.share(Use.RESPONSES) as others:
+    with driver.memory.reservation(Use.RESPONSES) as others:
         others.add(SIZE_BYTES)
         driver.put(b"large", value=VALUE)
         driver.put(b"large")
