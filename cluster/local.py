@@ -7,7 +7,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
 
-from raftkv.extras import how_to_install
+from raftkv.system.extras import how_to_install
 
 try:
     from raftkv.cli.lab.cluster import local

@@ -29,9 +29,9 @@ from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from raftkv.command_table import COMMANDS
 from raftkv.pb import peer_pb2, store_pb2
 from raftkv.raft.types import Entry, EntryKind
+from raftkv.state.command_table import COMMANDS
 
 MARK_BYTES: Final = 8
 TERMS_MAX: Final = 1000

@@ -88,10 +88,10 @@ def test_the_client_imports_no_dependency_of_the_server_or_the_command() -> None
     assert "google.protobuf" in loaded
     assert not loaded & {"grpc", "lmdb", "uvloop", "click", "rich"}
     ours = {part_of(tuple(name.split(".")[1:])) for name in loaded if name.startswith("raftkv.")}
-    assert ours - {"net"} == {
+    assert ours - {"net", "state"} == {
         "net.blocking_channel",
         "net.tcp_info",
-        "replicated_limits",
+        "state.replicated_limits",
         "aio",
         "client",
         "system",

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftkv.folders import Entry, Listing
+from raftkv.pb.folders import Entry, Listing
 from raftkv.pb.rpc_pb2 import RangeResponse
 
 

@@ -23,9 +23,9 @@ ROWS: dict[int, set[str]] = {
     6: {"node", "net.caller_check"},
     5: {"transport", "net.caller"},
     4: {"diagnosis.doctor", "config", "net.blocking_channel", "net.listeners", "storage", "state.machine"},
-    3: {"wire", "zones", "electorate", "lineage", "state.watch", "net.grpc_status"},
+    3: {"wire", "lineage", "state.watch", "net.grpc_status"},
     2: {
-        "command_table",
+        "state.command_table",
         "raft",
         "state.mvcc",
         "state.lease",
@@ -40,7 +40,6 @@ ROWS: dict[int, set[str]] = {
     },
     1: {
         "durations",
-        "folders",
         "version",
         "state.auth",
         "net.endpoints",
@@ -57,7 +56,7 @@ ROWS: dict[int, set[str]] = {
         "diagnosis.drill_result",
         "diagnosis.why",
     },
-    0: {"build_version", "errors", "extras", "immutable", "pb", "replicated_limits", "system", "wording"},
+    0: {"build_version", "errors", "immutable", "pb", "state.replicated_limits", "system", "wording"},
 }
 ROW_OF = {name: row for row, names in ROWS.items() for name in names}
 
@@ -74,9 +73,8 @@ ALLOWED_ALWAYS: dict[str, set[str]] = {
     "client": {
         "durations",
         "errors",
-        "extras",
         "pb",
-        "replicated_limits",
+        "state.replicated_limits",
         "system",
         "version",
         "net.blocking_channel",

@@ -1,4 +1,4 @@
-"""Judges voters by trying every zone and every subset, independently of `raftkv.zones` and of the leader's rule.
+"""Judges voters by trying every zone and every subset, independently of `raftkv.raft.zones` and of the leader's rule.
 
 `working` maps the members that work to their zones. A member without a zone fails together with each zone.
 """

@@ -30,7 +30,7 @@ import os
 import sys
 from collections.abc import Sequence
 
-from raftkv.extras import EXTRA_BY_COMMAND, how_to_install
+from raftkv.system.extras import EXTRA_BY_COMMAND, how_to_install
 from raftkv.system.first_process import end_on_sigterm
 from raftkv.system.platforms import IS_WINDOWS, not_on_windows, use_utf8_streams
 

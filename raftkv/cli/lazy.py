@@ -21,7 +21,7 @@ from click.shell_completion import CompletionItem
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.namespaces import check_namespace
 from raftkv.cli.options import GLOBAL_OPTIONS, Flag, settings_of
-from raftkv.extras import how_to_install
+from raftkv.system.extras import how_to_install
 from raftkv.system.platforms import IS_WINDOWS, not_on_windows
 
 _TRUE = frozenset({"1", "t", "T", "TRUE", "true", "True"})

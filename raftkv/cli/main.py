@@ -15,7 +15,7 @@ from raftkv.cli.lazy import Lazy, LazyGroup
 from raftkv.cli.options import GLOBAL_OPTIONS
 from raftkv.cli.version import show_version
 from raftkv.errors import ConfigError, RaftkvError, Unreachable
-from raftkv.extras import EXTRA_BY_COMMAND, how_to_install
+from raftkv.system.extras import EXTRA_BY_COMMAND, how_to_install
 from raftkv.system.platforms import IS_WINDOWS, POSIX_MODULES, is_broken_pipe, not_on_windows
 
 COMMANDS = {

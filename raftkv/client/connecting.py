@@ -163,7 +163,7 @@ def _access(
     try:
         from raftkv.client.transport.grpcio_channel import GrpcioChannels
     except ModuleNotFoundError as error:
-        from raftkv.extras import how_to_install
+        from raftkv.system.extras import how_to_install
 
         raise ConfigError(f"channels needs grpcio: {how_to_install('grpc')}") from error
     given = GrpcioChannels(channels, for_asyncio=for_asyncio)

@@ -216,7 +216,7 @@ def _supervisor(
             f"a member needs a Python interpreter, but sys.executable is {sys.executable!r}; under uWSGI and in frozen "
             f"programs, {instead}"
         )
-    from raftkv.extras import how_to_install, import_server
+    from raftkv.system.extras import how_to_install, import_server
 
     try:
         import_server()

@@ -24,7 +24,7 @@ from typing import Any, Final
 try:
     from opentelemetry import metrics, trace
 except ModuleNotFoundError as error:
-    from raftkv.extras import how_to_install
+    from raftkv.system.extras import how_to_install
 
     raise ModuleNotFoundError(f"raftkv.otel needs OpenTelemetry: {how_to_install('otel')}", name=error.name) from error
 

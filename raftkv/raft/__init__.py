@@ -47,6 +47,7 @@ Modules:
 - `roles` carries out these changes. No other module changes the term, the vote or the role.
 - `votes` answers vote requests, in the same way in every role.
 - `raft` is the public interface.
+- `electorate` and `zones` compute which failures a cluster would survive. The core itself does not use them.
 
 Decisions:
 

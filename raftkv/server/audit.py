@@ -23,10 +23,10 @@ from typing import Any, BinaryIO, Final
 
 from google.protobuf.message import Message
 
-from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import ConfigError, RequestError
 from raftkv.pb import auth_pb2, paths, rpc_pb2, store_pb2
 from raftkv.server.calls.context import Context
+from raftkv.state.command_table import CLIENT_COMMANDS
 from raftkv.system.log_output import trouble_of, write_some
 
 log = logging.getLogger("raftkv.server")

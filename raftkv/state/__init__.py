@@ -7,6 +7,7 @@
 | `lease/` | leases and the clock that ends them |
 | `auth/` | users, roles and permissions |
 | `watch/` | delivery of changes to watchers |
+| `command_table.py`, `replicated_limits.py` | the kinds of commands, and the numbers that decide their results |
 
 Every replica applies the same entries and must reach the same state. The code that applies entries therefore uses no
 clock of the host, no random numbers and no network.

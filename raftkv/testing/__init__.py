@@ -20,10 +20,10 @@ from raftkv.aio import AsyncClient
 from raftkv.client import Client
 from raftkv.durations import Duration
 from raftkv.errors import ConfigError
-from raftkv.extras import how_to_install, import_server
 from raftkv.lab.errors import LabError
 from raftkv.net.endpoints import parse_endpoints
 from raftkv.net.namespace import namespace_of
+from raftkv.system.extras import how_to_install, import_server
 from raftkv.system.platforms import IS_WINDOWS, not_on_windows
 
 if TYPE_CHECKING:

@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from raftkv.replicated_limits import SESSION_TTL_MS
 from raftkv.state.machine.sessions import Sessions
+from raftkv.state.replicated_limits import SESSION_TTL_MS
 from tests.growth.cost import RATIO_MAX, growth
 
 

@@ -11,9 +11,9 @@ from raftkv.errors import RequestError
 from raftkv.node import NodeConfig
 from raftkv.node.lease_clock import LeaseClock
 from raftkv.pb import store_pb2
-from raftkv.replicated_limits import LEAD_MAX_MS
 from raftkv.state.auth import NOBODY
 from raftkv.state.lease.clock import ADVANCE_EVERY_MS
+from raftkv.state.replicated_limits import LEAD_MAX_MS
 from tests.node.support import STILL, TIMEOUT_S, Member, cluster, commands, member, settled
 from tests.state.lease.support import HOUR_MS, NOON_MS, grant, grant_at, ids, renew
 from tests.state.machine.support import everything, put

@@ -8,10 +8,10 @@ import math
 
 from raftkv.node import lease_clock
 from raftkv.node.store_time import StoreTime, _by_wall_clocks_ms
-from raftkv.replicated_limits import LEAD_MAX_MS
 from raftkv.state.lease import commands
 from raftkv.state.lease.clock import Advance, ClockView, LeaderClock
 from raftkv.state.mvcc.leases import Leases
+from raftkv.state.replicated_limits import LEAD_MAX_MS
 from tests.sim.planting import Planter, bug
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from raftkv.electorate import Electorate
 from raftkv.node.membership.voter_watch import VoterWatch
+from raftkv.raft.electorate import Electorate
 from tests.sim.planting import Planter, bug
 
 

@@ -16,12 +16,12 @@ import click
 from raftkv.cli.clients import is_tls_default
 from raftkv.cli.options import Settings
 from raftkv.diagnosis.doctor.finding import Finding
-from raftkv.extras import how_to_install
 from raftkv.net.caller import Caller, ask_all
 from raftkv.net.endpoints import Target, parse_endpoint, target_of
 from raftkv.net.lookup import remembered_names
 from raftkv.net.pem import read_pem
 from raftkv.pb import paths
+from raftkv.system.extras import how_to_install
 
 _OPTIONS = (
     ("grpc.enable_http_proxy", 0),  # Take the same route as raftkv's own call, which ignores $https_proxy.

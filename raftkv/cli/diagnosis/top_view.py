@@ -19,7 +19,7 @@ from raftkv.diagnosis.why import narration
 from raftkv.diagnosis.why.explanation import Failover
 from raftkv.diagnosis.why.incidents import failovers
 from raftkv.diagnosis.why.timeline import Record, merge
-from raftkv.zones import canonical_zone
+from raftkv.raft.zones import canonical_zone
 
 BARS = " ▁▂▃▄▅▆▇█"
 BARS_SHOWN = 60

@@ -12,8 +12,8 @@ from raftkv.cli.exits import bad_arguments
 from raftkv.cli.keys.spelling import json_field, shown
 from raftkv.cli.lazy import command, takes
 from raftkv.cli.options import Settings, wants_json
-from raftkv.folders import Entry, Listing
 from raftkv.pb import paths
+from raftkv.pb.folders import Entry, Listing
 
 if TYPE_CHECKING:
     from raftkv.net.caller import Caller

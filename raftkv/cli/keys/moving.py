@@ -34,7 +34,7 @@ from raftkv.client.scheduling.job_store import id_of
 from raftkv.errors import Compacted, PermissionDenied
 from raftkv.net.caller import Caller
 from raftkv.pb import paths
-from raftkv.replicated_limits import JUMP_BASE
+from raftkv.state.replicated_limits import JUMP_BASE
 
 
 @dataclass(slots=True)

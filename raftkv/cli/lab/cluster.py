@@ -26,7 +26,6 @@ from raftkv.cli.lab.reaching import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, direc
 from raftkv.cli.options import FiniteRange, settings_of
 from raftkv.config.settings import ZONE_CHARACTERS_MAX
 from raftkv.errors import RaftkvError
-from raftkv.extras import import_server
 from raftkv.lab.cluster import SERVE, LocalCluster, NodeStatus
 from raftkv.lab.cluster import state as state_file
 from raftkv.lab.cluster.access import signed_in
@@ -34,8 +33,9 @@ from raftkv.lab.cluster.members import replace_member
 from raftkv.lab.cluster.probe import NodeAnswer
 from raftkv.lab.drill.rolling import Rolling, rolling_restart, upgrade
 from raftkv.lab.errors import LabError
+from raftkv.raft.zones import named_zones, survives_zone
 from raftkv.system import logs
-from raftkv.zones import named_zones, survives_zone
+from raftkv.system.extras import import_server
 
 SCRIPT = "python cluster/local.py"
 """Shows how to call `raftkv cluster` in a source checkout, where raftkv might not be installed."""

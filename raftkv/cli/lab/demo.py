@@ -8,7 +8,7 @@ import click
 from rich.console import Console
 
 from raftkv.errors import RaftkvError
-from raftkv.extras import import_server
+from raftkv.system.extras import import_server
 
 
 @click.command()

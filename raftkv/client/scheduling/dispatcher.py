@@ -31,7 +31,7 @@ from raftkv.client.sending import Sender
 from raftkv.client.transport.engine import closed_error
 from raftkv.client.transport.rights import prefix_text
 from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, PermissionDenied, RequestError, Unavailable
-from raftkv.replicated_limits import AHEAD_SHARE, CLAIMED_BYTES, CLAIMS_MAX
+from raftkv.state.replicated_limits import AHEAD_SHARE, CLAIMED_BYTES, CLAIMS_MAX
 
 
 @dataclass(slots=True, eq=False)

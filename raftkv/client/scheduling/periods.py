@@ -134,7 +134,7 @@ class Cron:
         try:
             from cronsim import CronSim, CronSimError
         except ModuleNotFoundError:
-            from raftkv.extras import how_to_install
+            from raftkv.system.extras import how_to_install
 
             raise ConfigError(f"a cron expression needs the package cronsim: {how_to_install('cron')}") from None
         self._times = CronSim

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from raftkv.client.operation import Operation
 from raftkv.errors import ANSWER_NOT_KEPT, ANSWER_TOO_LARGE, WRITTEN, RequestError
-from raftkv.replicated_limits import BYTES_MAX
+from raftkv.state.replicated_limits import BYTES_MAX
 
 WAIT_SHARE: Final = 0.9
 """The wait ends before the deadline, because a timeout would not tell the caller that the write was applied."""

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from itertools import cycle, islice
 
 from raftkv.lab.errors import LabError
-from raftkv.zones import canonical_zone, named_zones
+from raftkv.raft.zones import canonical_zone, named_zones
 
 
 def dealt(zones: Sequence[str], nodes: int) -> list[str]:

@@ -11,8 +11,8 @@ from raftkv.diagnosis.doctor.spares import next_change
 from raftkv.lab.cluster.zone_layout import nodes_in
 from raftkv.lab.drill.options import DrillError
 from raftkv.raft.quorum import majority
+from raftkv.raft.zones import canonical_zone
 from raftkv.wording import listed
-from raftkv.zones import canonical_zone
 
 SETTLED_S = 2.0
 """Time in which the leader plans a change of the voters, if one would help."""

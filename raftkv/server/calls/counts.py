@@ -10,10 +10,10 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any, Final
 
-from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import Code, RequestError
 from raftkv.net.listeners.rpc import MethodCounts
 from raftkv.pb import paths, store_pb2
+from raftkv.state.command_table import CLIENT_COMMANDS
 from raftkv.state.machine.plain_puts import PutResponses
 
 WRITE_METHODS: Final = (

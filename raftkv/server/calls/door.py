@@ -21,7 +21,6 @@ from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import DecodeError, Message
 
-from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import InvalidArgument
 from raftkv.net.listeners.rpc import PendingCall
 from raftkv.net.listeners.served import Served
@@ -37,6 +36,7 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.state.auth import Caller
 from raftkv.state.auth.authorization import is_for_members
+from raftkv.state.command_table import CLIENT_COMMANDS
 from raftkv.state.machine.plain_puts import plain_puts
 from raftkv.state.machine.write_cost import ReadSet, read_set_of
 from raftkv.state.mvcc import validate

@@ -21,7 +21,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import (
     CORRUPT,
     NO_SPACE,
@@ -40,6 +39,7 @@ from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES, SMALL_BYTES_MAX
 from raftkv.pb.txns import Txn
 from raftkv.server.calls.context import Context
+from raftkv.state.command_table import CLIENT_COMMANDS
 from raftkv.state.machine import Alarms
 from raftkv.state.mvcc import validate
 

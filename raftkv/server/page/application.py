@@ -14,9 +14,9 @@ from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from raftkv.errors import Compacted, InvalidArgument, PermissionDenied
-from raftkv.folders import Entry, Listing
 from raftkv.net.listeners.call import Call
 from raftkv.pb import paths
+from raftkv.pb.folders import Entry, Listing
 from raftkv.pb.key_ranges import WHOLE_END, prefix_end
 from raftkv.pb.rpc_pb2 import RangeRequest, RangeResponse
 from raftkv.server import Sources

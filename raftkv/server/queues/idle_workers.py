@@ -26,7 +26,6 @@ from raftkv.node import Node
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.job_keys import DUE, JOBS, TAKEN
 from raftkv.pb.key_queue_requests import end_of
-from raftkv.replicated_limits import CLAIMS_MAX
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
 from raftkv.server.queues.inner_watch import InnerWatch
@@ -34,6 +33,7 @@ from raftkv.server.services.watch import WatchService
 from raftkv.state.auth import Caller
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.validate import check_queue
+from raftkv.state.replicated_limits import CLAIMS_MAX
 
 WAITERS_MAX: Final = 20_000
 TOO_MANY_WAITERS: Final = "raftkv: too many idle workers: this member has {count}, the limit; use other members"

@@ -11,8 +11,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from raftkv.errors import Outcome, Unavailable
-from raftkv.extras import how_to_install
 from raftkv.server.tie_breakers.record import NO_COMPARE_AND_SET, PROBE, Stored
+from raftkv.system.extras import how_to_install
 
 if TYPE_CHECKING:
     from raftkv.net.s3 import Response, S3Client

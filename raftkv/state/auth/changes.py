@@ -30,8 +30,8 @@ from raftkv.errors import (
     InvalidArgument,
 )
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.replicated_limits import NAME_BYTES_MAX
 from raftkv.state.auth.users import ROOT, Permission, Role, User, UserTable
+from raftkv.state.replicated_limits import NAME_BYTES_MAX
 
 NAME_TOO_LONG: Final = f"raftkv: the name of a user or a role is longer than {NAME_BYTES_MAX} bytes"
 

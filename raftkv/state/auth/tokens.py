@@ -18,8 +18,8 @@ from google.protobuf.message import DecodeError
 
 from raftkv.errors import CorruptionError
 from raftkv.pb import store_pb2
-from raftkv.replicated_limits import TOKENS_PER_USER_MAX, USES_TOLD_IN_A_TTL
 from raftkv.state.auth.caller import Caller
+from raftkv.state.replicated_limits import TOKENS_PER_USER_MAX, USES_TOLD_IN_A_TTL
 
 DIGEST_BYTES: Final = 16
 CLOCK_EVERY_MS: Final = 60_000

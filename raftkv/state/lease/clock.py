@@ -17,7 +17,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from raftkv.replicated_limits import LEAD_MAX_MS
+from raftkv.state.replicated_limits import LEAD_MAX_MS
 
 ADVANCE_EVERY_MS = 250
 """Interval between advances of the replicated clock while there are leases. If the leader fails, the time from its last

@@ -13,10 +13,10 @@ from itertools import repeat
 from raftkv.errors import LEASE_EXISTS, LEASE_NOT_FOUND, FailedPrecondition, NotFound
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.evictable import ENDLESS_S
-from raftkv.replicated_limits import KEYS_DELETED_MAX, LEAD_MAX_MS, LEASES_ENDED_MAX, PENDING_MS
 from raftkv.state.mvcc.expiries import Expiries, WallClock
 from raftkv.state.mvcc.leases import Lease
 from raftkv.state.mvcc.store import Store
+from raftkv.state.replicated_limits import KEYS_DELETED_MAX, LEAD_MAX_MS, LEASES_ENDED_MAX, PENDING_MS
 
 
 def grant(store: Store, request: rpc_pb2.LeaseGrantRequest, *, entry_term: int = 0) -> rpc_pb2.LeaseGrantResponse:

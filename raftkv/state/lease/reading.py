@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from raftkv.pb import rpc_pb2
-from raftkv.replicated_limits import LEAD_MAX_MS
 from raftkv.state.auth import NOBODY, Caller
 from raftkv.state.mvcc.leases import Lease, Leases
 from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.store import Store
+from raftkv.state.replicated_limits import LEAD_MAX_MS
 
 NO_SUCH_LEASE_TTL = -1
 

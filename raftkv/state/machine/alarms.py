@@ -17,9 +17,9 @@ from google.protobuf.message import DecodeError
 from raftkv.errors import TOO_MANY_ALARMS, CorruptionError, ResourceExhausted
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft.types import NodeId
-from raftkv.replicated_limits import UNKNOWN_MEMBER_ALARMS_MAX
 from raftkv.state.mvcc import meta
 from raftkv.state.mvcc.store import Store
+from raftkv.state.replicated_limits import UNKNOWN_MEMBER_ALARMS_MAX
 
 _KEY = b"alarms"
 

@@ -26,7 +26,6 @@ from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.txns import Txn
 from raftkv.raft.types import Entry, EntryKind
-from raftkv.replicated_limits import LEAD_MAX_MS
 from raftkv.state.auth import Caller, UserTable
 from raftkv.state.auth.authorization import check_lease
 from raftkv.state.auth.changes import names_in
@@ -37,6 +36,7 @@ from raftkv.state.machine.skipping import blame
 from raftkv.state.machine.users import lease_is_in
 from raftkv.state.mvcc.leases import Lease
 from raftkv.state.mvcc.store import Store
+from raftkv.state.replicated_limits import LEAD_MAX_MS
 
 T = TypeVar("T", bound=Hashable)
 

@@ -8,12 +8,12 @@ from typing import Final
 from raftkv.errors import LEASE_NOT_FOUND, NotFound
 from raftkv.pb import mvcc_pb2, rpc_pb2, store_pb2
 from raftkv.pb.key_queue_requests import end_of, key_of
-from raftkv.replicated_limits import DIGITS_MAX, OTHER_FIELDS_BYTES_MAX, VALUE_BYTES_MAX
 from raftkv.state.lease import commands as lease_commands
 from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.selection import select_slice
 from raftkv.state.mvcc.store import Store
+from raftkv.state.replicated_limits import DIGITS_MAX, OTHER_FIELDS_BYTES_MAX, VALUE_BYTES_MAX
 
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,%d}" % DIGITS_MAX)
 """`int` accepts more, but its limits depend on the interpreter, and all members must agree."""

@@ -28,7 +28,6 @@ from google.protobuf.message import DecodeError
 from raftkv.lineage import Lineage, Term
 from raftkv.pb import auth_pb2, mvcc_pb2, rpc_pb2, store_pb2
 from raftkv.raft.types import Membership, SnapshotMeta
-from raftkv.replicated_limits import NAME_BYTES_MAX
 from raftkv.state.auth.users import Permission, Role, User, UserTable
 from raftkv.state.lease.commands import grant
 from raftkv.state.lease.validate import TTL_MAX_S
@@ -39,6 +38,7 @@ from raftkv.state.machine.users import write_users
 from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.schema import NEVER_COMPACTED
 from raftkv.state.mvcc.store import Store
+from raftkv.state.replicated_limits import NAME_BYTES_MAX
 from raftkv.system.disk import disk_errors
 from raftkv.version import ONE_HISTORY
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 from raftkv.errors import LEASE_NOT_FOUND, NotFound
 from raftkv.pb import mvcc_pb2, store_pb2
 from raftkv.pb.job_keys import DUE, JOBS, NOTES, TAKEN, due_ns_of
-from raftkv.replicated_limits import AHEAD_SHARE, CLAIMED_BYTES, COUNTED_MAX
 from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.store import Put, Store
+from raftkv.state.replicated_limits import AHEAD_SHARE, CLAIMED_BYTES, COUNTED_MAX
 
 
 def claim(store: Store, request: store_pb2.ClaimRequest) -> store_pb2.ClaimResponse:

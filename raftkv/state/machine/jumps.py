@@ -21,11 +21,11 @@ from typing import Final
 
 from raftkv.errors import ConfigError
 from raftkv.pb import store_pb2
-from raftkv.replicated_limits import JUMP_BASE, JUMP_MARGIN
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.lease.commands import end_renewals
 from raftkv.state.mvcc.gaps import Gap
 from raftkv.state.mvcc.store import Store
+from raftkv.state.replicated_limits import JUMP_BASE, JUMP_MARGIN
 
 EPOCH_MS: Final = 1_735_689_600_000
 """The beginning of 2025, when the clock's revision was `JUMP_BASE`."""

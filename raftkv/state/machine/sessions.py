@@ -35,7 +35,10 @@ from raftkv.errors import (
     ResourceExhausted,
 )
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.replicated_limits import (
+from raftkv.state.machine.answers import Answer
+from raftkv.state.machine.plain_puts import PlainPuts
+from raftkv.state.mvcc.responses import LargeResponse
+from raftkv.state.replicated_limits import (
     ALL_ANSWER_BYTES_MAX,
     ANSWER_BYTES_MAX,
     ANSWERS_MAX,
@@ -43,9 +46,6 @@ from raftkv.replicated_limits import (
     SESSION_TTL_MS,
     SESSIONS_MAX,
 )
-from raftkv.state.machine.answers import Answer
-from raftkv.state.machine.plain_puts import PlainPuts
-from raftkv.state.mvcc.responses import LargeResponse
 
 
 @dataclass(slots=True)

@@ -19,7 +19,6 @@ from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.job_keys import JOBS, NOTES
 from raftkv.pb.key_queue_requests import key_of
 from raftkv.pb.txns import VALUE, Deletion, Txn
-from raftkv.replicated_limits import COUNTED_MAX
 from raftkv.state.lease.commands import ends_no_lease
 from raftkv.state.machine.application import Parsed
 from raftkv.state.mvcc.commands import may_renew_ended_lease, reads_previous
@@ -28,6 +27,7 @@ from raftkv.state.mvcc.schema import KEY_BYTES_MAX, VERSION
 from raftkv.state.mvcc.selection import select_whole
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.validate import FROM_KEY
+from raftkv.state.replicated_limits import COUNTED_MAX
 
 WORK_MAX: Final = 512
 """The most work at a time, which takes about 5 ms. The unit is a put without options."""

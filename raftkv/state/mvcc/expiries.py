@@ -16,9 +16,9 @@ from typing import Final
 
 import lmdb
 
-from raftkv.replicated_limits import PENDING_MS
 from raftkv.state.mvcc.environment import Environment
 from raftkv.state.mvcc.schema import seal, unseal
+from raftkv.state.replicated_limits import PENDING_MS
 
 _BY_LEASE: Final = b"expiry/lease/"
 _BY_TIME: Final = b"expiry/time/"

@@ -24,11 +24,11 @@ from itertools import compress, islice
 from typing import Final
 
 from raftkv.pb.job_keys import DUE, JOBS, TAKEN, queues_in
-from raftkv.replicated_limits import QUEUE_PREFIX_BYTES_MAX
 from raftkv.state.mvcc.deferred_deletions import DeferredDeletions
 from raftkv.state.mvcc.long_keys import LongKeys, VersionIndex, digest_of
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, TOMBSTONE, VERSION_COUNT
 from raftkv.state.mvcc.sorted_keys import SortedKeys
+from raftkv.state.replicated_limits import QUEUE_PREFIX_BYTES_MAX
 
 SLICE_KEYS: Final = 1000
 """This many keys are joined for one search, which is much faster than a search in each."""

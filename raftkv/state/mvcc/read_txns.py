@@ -10,7 +10,6 @@ from raftkv.errors import Outcome, ResourceExhausted
 from raftkv.pb import rpc_pb2
 from raftkv.pb.encode_responses import result_head, txn_start
 from raftkv.pb.txns import Txn
-from raftkv.replicated_limits import BYTES_MAX, COMPARED_BYTES_MAX
 from raftkv.state.mvcc.commands import check_range
 from raftkv.state.mvcc.comparisons import all_hold, holds
 from raftkv.state.mvcc.reading import pinned, read_range_slices, read_short_range
@@ -18,6 +17,7 @@ from raftkv.state.mvcc.responses import PART_BYTES
 from raftkv.state.mvcc.selection import SLICE_KEYS
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import WorkLimit
+from raftkv.state.replicated_limits import BYTES_MAX, COMPARED_BYTES_MAX
 
 TOO_LARGE: Final = (
     f"raftkv: the ranges of the txn return more than {BYTES_MAX >> 20} MiB; read them in separate requests"

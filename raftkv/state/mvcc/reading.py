@@ -22,7 +22,6 @@ from typing import Any, Final
 from raftkv.errors import COMPACTED, Compacted
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.pb.encode_responses import kvs_fields, range_of_one, revision_header
-from raftkv.replicated_limits import SLICE_BYTES
 from raftkv.state.mvcc.key_blocks import ANSWER_BYTES_MAX, Block
 from raftkv.state.mvcc.range_options import (
     RANK_OF_VERSION,
@@ -54,6 +53,7 @@ from raftkv.state.mvcc.short_ranges import (
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.validate import FROM_KEY
 from raftkv.state.mvcc.value_ranks import ValueRanks
+from raftkv.state.replicated_limits import SLICE_BYTES
 
 VALUES_MERGED: Final = 10
 """Number of keys per slice of a response that is sorted by value. Comparing two large values can take 0.1 ms."""

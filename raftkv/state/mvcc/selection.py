@@ -11,12 +11,12 @@ from itertools import compress
 from operator import not_, or_
 from typing import Final, NamedTuple
 
-from raftkv.replicated_limits import LONG_KEY_COST
 from raftkv.state.mvcc.index_entries import Entries, has_long_key, look_up, might_have_long_keys, walk, walk_whole
 from raftkv.state.mvcc.schema import REVISION, VERSION
 from raftkv.state.mvcc.sparse_ranges import SparseRange
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.validate import FROM_KEY
+from raftkv.state.replicated_limits import LONG_KEY_COST
 
 SLICE_KEYS: Final = 1000
 FEW_KEYS: Final = 32

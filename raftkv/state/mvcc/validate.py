@@ -22,7 +22,7 @@ from raftkv.errors import (
 )
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.txns import Deletion, Step, Txn
-from raftkv.replicated_limits import CLAIMS_MAX, QUEUE_PREFIX_BYTES_MAX
+from raftkv.state.replicated_limits import CLAIMS_MAX, QUEUE_PREFIX_BYTES_MAX
 
 MAX_TXN_OPS = 128
 """etcd's default of --max-txn-ops."""

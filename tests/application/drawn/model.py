@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 from raftkv import KeyValue, errors
 from raftkv.pb import mvcc_pb2, store_pb2
 from raftkv.pb import rpc_pb2 as rpc
-from raftkv.replicated_limits import AHEAD_SHARE
+from raftkv.state.replicated_limits import AHEAD_SHARE
 from tests.application.drawn import rules
 from tests.application.drawn.users import READ, WRITE, Rights
 from tests.application.history import History

@@ -12,7 +12,6 @@ from raftkv.config import ServerConfig
 from raftkv.errors import Compacted
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import store_pb2
-from raftkv.replicated_limits import JUMP_BASE
 from raftkv.server.background.compaction import (
     AutoCompaction,
     ByRevision,
@@ -25,6 +24,7 @@ from raftkv.server.calls.context import Context
 from raftkv.server.calls.responses import submit_command
 from raftkv.server.profiles import profile_of
 from raftkv.state.auth import THE_NODE
+from raftkv.state.replicated_limits import JUMP_BASE
 from tests.node.support import member
 from tests.server.profiles import profiles_of
 from tests.support import wait_for

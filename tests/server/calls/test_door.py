@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 import raftkv
-from raftkv.command_table import COMMANDS
 from raftkv.errors import KEY_NOT_PROVIDED, REQUEST_TOO_LARGE, InvalidArgument
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.txns import Txn
@@ -14,6 +13,7 @@ from raftkv.pb.varint import varint
 from raftkv.server.calls import door
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.state.auth import NOBODY, THE_NODE
+from raftkv.state.command_table import COMMANDS
 from raftkv.state.machine.plain_puts import plain_puts
 from raftkv.state.mvcc.validate import NESTED_TOO_DEEPLY, TXN_NESTING_MAX
 

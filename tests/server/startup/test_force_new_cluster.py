@@ -15,9 +15,9 @@ from raftkv.node import recover_raft
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.raft import RaftConfig
 from raftkv.raft.types import Entry, EntryKind, Membership
-from raftkv.replicated_limits import JUMP_BASE
 from raftkv.startup.force_new_cluster import DONE_FILE, force_new_cluster
 from raftkv.state.machine import Bootstrap, StateMachine
+from raftkv.state.replicated_limits import JUMP_BASE
 from raftkv.storage import DataDir, Identity, Wal
 from raftkv.version import CLUSTER_VERSION
 from tests.server.process import READY, Servers, Serving

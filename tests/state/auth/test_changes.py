@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from raftkv.errors import InvalidArgument, RequestError
-from raftkv.replicated_limits import NAME_BYTES_MAX
 from raftkv.state.auth import Caller
 from raftkv.state.auth.changes import changed
 from raftkv.state.auth.users import UserTable
+from raftkv.state.replicated_limits import NAME_BYTES_MAX
 from tests.state.auth.support import READ, WRITE, change, grant, switching_on, table_of, user_with
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.replicated_limits import LEAD_MAX_MS
 from raftkv.state.lease.clock import ADVANCE_EVERY_MS, COARSE_EVERY_MS, Advance, ClockView, LeaderClock
+from raftkv.state.replicated_limits import LEAD_MAX_MS
 
 TICK_MS = 10
 TERM = 7

@@ -11,9 +11,9 @@ import pytest
 
 from raftkv.errors import FailedPrecondition, NotFound
 from raftkv.pb import rpc_pb2 as rpc
-from raftkv.replicated_limits import KEYS_DELETED_MAX, LEAD_MAX_MS, LEASES_ENDED_MAX
 from raftkv.state.machine import StateMachine
 from raftkv.state.mvcc.environment import DATA_FILE
+from raftkv.state.replicated_limits import KEYS_DELETED_MAX, LEAD_MAX_MS, LEASES_ENDED_MAX
 from tests.state.lease.support import grant, ids, keys, left, one, pass_time, renew, revoke
 from tests.state.machine.support import apply, crash_and_reopen, delete, everything, open_machine, put, txn
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from raftkv.pb import store_pb2
-from raftkv.replicated_limits import LEAD_MAX_MS, LEASES_ENDED_MAX
 from raftkv.state.machine import StateMachine
+from raftkv.state.replicated_limits import LEAD_MAX_MS, LEASES_ENDED_MAX
 from tests.state.lease.support import (
     HOUR_MS,
     NOON_MS,

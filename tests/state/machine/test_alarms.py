@@ -8,10 +8,10 @@ from pathlib import Path
 from raftkv.errors import TOO_MANY_ALARMS, ResourceExhausted
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
-from raftkv.replicated_limits import UNKNOWN_MEMBER_ALARMS_MAX
 from raftkv.state.machine import Alarm
 from raftkv.state.machine import alarms as module
 from raftkv.state.machine.alarms import listed
+from raftkv.state.replicated_limits import UNKNOWN_MEMBER_ALARMS_MAX
 from tests.state.machine.support import BOOTSTRAP, apply, open_machine, put
 
 GET, ACTIVATE, DEACTIVATE = 0, 1, 2

@@ -4,10 +4,10 @@ from contextlib import closing
 
 import pytest
 
-from raftkv.command_table import COMMANDS
 from raftkv.pb.store_pb2 import Command
 from raftkv.state.auth import THE_NODE, Caller
 from raftkv.state.auth.caller import ALWAYS_VALID
+from raftkv.state.command_table import COMMANDS
 from raftkv.state.machine import backlog as rule
 from raftkv.state.machine.backlog import Backlog
 from tests.state.auth.support import user_changes

@@ -12,11 +12,11 @@ import pytest
 from raftkv.errors import InvalidArgument, NotFound
 from raftkv.pb import rpc_pb2
 from raftkv.pb.store_pb2 import Command
-from raftkv.replicated_limits import CLAIMED_BYTES
 from raftkv.state.auth import NOBODY
 from raftkv.state.machine import job_claims
 from raftkv.state.machine.replay import replay_entries
 from raftkv.state.mvcc.validate import check_command
+from raftkv.state.replicated_limits import CLAIMED_BYTES
 from raftkv.version import CLUSTER_VERSION
 from tests.state.machine.support import apply, batch, compact, delete, everything, open_machine, put, txn
 from tests.state.machine.test_sessions import numbered, opened

@@ -11,9 +11,9 @@ from raftkv.errors import Compacted, ConfigError, FutureRevision, NotFound
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb.evictable import ENDLESS_S
 from raftkv.pb.store_pb2 import Command
-from raftkv.replicated_limits import JUMP_MARGIN
 from raftkv.state.machine.jumps import EPOCH_MS, REVISIONS_PER_MS, Fencing, revision_by_clock, term_by_clock
 from raftkv.state.mvcc.gaps import Gap, Gaps
+from raftkv.state.replicated_limits import JUMP_MARGIN
 from tests.state.machine.support import apply, compact, crash_and_reopen, get, open_machine, put, txn
 
 DAY_MS = 86_400_000

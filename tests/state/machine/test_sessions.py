@@ -23,10 +23,10 @@ from raftkv.errors import (
 )
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
-from raftkv.replicated_limits import SESSION_TTL_MS
 from raftkv.state.machine import StateMachine, records, sessions
 from raftkv.state.machine.sessions import Session, Sessions
 from raftkv.state.mvcc import response_limit, work_limit
+from raftkv.state.replicated_limits import SESSION_TTL_MS
 from raftkv.version import OWN_ANSWERS
 from tests.state.machine.support import (
     CLUSTER,

@@ -6,12 +6,12 @@ from typing import Any
 
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb.txns import Txn
-from raftkv.replicated_limits import COMPARED_BYTES_MAX
 from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.responses import LargeResponse
 from raftkv.state.mvcc.steps import result_of
 from raftkv.state.mvcc.store import Store
 from raftkv.state.mvcc.work_limit import WorkLimit
+from raftkv.state.replicated_limits import COMPARED_BYTES_MAX
 
 
 def apply_delete(store: Store, request: rpc.DeleteRangeRequest, *, wanted: bool, work: WorkLimit | None = None) -> Any:

@@ -11,10 +11,10 @@ import pytest
 
 from raftkv.errors import Compacted, FutureRevision
 from raftkv.pb import rpc_pb2 as rpc
-from raftkv.replicated_limits import SLICE_BYTES
 from raftkv.state.mvcc import commands, reading
 from raftkv.state.mvcc.reading import read_range, read_range_slices
 from raftkv.state.mvcc.store import Store
+from raftkv.state.replicated_limits import SLICE_BYTES
 from tests.state.mvcc.support import apply_delete
 
 RangeRequest = rpc.RangeRequest

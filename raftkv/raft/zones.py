@@ -1,6 +1,6 @@
 """Judges whether voters are spread so that a quorum is left after the loss of a zone.
 
-This serves to plan and to recommend voters. `raftkv.electorate` judges a running cluster, with its links and permissions.
+This serves to plan and to recommend voters. `raftkv.raft.electorate` judges a running cluster, with its links and permissions.
 A member without a zone has the empty name. It might be in any zone, so it counts as lost with each of them.
 """
 

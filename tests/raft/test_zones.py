@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftkv.zones import named_zones, survives_any_zone, survives_zone
+from raftkv.raft.zones import named_zones, survives_any_zone, survives_zone
 
 
 @pytest.mark.parametrize(

@@ -5,12 +5,12 @@ from dataclasses import replace
 
 import pytest
 
-from raftkv.command_table import CLIENT_COMMANDS
 from raftkv.errors import NO_SPACE
 from raftkv.pb import store_pb2
 from raftkv.server.audit import AuditLog
 from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.services.batches import StoreService
+from raftkv.state.command_table import CLIENT_COMMANDS
 from raftkv.version import CLUSTER_VERSION
 from tests.node.support import TIMEOUT_S, member
 from tests.server.gates import by_nobody

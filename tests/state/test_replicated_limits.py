@@ -1,7 +1,8 @@
 """Members and backups of all releases must use the same values for whatever decides the result of a log entry."""
 
-from raftkv import errors, replicated_limits, version
+from raftkv import errors, version
 from raftkv.raft.tie_breaker import VOTERS_TIED
+from raftkv.state import replicated_limits
 from raftkv.state.mvcc.responses import LARGE_BYTES
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, NEVER_COMPACTED
 
