@@ -65,7 +65,7 @@ BURST_S: Final = 0.05
 SILENT_S: Final = 1.0
 """A member is not waited for if it has applied nothing for this time, or if its last report is older."""
 RECENT_S: Final = 2.0
-"""Time over which `Pacer.slowed_shares` is averaged."""
+"""Time over which `WriteThrottle.slowed_shares` is averaged."""
 SHARE_MIN: Final = 1e-4
 FAR_BEHIND_S: Final = 1.0
 PATIENCE_S: Final = 15.0
@@ -79,7 +79,7 @@ LOSSES_WINDOW_S: Final = 30.0
 """So is a member whose connection has ended `peer_table.LOSSES_KEPT` times within this time."""
 
 
-class Pacer:
+class WriteThrottle:
     """Computes how many bytes this node may propose. Call `update` regularly, with the time of a monotonic clock.
 
     Attributes:

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftkv.node import pacing
-from raftkv.node.pacing import Pacer, SnapshotWaits
+from raftkv.node.pacing import SnapshotWaits, WriteThrottle
 from raftkv.raft.progress import ProgressState
 from raftkv.transport.events import PeerCondition, PeerConnected, PeerLoad, PeerLost, SnapshotSlow
 from tests.node.support import new_raft, peers_after
@@ -21,7 +21,7 @@ class Model:
     """Node 1, whose clients offer a number of bytes per second, and whose apply thread has the speed `SPEED`."""
 
     def __init__(self, *, waiting_bytes: float = 0) -> None:
-        self.pacer = Pacer(1, 0.0)
+        self.pacer = WriteThrottle(1, 0.0)
         self.peers = peers_after()
         self.now_s = self.queued_bytes = 0.0
         self.waiting_bytes = waiting_bytes

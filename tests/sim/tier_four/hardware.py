@@ -17,7 +17,7 @@ from unittest.mock import patch
 
 from raftkv.net.tcp_info import TcpInfo, tcp_info
 from raftkv.node.health import watchdogs
-from raftkv.node.pacing import Pacer
+from raftkv.node.pacing import WriteThrottle
 from raftkv.server import Server
 from raftkv.storage import WalOptions, wal
 from raftkv.transport import transport
@@ -220,9 +220,9 @@ def on_hardware(network: ShapedNetwork, records: Records, looked_at: Callable[..
             space.free_bytes = network.here.free_bytes
             network.call_later(watchdogs.POLL_INTERVAL_S, look_at_space, space)
 
-    count_applied = Pacer.applied
+    count_applied = WriteThrottle.applied
 
-    def applied(pacer: Pacer, size_bytes: int, _took_s: float) -> None:
+    def applied(pacer: WriteThrottle, size_bytes: int, _took_s: float) -> None:
         """A job runs at one moment, so the time for its entries delays the next one."""
         here = network.here
         if took_s := size_bytes / here.apply_bytes_per_s:
@@ -235,7 +235,7 @@ def on_hardware(network: ShapedNetwork, records: Records, looked_at: Callable[..
         (LinkMonitor, "_ping", LinkMonitor._ping),
         (transport, "DIAL_WAIT_MAX_S", transport.DIAL_WAIT_MAX_S),
         (watchdogs.DiskSpace, "start", look_at_space),
-        (Pacer, "applied", applied),
+        (WriteThrottle, "applied", applied),
         (wal, "WalOptions", lambda: WalOptions(segment_bytes=256 << 10)),
         (time, "time", wall_s),
         (time, "process_time", lambda: 0.0),

@@ -192,7 +192,7 @@ def txn_of(**fields):
 
 
 @pytest.mark.parametrize(
-    ("reach", "expected"),
+    ("read_set", "expected"),
     [
         (b"write/1", True),
         (b"read/1", False),
