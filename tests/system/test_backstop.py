@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from dataclasses import dataclass
+from types import SimpleNamespace
 
 import pytest
 
@@ -135,11 +136,13 @@ def test_close_to_the_limit_the_suspect_loses_all_busy_connections(leaked_mib: i
     assert [client.user for client in member.check()] == ["ann"] * closed_count
 
 
-def test_strangers_go_first_as_soon_as_a_request_lacks_room() -> None:
-    member = Member(Client("ann", 60), *(Client("", 1) for _ in range(40)))
-    assert member.check() == []
-
+def test_strangers_go_first_but_not_for_a_request_that_merely_waits() -> None:
+    user = Client("ann", 60)
+    member = Member(user, *(Client("", 1) for _ in range(40)))
     member.budget.reservation(Use.READS).refusal(MIB)
+    assert member.check() == member.check() == []
+
+    user.held_mib = 120
 
     assert [client.user for client in member.check()] == [""] * 24
 
@@ -159,6 +162,21 @@ def test_memory_is_tight_only_while_clients_hold_much() -> None:
     member.check()
 
     assert not member.is_tight
+
+
+@pytest.mark.parametrize(("later_mib", "is_tight"), [(30, False), (31, False), (35, True), (120, True)])
+def test_steady_clients_make_memory_tight_only_near_the_limit(later_mib, is_tight, monkeypatch) -> None:
+    clock = SimpleNamespace(monotonic=lambda: 100.0)
+    monkeypatch.setattr(backstop, "time", clock)
+    client = Client("ann", 120 if later_mib == 120 else 30)
+    member = Member(client)
+    member.check()
+
+    clock.monotonic = lambda: 101 + backstop.GROWING_S
+    client.held_mib = later_mib
+    member.check()
+
+    assert member.is_tight is is_tight
 
 
 def test_the_log_and_the_report_name_the_party_and_the_cause(caplog: pytest.LogCaptureFixture) -> None:
