@@ -70,18 +70,18 @@ def data_at(endpoint: str) -> dict[str, Any]:
     return {
         "revision": found.revision,
         "compact_revision": found.compact_revision,
-        "keys": _digest(found.keys),
-        "oldest": _digest(found.oldest),
-        "history": _digest(event.item for event in found.history),
+        "keys": digest(found.keys),
+        "oldest": digest(found.oldest),
+        "history": digest(event.item for event in found.history),
         "leases": {str(lease): [ttl, [key.hex() for key in keys]] for lease, (ttl, keys) in found.leases.items()},
     }
 
 
 def keys_in(machine: StateMachine) -> str:
     """Return what `data_at` would give as `keys`."""
-    return _digest(machine.range(RangeRequest(key=b"\0", range_end=b"\0")).kvs)
+    return digest(machine.range(RangeRequest(key=b"\0", range_end=b"\0")).kvs)
 
 
-def _digest(items: Iterable[Any]) -> str:
+def digest(items: Iterable[Any]) -> str:
     rows = [(one.key, one.value, one.create_revision, one.mod_revision, one.version) for one in items]
     return f"{len(rows)} with {hashlib.sha256(repr(rows).encode()).hexdigest()}"

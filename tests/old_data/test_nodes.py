@@ -6,12 +6,14 @@ import sys
 import pytest
 
 import raftkv
+from raftkv.cli.etcdctl.lease import renewed
 from raftkv.version import CLUSTER_VERSION
 from tests.backup import world
-from tests.old_data.files import INITIAL_CLUSTER, PEER_URLS, data_at, each_release, unpack
+from tests.old_data.files import INITIAL_CLUSTER, PEER_URLS, data_at, digest, each_release, unpack
 from tests.old_data.make import running, wait_until_stored
 from tests.server.process import READY
 from tests.versions.clusters import DEADLINE_S, wait_for_cluster_version
+from tests.versions.contents import history_of
 from tests.versions.test_member import applications, endpoint_of
 
 pytestmark = pytest.mark.long
@@ -61,6 +63,28 @@ def test_a_snapshot_is_restored_whole(servers, tmp_path, release):
     expected = unpack(release, tmp_path, "snapshot.db")["saved"]
 
     assert restored(servers, "restored", "snapshot", "restore", tmp_path / "snapshot.db") == expected
+
+
+@each_release("keys")
+def test_a_plain_restore_keeps_keys_and_history_repeats_no_revision_and_ends_the_leases(servers, tmp_path, release):
+    expected = unpack(release, tmp_path, "snapshot.db")["saved"]
+    saved_revision, data_dir = expected["revision"], servers.directory / "restored"
+
+    assert world.raftkv("snapshot", "restore", tmp_path / "snapshot.db", "--data-dir", data_dir).code == 0
+
+    endpoint = servers.start(data_dir=data_dir).ready().endpoint
+    with raftkv.connect(endpoint, timeout=DEADLINE_S) as kv, world.caller_at([endpoint]) as caller:
+        history = history_of(kv, expected["compact_revision"] + 1, saved_revision)
+        assert digest(kv.range(prefix="")) == expected["keys"]
+        assert digest(kv.range(prefix="", revision=expected["compact_revision"])) == expected["oldest"]
+        assert digest(event.item for event in history) == expected["history"]
+        assert kv.put("counter", "new").revision > saved_revision + 10**9
+        with pytest.raises(raftkv.Compacted):
+            kv.get("counter", revision=saved_revision + 5)
+        with pytest.raises(raftkv.Compacted), kv.watch("counter", revision=saved_revision + 5) as watch:
+            watch.next(timeout=DEADLINE_S)
+        assert set(map(str, kv.leases())) == expected["leases"].keys()
+        assert {renewed(caller, lease, 0).TTL for lease in kv.leases()} == {0}
 
 
 @each_release("archives")
