@@ -117,7 +117,7 @@ kubernetes: $(STAMP) ## Run Kubernetes on raftkv and on etcd while nodes of the 
 disaster: $(STAMP) ## Prove the continuous backup: FIRES=100 RATE=7000 MEGABYTES=1000 OUTAGE_S=600 (needs minio)
 	@$(BIN)/python -m benchmarks.disaster fires --with-backup --seconds 1 --count $(or $(FIRES),100) --rate $(or $(RATE),7000)
 	@$(BIN)/python -m benchmarks.disaster take-over --megabytes $(or $(MEGABYTES),1000) --value-bytes 1000
-	@mkdir -p .raftkv/earlier && git archive 0084042de66f raftkv | tar -x -C .raftkv/earlier
+	@rm -rf .raftkv/earlier && mkdir -p .raftkv/earlier && git archive $$($(BIN)/python -c 'from tests.versions.releases import LAST_RELEASE; print(LAST_RELEASE)') raftkv | tar -x -C .raftkv/earlier
 	@$(BIN)/python -m benchmarks.disaster points --earlier "env PYTHONPATH=$(CURDIR)/.raftkv/earlier $(abspath $(BIN))/python -P -m raftkv serve"
 	@$(BIN)/python -m benchmarks.disaster kills --count 1000
 	@$(BIN)/python -m benchmarks.disaster outage --seconds $(or $(OUTAGE_S),600) --rate $(or $(RATE),7000)

@@ -438,7 +438,7 @@ def parse(arguments: list[str] | None = None) -> argparse.Namespace:
         "--megabytes", type=int, default=1000, help="values of a take-over or an import (default: 1000)"
     )
     parser.add_argument("--with-backup", action="store_true", help="a fire also kills the backup process")
-    parser.add_argument("--earlier", default="", help="serve command of an earlier release, upgraded among the points")
+    parser.add_argument("--earlier", default="", help="serve command of the last release, upgraded among the points")
     parser.add_argument("--s3", type=float, metavar="SHARE", help="use MinIO, and let this share of the requests fail")
     parser.add_argument("--json", action="store_true", help="accepted as by all benchmarks; the result is always JSON")
     parser.set_defaults(proxy=None)

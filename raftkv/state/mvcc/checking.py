@@ -158,7 +158,7 @@ def _check_meta(file: PageFile, meta: Tree) -> tuple[int, int, bool]:
     for leaf in file.leaves(meta):
         for key, stored in leaf:
             if key == COUNTERS_KEY and (lacking := _OLD_COUNTERS_BYTES.get(len(stored))) is not None:
-                raise DataDirError(f"{file.path} was written by a raftkv before 0.1.0, without {lacking}")
+                raise DataDirError(f"{file.path} was written by an unreleased raftkv, without {lacking}")
             value = unseal(key, stored, file.path)
             if key == COUNTERS_KEY:
                 *_, set_hash, _, lease_hash = COUNTERS.unpack(value)

@@ -274,7 +274,7 @@ def test_a_state_of_an_older_format_is_refused_by_format(tmp_path: Path, size: i
     machine.close()
     change_behind_its_back(tmp_path, lambda txn, databases: txn.put(b"mvcc", bytes(size), db=databases["meta"]))
 
-    with pytest.raises(DataDirError, match=f"before 0.1.0, without {lacking}"):
+    with pytest.raises(DataDirError, match=f"unreleased raftkv, without {lacking}"):
         open_machine(tmp_path)
 
 
