@@ -4,7 +4,7 @@
 |---|---|
 | `http2/` | implements HTTP/2 without I/O |
 | `listeners/` | implements the ports of a node, which serve HTTP/2 and HTTP/1.1 |
-| `addresses.py` | parses the URLs on which nodes serve clients and peers |
+| `addresses.py`, `tie_breaker_address.py` | parse the URLs of nodes, and the address of a tie-breaker |
 | `tls_config.py`, `client_tls.py` | check the TLS settings of a node, and of a client |
 | `certificates.py`, `pem.py` | create certificates, and read their files |
 | `credentials.py` | checks passwords and the paths of keys, without quoting them |
@@ -12,9 +12,11 @@
 | `grpc_status.py` | builds the headers of a call, and determines how it ended |
 | `blocking_channel.py`, `caller.py` | call servers without an event loop: one connection, and several endpoints |
 | `same_cluster.py`, `caller_check.py` | decide whether another cluster is a restore, and keep a long command with its own |
+| `timelines.py` | tells a client whether history that it has seen is gone |
 | `namespace.py` | adds a client's namespace to the keys of requests, and removes it from responses |
 | `endpoints.py` | parses the endpoints that users enter |
 | `lookup.py`, `connecting.py` | look up a host name, and connect to the first of its addresses that answers |
+| `redial.py` | dials an endpoint again while the first attempt waits |
 | `connect_reason.py` | describes why a connection failed |
 | `tcp_info.py` | reads round trips and other statistics of a connection from the kernel |
 | `s3.py` | sends requests to S3, for tie-breakers and backups |

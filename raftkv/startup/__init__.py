@@ -16,6 +16,8 @@
 | `force_new_cluster.py` | `--force-new-cluster` |
 | `free_ports.py`, `reachable.py` | the addresses of this node |
 | `own_address.py` | whether this node is a clone of a running member |
+| `stored_addresses.py` | the addresses that let a member restart without a name server |
+| `unhandled_errors.py` | the stop after an error in a timer, callback or thread |
 | `systemd.py` | notifications for systemd |
 
 Not implemented: a second rebuild in one process. The node then ends, and its supervisor starts it again.

@@ -18,7 +18,9 @@ If the smaller ID answers calls but does not connect, the larger one opens the s
 - `handshake.py`: checks the identity of a peer.
 - `clones.py`: refuses a second process that runs with a copy of a member's data.
 - `failure_detection.py`: detects that the process of a peer has ended.
-- `snapshot_stream.py`: sends and receives snapshots.
+- `dead_path.py`: resets a stream whose packets no longer arrive.
+- `events.py`: defines the events that the transport reports to the node.
+- `snapshot_stream.py`, `thread_file.py`: send and receive snapshots.
 - `peer_calls.py`: makes and serves single requests between members, each on a connection of its own.
 - `discovery.py`: exchanges member tables, and forwards membership changes to the leader.
 

@@ -5,6 +5,8 @@
 - `serving.py` decides whether this node sends its clients to other members, because of a long wait (`waits.py`) or a
   cut (`isolation.py`).
 - `leader_link.py` finds a leader whose link is much slower than the others.
+- `peer_loads.py` tells a busy cluster from a faulty leader.
+- `lags.py` measures how far each member is behind, with `entry_ages.py`.
 - `former_leaders.py` finds a replaced leader that cannot learn of its successor.
 - `round_trips.py` decides which links the time limits follow.
 - `fast_failover.py` starts an election soon after the leader's process has died.

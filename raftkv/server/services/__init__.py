@@ -12,7 +12,7 @@ response or raises a `RequestError`. Checks that must have the same result on al
 | etcd's leases, locks and elections | `lease`, `renewals`, `lock`, `election` |
 | etcd's administration | `cluster`, `maintenance`, `snapshots`, `auth` |
 | raftkv's client | `batches`, `batch_stream` |
-| raftkv's administration | `settings`, `tie_breaker`, `backup`, `report`, `flight`, `drill` |
+| raftkv's administration | `settings`, `tie_breaker`, `backup`, `report`, `flight`, `drill`, `jumps` |
 | gRPC's health checks | `health` |
 
 A new method needs its definition in `proto/`, and its permissions in `raftkv.server.auth.access`.

@@ -6,4 +6,5 @@
                  a compaction would free
 
 `plan` has all thresholds. Compaction by age or by revisions is in `background/compaction.py`.
+`client_room` measures how much memory clients may use.
 """

@@ -34,6 +34,11 @@ set. Nodes with the same applied index have the same state, which they check wit
     compound       increments, and txns with a lease
     settings       settings that all members share     successors   new IDs of members that have lost their data
     promised_votes  IDs of learners that were requested as voters
+    small_work     what the event loop may apply       write_cost   estimates the time of a write
+    slow_writes    logs writes that took long          backlog      results of renewals that wait
+    job_claims     hands out free jobs                 jumps        raises the revision after a restore
+    replay         applies entries outside a node      skipping     entries that no member can apply
+    etcd_snapshot  converts a snapshot of etcd         bbolt_file   reads etcd's database file
 
 Limits: the state contains a small record for every member that ever existed (`origins`). A snapshot always contains the
 whole state, and not only the changes since the previous snapshot.

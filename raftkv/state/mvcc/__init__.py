@@ -59,6 +59,9 @@ uncommitted ones.
     indexing        builds the index at a start  page_groups     recognizes pages that were checked before
     start_cache     a file that shortens starts  cache_renewal   replaces that file
     checker         checks an open file in a child process
+    values_in_commit, lease_changes  serve reads and writes during a commit
+    evictable       finds evictable keys         expiries        wall-clock times at which TTLs end
+    gaps            revisions skipped by jumps   steps           the type of long operations
 
 LMDB has no checksums, so this package adds them. Each index entry has the checksum of its value, which every read
 checks. The store's counters also contain the sum of the hashes of all index entries. Before LMDB opens a file, the

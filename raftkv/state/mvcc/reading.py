@@ -121,7 +121,7 @@ def read_range_slices(
     keeps its records until the iterator ends or is closed. `looked` is called with each slice of keys, so that the
     caller can limit the work. If `may_cache` is False, these slices have every existing key of the range, and with
     `with_deleted` also the deleted ones. Cached parts are joined up to `joined_bytes_max` bytes. `present` is an earlier
-    revision to treat as the current one; the caller must pin it (`Store.pinned`).
+    revision to treat as the current one; the caller must pin it (`Compactor.pinned`).
 
     Raises:
         Compacted, FutureRevision: raised by the call. The iterator only raises Compacted, if a snapshot has replaced
