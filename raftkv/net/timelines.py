@@ -61,7 +61,7 @@ class SeenHistory:
         self.timeline = 0
         self._on_loss = on_loss
         self._revisions: dict[int, int] = {}
-        self._reported: set[int] = set()
+        self._reported: set[tuple[int, int]] = set()
 
     def revision_in(self, timeline: int) -> int:
         return self._revisions.get(timeline, 0)
@@ -77,9 +77,9 @@ class SeenHistory:
         if branches := _branches_in(header).branches:
             self.note(branches[-1].timeline, header.revision)
 
-    def report_loss(self, timeline: int, why: str) -> None:
-        if timeline not in self._reported:
-            self._reported.add(timeline)
+    def report_loss(self, timeline: int, founder: int, why: str) -> None:
+        if (timeline, founder) not in self._reported:
+            self._reported.add((timeline, founder))
             self._on_loss(why)
 
 
@@ -110,7 +110,7 @@ class WatchTimeline:
         else:
             self._timeline, self._founder = present or timeline, named.founder or self._founder
             return ""
-        history.report_loss(timeline, why)
+        history.report_loss(timeline, self._founder, why)
         return why
 
 
