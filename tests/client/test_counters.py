@@ -15,6 +15,12 @@ from tests.client.fakes import FakeStore
 from tests.support import WAIT_S, eventually, free_port
 
 
+@pytest.fixture(autouse=True)
+def _as_with_etcd(monkeypatch):
+    """With raftkv, an increment is one command, and needs no transaction."""
+    monkeypatch.setattr("raftkv.client.transport.engine.Engine.has_compound_commands", False)
+
+
 async def connected(kv: raftkv.AsyncClient, store: FakeStore) -> None:
     """Connect first, because that may take longer than a short timeout."""
     await kv.get("warm")

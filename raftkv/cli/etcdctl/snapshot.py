@@ -282,6 +282,8 @@ def restore(
     from raftkv.offline.restoring import restore as make_data_dir
     from raftkv.state.machine.jumps import Fencing
 
+    if keep_revision and (bump_revision or mark_compacted):
+        raise bad_arguments("--keep-revision is given with --bump-revision or --mark-compacted; allowed: one of them")
     fencing = Fencing(
         keeps_revision=keep_revision,
         keeps_leases=keep_leases,

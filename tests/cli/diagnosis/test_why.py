@@ -207,7 +207,7 @@ def test_why_does_not_wait_long_for_a_hung_node(
 def test_why_recognizes_etcd(raftkv: Command, etcd: Etcd) -> None:
     outcome = raftkv("why", "--endpoints", etcd.endpoint)
 
-    assert error_of(outcome, 1) == (f"{etcd.endpoint}: not a raftkv server, or an old one: it keeps no flight record")
+    assert error_of(outcome, 1) == (f"{etcd.endpoint}: not a raftkv server: it keeps no flight record")
 
 
 # Bad input

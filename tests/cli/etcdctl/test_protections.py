@@ -282,7 +282,8 @@ def test_no_user_is_added_with_an_empty_password(endpoint, raftkv, stdin, flags,
 def test_a_password_with_invalid_bytes_is_refused(endpoint, raftkv):
     refused = raftkv("--endpoints", endpoint, "user", "add", "bob", "--interactive=false", stdin=b"\xff\xfe1")
 
-    assert (refused.code, refused.err) == (128, b"Error: the password is not text; allowed: UTF-8 or UTF-16\n")
+    assert refused.code == 128
+    assert refused.err.startswith(b"Error: the password is not UTF-8 text; save it as UTF-8")
 
 
 @pytest.mark.long

@@ -13,7 +13,6 @@ from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import rpc_pb2
 from tests.server.beside_etcd import Beside, delete_op, put_op, range_op, txn_op
 from tests.server.grpc_api import Api, Failed
-from tests.support import wait_for
 
 RangeRequest = rpc_pb2.RangeRequest
 Compare = rpc_pb2.Compare
@@ -295,7 +294,7 @@ def test_one_txn_may_delete_a_key_twice(beside: Beside) -> None:
 
 
 @pytest.mark.long
-def test_a_long_key_can_be_put_when_all_members_support_it() -> None:
+def test_a_long_key_can_be_put_although_a_member_has_never_run() -> None:
     key = b"k" * 600
     with LocalCluster.temporary(nodes=3, proxy=False) as cluster:
         cluster.start(["n1", "n2"])
@@ -303,10 +302,7 @@ def test_a_long_key_can_be_put_when_all_members_support_it() -> None:
         puts = [rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=key))]
 
         for request in (rpc_pb2.PutRequest(key=key), rpc_pb2.TxnRequest(success=puts)):
-            refused = api.kv(request)
-            assert (refused.code, refused.outcome) == ("UNAVAILABLE", "not-applied")
-        cluster.start(["n3"])
-        wait_for(lambda: not isinstance(api.put(key, b"v"), Failed))
+            assert not isinstance(api.kv(request), Failed)
         api.close()
 
 
