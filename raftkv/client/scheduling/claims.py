@@ -123,6 +123,16 @@ class QueueRequests:
                 raise
             return None
 
+    async def confirm(self, claims: list[Claim]) -> None:
+        """Find out which of these claims still have their jobs, without a write."""
+        if (await self.transact(self.store.are_claimed(claim.job for claim in claims))).succeeded:
+            for claim in claims:
+                claim.confirmed_at = time.monotonic()
+        elif len(claims) > 1:
+            await asyncio.gather(*(self.confirm([claim]) for claim in claims))
+        else:
+            claims[0].mark_deleted()
+
     async def promote(self, due_ns: int, key: bytes) -> None:
         """Move a delayed job to the waiting jobs, unless another worker has done so."""
         await self.transact(self.store.promote([(due_ns, key, await self.get(self.store.delayed + key))]))
@@ -198,6 +208,7 @@ class Claim:
     """A successful bid. It is also the `Validity` of the job. Its coroutines must run on the client's event loop.
 
     Attributes:
+        confirmed_at: time at which the store has last shown that the job and its claim exist.
         began_at: time at which the job was passed to the program; None before that.
         is_ending: whether a request that finishes or returns the job was sent, and has not failed.
         is_ended: whether the worker has finished the job, or has decided to return it.
@@ -213,7 +224,7 @@ class Claim:
         self.bid = bid
         self.job = StoredJob(bid.job.key, item, bid.job.notes)
         self.entry = QueueEntry(requests.store.taken + bid.job.key, item.mod_revision, bid.lease.id, item.mod_revision)
-        self.taken_at = time.monotonic()
+        self.taken_at = self.confirmed_at = time.monotonic()
         self.began_at: float | None = None
         self.is_ending = self.is_ended = self.is_timed_out = self.is_on_thread = False
         self._requests = requests

@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import islice
+from typing import Final
 
 from raftkv.client.scheduling.attempts import log
 from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests, Ticket
@@ -26,12 +27,15 @@ from raftkv.client.scheduling.held_jobs import HeldJobs, is_recent
 from raftkv.client.scheduling.job_orders import JobOrders, Order
 from raftkv.client.scheduling.job_search import JobSearch
 from raftkv.client.scheduling.job_store import NO_NOTES, JobStore, StoredJob
-from raftkv.client.scheduling.worker import TICK_S, Worker, bid_for, runs_alone
+from raftkv.client.scheduling.worker import HOLD_S, TICK_S, Worker, bid_for, runs_alone
 from raftkv.client.sending import Sender
 from raftkv.client.transport.engine import closed_error
 from raftkv.client.transport.rights import prefix_text
 from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, PermissionDenied, RequestError, Unavailable
 from raftkv.state.replicated_limits import AHEAD_SHARE, CLAIMED_BYTES, CLAIMS_MAX
+
+CONFIRMED_MAX: Final = 16
+"""Number of claims that one read confirms. Few workers begin more jobs within `TRUST_S`."""
 
 
 @dataclass(slots=True, eq=False)
@@ -79,10 +83,15 @@ class Dispatcher:
             return None
         if self._all.is_closed:
             raise closed_error()
-        if (claim := worker.begin_next(ticket)) is not None:
+        began = loop.time()
+        try:
+            claim = await self._begin_claimed(worker, ticket, timeout, is_loop=is_loop)
+        except TimeoutError:
+            return None
+        if claim is not None or (is_loop and worker.is_stopped):
             return claim
         call = _Call(worker, ticket, loop.create_future(), is_loop)
-        timer = None if timeout is None else loop.call_later(timeout, self._dismiss, call)
+        timer = None if timeout is None else loop.call_at(began + timeout, self._dismiss, call)
         self._calls[call] = None
         try:
             self._start_serving()
@@ -100,6 +109,29 @@ class Dispatcher:
             if not self._calls and not self.held.bids and not self._is_ordering and self._serving is not None:
                 self._serving.cancel()
             del call  # The exception of its future refers to this frame, and would keep the worker alive.
+
+    async def _begin_claimed(
+        self, worker: Worker, ticket: Ticket, timeout: float | None, *, is_loop: bool
+    ) -> Claim | None:
+        """Begin a job that was claimed in advance, and has not been deleted since. Returns None if there is none.
+
+        Raises:
+            TimeoutError: the store has not answered in time.
+        """
+        claim = worker.begin_next(ticket)
+        if claim is not None or not worker.ready:
+            return claim
+        async with asyncio.timeout(None if timeout is None else max(timeout, TICK_S)):
+            while claim is None and (first := list(worker.ready)[:CONFIRMED_MAX]):
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(HOLD_S):  # After that, the jobs are returned anyway.
+                        await self._requests.confirm(first)
+                if self._all.is_closed:
+                    raise closed_error()
+                if is_loop and worker.is_stopped:
+                    return None
+                claim = worker.begin_next(ticket)
+        return claim
 
     async def finish_and_claim(self, claim: Claim, worker: Worker, sender: Sender, timeout: float) -> bool:
         """Finish a job with a request that also claims the next ones, on the job's own thread or task. Returns False if
@@ -168,7 +200,7 @@ class Dispatcher:
 
     def _deliver(self) -> None:
         for call in self._waiting():
-            claim = call.worker.begin_next(call.ticket)
+            claim = call.worker.begin_next(call.ticket, has_waited=True)
             if claim is not None or (call.is_overdue and not self._is_claiming_for(call.worker)):
                 call.result.set_result(claim)
 

@@ -311,6 +311,14 @@ class JobStore:
             claim.key, claim.value, claim.lease = self.taken + job.key, token, lease
         return request
 
+    def are_claimed(self, jobs: Iterable[StoredJob]) -> TxnRequest:
+        """Check that none of these jobs and none of their claims has changed."""
+        request = TxnRequest()
+        for job in jobs:
+            for area in self.jobs, self.taken:
+                request.compare.add(key=area + job.key, target=Compare.MOD, mod_revision=job.item.mod_revision)
+        return request
+
     def write_notes(self, job: StoredJob) -> TxnRequest:
         """Store the notes of a job, if its claim has not changed."""
         is_held = Compare(key=self.taken + job.key, target=Compare.MOD, mod_revision=job.item.mod_revision)
@@ -366,7 +374,13 @@ class JobStore:
     def release(self, job: StoredJob, notes: Notes) -> TxnRequest:
         """Delete the claim on a job, unless another worker has claimed the job since."""
         writes = [_delete(self.taken + job.key), _put(self.notes + job.key, bytes(notes))]
-        return TxnRequest(compare=[_unchanged(job.item)], success=writes)
+        if_deleted = RequestOp(request_txn=self.unclaim(job))
+        return TxnRequest(compare=[_unchanged(job.item)], success=writes, failure=[if_deleted])
+
+    def unclaim(self, job: StoredJob) -> TxnRequest:
+        """Delete nothing but the claim on a job, if it has not changed."""
+        is_held = Compare(key=self.taken + job.key, target=Compare.MOD, mod_revision=job.item.mod_revision)
+        return TxnRequest(compare=[is_held], success=[_delete(self.taken + job.key)])
 
     def pause(self, job: StoredJob, notes: Notes, claim: QueueEntry, lease: int) -> TxnRequest:
         """Release a job when `lease` expires."""

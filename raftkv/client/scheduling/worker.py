@@ -2,7 +2,8 @@
 
 A worker that finishes short jobs also claims its next jobs in advance. If such a job does not begin within `HOLD_S`, it
 is returned without using up an attempt. If the process dies, it does use up one, so only first attempts are claimed in
-advance, and only if two more are allowed.
+advance, and only if two more are allowed. Before it begins, a read confirms that it was not deleted, unless the store
+has shown this within `TRUST_S`.
 """
 
 from __future__ import annotations
@@ -33,6 +34,8 @@ order, and save little.
 """
 AHEAD_WORK_WITH_WRITES_S: Final = 0.2
 HOLD_S: Final = 2.0
+TRUST_S: Final = 0.01
+"""Time for which a claim is trusted without a read. Very short jobs therefore share one read, or need none."""
 ALONE_ATTEMPTS: Final = 2
 """After its worker has died, a job makes this many last attempts alone, because it might kill its process."""
 TICK_S: Final = 0.1
@@ -59,12 +62,17 @@ class Worker:
         self._ttl = ttl
         self._granting: asyncio.Future[AsyncLease] | None = None
 
-    def begin_next(self, ticket: Ticket) -> Claim | None:
-        """Begin a job that is already claimed, if there is one. Thread-safe."""
+    def begin_next(self, ticket: Ticket, *, has_waited: bool = False) -> Claim | None:
+        """Begin a job that is already claimed, unless there is none, or it must be confirmed first. A call that
+        `has_waited` gets claims as they arrive. Thread-safe.
+        """
         with contextlib.suppress(IndexError):
             while True:
                 if (claim := self.ready.popleft()).is_over:
                     claim.is_ended = True
+                elif not has_waited and time.monotonic() > claim.confirmed_at + TRUST_S:
+                    self.ready.appendleft(claim)
+                    break
                 elif claim.begin(ticket):
                     return claim
         return None
