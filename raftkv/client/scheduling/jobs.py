@@ -10,6 +10,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Final, Self
 
+from raftkv.client import calls
 from raftkv.client.cancelling import is_cancelled
 from raftkv.client.coordination.key_queue import QueueEntry
 from raftkv.client.coordination.leasing import AsyncLost
@@ -222,6 +223,11 @@ class TakenJob:
                 raise
         if error is None or (claim.is_ended and not claim.is_timed_out):
             return False
+        if isinstance(error, LeaseLost) and await self._was_deleted():
+            log.warning("%r was deleted while it ran", self)
+            self._on_failure(error)
+            await self._return(claim.give_back)
+            return True
         # A CancelledError in a worker that was not cancelled comes from a task that the block has awaited. It counts as
         # a failure of the job. Otherwise, this job would silently end every worker that takes it.
         if isinstance(error, Exception) or (isinstance(error, asyncio.CancelledError) and not is_cancelled()):
@@ -234,6 +240,20 @@ class TakenJob:
         else:
             await (self._stop() if is_orderly(error) else self._return(partial(claim.fail, error, pause_s=0)))
         return False
+
+    async def _was_deleted(self) -> bool:
+        """Return whether this worker has lost the job only because it was deleted. False if that is unknown."""
+        claim = self._claim
+        if not claim.is_over or claim.is_timed_out or claim.bid.lease.validity.is_over:
+            return False
+        try:
+            item = await self._client.sender.send(calls.get(self.item.key), None)
+        except RequestError:
+            return False
+        except BaseException:
+            claim.leave()
+            raise
+        return item is None
 
     async def _call_in_block(self, function: Callable[[Any], object]) -> None:
         raise NotImplementedError

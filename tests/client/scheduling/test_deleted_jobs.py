@@ -2,6 +2,7 @@
 
 import asyncio
 import uuid
+from contextlib import AsyncExitStack
 
 import pytest
 
@@ -62,3 +63,38 @@ async def test_no_job_begins_after_its_prefix_is_deleted(busy_queue, kv, name, p
 
     assert job.text == "new"
     await settled(job.done())
+
+
+@pytest.mark.parametrize(
+    ("part", "end", "level", "text"),
+    [
+        pytest.param("", lambda _: None, "WARNING", "was deleted", id="normal end"),
+        pytest.param("", lambda job: job.done(), "WARNING", "was deleted", id="done"),
+        pytest.param("", lambda _: int("x"), "ERROR", "has failed", id="own exception"),
+        pytest.param("taken/", lambda _: None, "ERROR", "has failed", id="only the claim is deleted"),
+    ],
+)
+async def test_only_a_real_failure_is_logged_as_an_error(client, kv, name, caplog, part, end, level, text):
+    kv.queue(name).put("mail")
+    job = await settled(client.queue(name).get(timeout=WAIT_S))
+    kv.delete(prefix=f"{name}/{part}")
+
+    async with AsyncExitStack() as stack:
+        await settled(stack.enter_async_context(job) if hasattr(job, "__aenter__") else stack.enter_context(job))
+        await settled(end(job))
+
+    (record,) = (one for one in caplog.records if one.name == "raftkv.jobs" and name in one.getMessage())
+    assert (record.levelname, text in record.getMessage()) == (level, True)
+
+
+def test_a_deleted_job_that_ends_by_require_is_no_failure(kv, name, caplog):
+    queue = kv.queue(name)
+    queue.put("mail")
+
+    with queue.get(timeout=WAIT_S) as job:
+        queue.delete(job.id)
+        job.lost.wait(WAIT_S)
+        job.require()
+
+    assert [one.levelname for one in caplog.records if name in one.getMessage()] == ["WARNING"]
+    assert kv.count(prefix=name) == 0
