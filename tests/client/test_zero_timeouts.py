@@ -1,5 +1,6 @@
 """`timeout=0` waits for a server's response, but for no other process."""
 
+import asyncio
 import uuid
 from contextlib import AsyncExitStack
 
@@ -84,3 +85,58 @@ def test_an_outage_is_not_reported_as_a_held_lock():
         for block in kv.lock("name", timeout=0), kv.leading("name", timeout=0):
             with pytest.raises(raftkv.Unreachable), block:
                 pass
+
+
+async def test_a_queue_does_not_wait_for_a_job_that_must_run_alone(client, kv, name):
+    held_queue, queue = client.queue(f"{name}/held"), client.queue(f"{name}/poison", attempts=2)
+    await settled(held_queue.put("held"))
+    kv.put(f"{name}/poison/jobs/{await settled(queue.put('poison'))}", "poison")  # As if its worker had died.
+    held = await settled(held_queue.get(timeout=0))
+
+    with pytest.raises(raftkv.DeadlineExceeded, match="no job in"):
+        await settled(queue.get(timeout=0))
+    await settled(held.done())
+    job = await settled(queue.get(timeout=0))
+
+    assert (job.text, job.attempt) == ("poison", 2)
+    await settled(job.done())
+
+
+async def test_a_queue_returns_a_retry_and_a_due_job(client, name):
+    queue = client.queue(name, pauses=0)
+    await settled(queue.put("mail"))
+
+    await settled((await settled(queue.get(timeout=0))).fail())
+    await settled((await settled(queue.get(timeout=0))).postpone(0))
+
+    await settled((await settled(queue.get(timeout=0))).done())
+    assert await settled(queue.count()) == 0
+
+
+async def test_one_of_several_clients_gets_a_job_and_the_others_find_none(endpoint, name):
+    async with AsyncExitStack() as stack:
+        clients = [await enter(stack, raftkv.aio.connect(endpoint, timeout=WAIT_S)) for _ in range(4)]
+        await clients[0].queue(name).put("mail")
+
+        results = await asyncio.gather(*(one.queue(name).get(timeout=0) for one in clients), return_exceptions=True)
+
+        (job,) = (one for one in results if type(one) is not raftkv.DeadlineExceeded)
+        await job.done()
+
+
+async def test_a_new_follow_returns_the_keys_and_then_no_event(client, kv, name):
+    kv.put(name, "value")
+    follow = client.follow(name)
+
+    assert [event.key for event in await settled(follow.next(timeout=0))] == [name.encode()]
+    with pytest.raises(raftkv.DeadlineExceeded, match=r"no event within 0 s$"):
+        await settled(follow.next(timeout=0))
+    await settled(follow.close())
+
+
+async def test_a_new_watch_has_no_event(client, name):
+    watch = client.watch(name)
+
+    with pytest.raises(raftkv.DeadlineExceeded, match=r"no event within 0 s$"):
+        await settled(watch.next(timeout=0))
+    await settled(watch.close())

@@ -18,12 +18,15 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import islice
-from typing import Final
+from typing import Final, TypeVar
 
+from raftkv.client.coordination.loop_tasks import EngineProvider
+from raftkv.client.operation import Operation
 from raftkv.client.scheduling.attempts import log
 from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests, Ticket
 from raftkv.client.scheduling.finisher import Finisher
 from raftkv.client.scheduling.held_jobs import HeldJobs, is_recent
+from raftkv.client.scheduling.job_listing import JobReader
 from raftkv.client.scheduling.job_orders import JobOrders, Order
 from raftkv.client.scheduling.job_search import JobSearch
 from raftkv.client.scheduling.job_store import NO_NOTES, JobStore, StoredJob
@@ -34,8 +37,23 @@ from raftkv.client.transport.rights import prefix_text
 from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, PermissionDenied, RequestError, Unavailable
 from raftkv.state.replicated_limits import AHEAD_SHARE, CLAIMED_BYTES, CLAIMS_MAX
 
+T = TypeVar("T")
+
+RECHECK_S: Final = 0.01
+"""Time after which a brief call first checks whether a job is still waiting."""
 CONFIRMED_MAX: Final = 16
 """Number of claims that one read confirms. Few workers begin more jobs within `TRUST_S`."""
+
+
+@dataclass(frozen=True, slots=True)
+class _OnLoop:
+    """A `Requester` for the client's event loop."""
+
+    home: EngineProvider
+    timeout: float
+
+    async def send(self, operation: Operation[T], timeout: float | None) -> T:
+        return await self.home.usable().perform(operation, self.timeout)
 
 
 @dataclass(slots=True, eq=False)
@@ -44,6 +62,7 @@ class _Call:
 
     Attributes:
         is_loop: whether the call is a step of `for job in queue`, which `stop` ends.
+        is_brief: whether the call ends as soon as no job is waiting, or the client may not begin the next one.
         is_overdue: whether the call ends as soon as the claims in flight are answered.
     """
 
@@ -51,6 +70,7 @@ class _Call:
     ticket: Ticket
     result: asyncio.Future[Claim | None]
     is_loop: bool
+    is_brief: bool
     is_overdue: bool = False
 
 
@@ -76,7 +96,9 @@ class Dispatcher:
         self._serving: asyncio.Task[None] | None = None
         self._is_ordering = False
 
-    async def take(self, worker: Worker, ticket: Ticket, timeout: float | None, *, is_loop: bool) -> Claim | None:
+    async def take(
+        self, worker: Worker, ticket: Ticket, timeout: float | None, *, is_loop: bool, is_brief: bool = False
+    ) -> Claim | None:
         """Wait for a job, and begin it. Returns None after the timeout, or if the worker's loop was stopped."""
         self._loop = loop = asyncio.get_running_loop()
         if is_loop and worker.is_stopped:
@@ -90,11 +112,14 @@ class Dispatcher:
             return None
         if claim is not None or (is_loop and worker.is_stopped):
             return claim
-        call = _Call(worker, ticket, loop.create_future(), is_loop)
+        call = _Call(worker, ticket, loop.create_future(), is_loop, is_brief)
         timer = None if timeout is None else loop.call_at(began + timeout, self._dismiss, call)
         self._calls[call] = None
+        checking = None
         try:
             self._start_serving()
+            if is_brief:
+                checking = self._home.usable().spawn(self._dismiss_if_empty(call))
             return await call.result
         except asyncio.CancelledError:
             result = call.result
@@ -106,6 +131,8 @@ class Dispatcher:
             self._calls.pop(call, None)
             if timer is not None:
                 timer.cancel()
+            if checking is not None:
+                checking.cancel()
             if not self._calls and not self.held.bids and not self._is_ordering and self._serving is not None:
                 self._serving.cancel()
             del call  # The exception of its future refers to this frame, and would keep the worker alive.
@@ -180,6 +207,25 @@ class Dispatcher:
         for call in list(self._calls):
             if call.is_loop and call.worker.is_stopped:
                 self._dismiss(call)
+
+    async def _dismiss_if_empty(self, call: _Call) -> None:
+        """End a brief call when other workers have taken the waiting jobs."""
+        reader, pause_s = JobReader(_OnLoop(self._home, self._timeout), self._requests.store, None), RECHECK_S
+        with contextlib.suppress(RequestError):  # The search for a job reports what affects it, too.
+            await asyncio.sleep(pause_s)
+            while await reader.has_waiting():
+                pause_s = min(2 * pause_s, TICK_S)
+                await asyncio.sleep(pause_s)
+            self._deliver()
+            self._dismiss(call)
+
+    async def _hold_back(self) -> None:
+        """Pause, because the client may not begin the next job yet. Brief calls do not wait for that."""
+        self._deliver()
+        for call in self._waiting():
+            if call.is_brief:
+                self._dismiss(call)
+        await asyncio.sleep(TICK_S)
 
     def _dismiss(self, call: _Call) -> None:
         """End a call without a job. If a claim for it is in flight, first wait for the response."""
@@ -289,7 +335,7 @@ class Dispatcher:
             return
         await _renew_leases(self._wanted(workers_max))
         if any(queue.excludes(is_alone=False) for queue in list(self._all.values())):
-            await asyncio.sleep(TICK_S)
+            await self._hold_back()
             return
         self._deliver()
         await self._send_orders(self._wanted(workers_max))
@@ -352,14 +398,14 @@ class Dispatcher:
         """Return False at once if the worker may claim a job now. Otherwise pause, or give the job up."""
         is_alone, queues = runs_alone(job, worker.rules), list(self._all.values())
         if worker.awaits_report(job, self._orders.outage_ended_at):
-            await asyncio.sleep(TICK_S)
+            await self._hold_back()
         elif worker.rules.is_used_up(job.attempts_used):
             await self._requests.give_up(job, worker.rules)
             self._search.forget([job])
         elif any(queue.excludes(is_alone=is_alone) for queue in queues):
             self.waits_to_be_alone = is_alone
             try:
-                await asyncio.sleep(TICK_S)
+                await self._hold_back()
             finally:
                 self.waits_to_be_alone = False
         else:

@@ -90,6 +90,12 @@ class JobReader:
             found.count for found in await self._read(*map(self._counting, (self._store.jobs, self._store.delayed)))
         )
 
+    async def has_waiting(self) -> bool:
+        """Return whether a job is waiting. Unlike `counts`, this reads no claims."""
+        store = self._store
+        jobs, taken, due = await self._read(*map(self._counting, (store.jobs, store.taken, store.due)))
+        return jobs.count > taken.count or due.count > 0
+
     async def counts(self) -> dict[JobState, int]:
         store = self._store
         counted = map(self._counting, (store.jobs, store.delayed, store.due, store.failed))

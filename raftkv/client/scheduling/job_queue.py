@@ -31,16 +31,14 @@ from raftkv.client.threads.forwarding import blocking, described_by, finished, s
 from raftkv.client.transaction import TxnOperation
 from raftkv.client.transport.engine import closed_error
 from raftkv.durations import Duration
-from raftkv.errors import ConfigError
+from raftkv.errors import ConfigError, Outcome, Unserved
 from raftkv.pb import rpc_pb2
 
 J = TypeVar("J", AsyncJob, Job)
 
 DEFAULT_RULES: Final = AttemptRules(ATTEMPTS_MAX, PAUSES_S, None)
 DRAIN_WAIT_S: Final = 0.25
-"""Time after which `drain` and `get(timeout=0)` check whether another worker has taken their job. It doubles, in
-case the store is slow.
-"""
+"""Time after which `drain` checks whether another worker has taken its job. It doubles, in case the store is slow."""
 
 
 class Jobs:
@@ -70,7 +68,9 @@ class Jobs:
         if self._shared is not None:
             self._shared.wake_stopped()
 
-    async def _take(self, timeout: float | None, *, is_loop: bool = False) -> tuple[Any, ...] | None:
+    async def _take(
+        self, timeout: float | None, *, is_loop: bool = False, is_brief: bool = False
+    ) -> tuple[Any, ...] | None:
         """Return the arguments for a job; None after the timeout or, for a loop, after `stop`."""
         sender, worker = self._client.sender, self._worker
         if is_loop and worker.is_stopped:
@@ -78,7 +78,7 @@ class Jobs:
         ticket = Ticket()
         try:
             claim = worker.begin_next(ticket) or await sender.run(
-                lambda _: self._dispatcher().take(worker, ticket, timeout, is_loop=is_loop), timeout
+                lambda _: self._dispatcher().take(worker, ticket, timeout, is_loop=is_loop, is_brief=is_brief), timeout
             )
         except BaseException as error:
             ticket.is_void = True
@@ -98,19 +98,21 @@ class Jobs:
 
     async def _get(self, timeout: Duration | None) -> tuple[Any, ...]:
         wait = checked_wait(timeout)
-        if (job := await (self._take_if_ready() if wait == 0 else self._take(wait))) is None:
+        if (job := await (self._take_if_ready(self._client.sender.timeout) if wait == 0 else self._take(wait))) is None:
             raise not_in_time(f"no job in {self._store.label!r}", timeout)
         return job
 
-    async def _take_if_ready(self) -> tuple[Any, ...] | None:
-        """Like `_take`, but wait only while the store has a waiting job, and at most for the client's timeout."""
-        wait_s, give_up_at = DRAIN_WAIT_S, time.monotonic() + self._client.sender.timeout
-        while self._worker.ready or (await self._reader(None).counts())["waiting"] > 0:
-            left_s = give_up_at - time.monotonic()
-            if (job := await self._take(min(wait_s, left_s))) is not None or left_s <= wait_s:
-                return job
-            wait_s *= 2
-        return None
+    async def _take_if_ready(self, limit_s: float) -> tuple[Any, ...] | None:
+        """Like `_take`, but wait only for the store, and not for a job that this client may not begin yet."""
+        end = time.monotonic() + limit_s
+        if not self._worker.ready and not await self._reader(limit_s).has_waiting():
+            return None
+        job = await self._take(max(0.0, end - time.monotonic()), is_brief=True)
+        if job is None and time.monotonic() >= end:
+            raise Unserved(
+                f"no server has handed out a job of {self._store.label!r} in time", outcome=Outcome.NOT_APPLIED
+            )
+        return job
 
     async def _drain(self, kind: type[J], function: Callable[[J], object]) -> int:
         """See `AsyncJobQueue.drain`."""

@@ -168,7 +168,7 @@ class StateReading:
             task = self._task = asyncio.get_running_loop().create_task(self._read(engine, revision))
             task.add_done_callback(take_error)
             self._engine = engine
-        await asyncio.wait((task,), timeout=limit)
+        await asyncio.wait((task,), timeout=limit or None)  # Zero waits for the server's response.
         if not task.done():
             raise DeadlineExceeded(f"the keys were not read within {timeout:g} s", outcome=Outcome.NOT_APPLIED)
         self._task = None

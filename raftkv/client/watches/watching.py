@@ -103,6 +103,8 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
         """
         task = self._task
         seconds = checked_patience(timeout)
+        if seconds == 0 and not self._cursor.is_created and not self._closed:
+            await self.start()  # Zero waits for a server, but not for an event.
         limit = asyncio.timeout(seconds)
         is_late = False
         try:
