@@ -169,7 +169,7 @@ async def repeated(
                     raise type(error)(f"the deadline passed: {why}", outcome=error.outcome) from None
                 raise
             if math.isinf(timeout) and not is_told:
-                logger.warning("a call without a time limit waits for a server: %s", error)
+                logger.warning("a call waits for a server: %s", error)
                 is_told = True
             await asyncio.sleep(PAUSE_S)
 

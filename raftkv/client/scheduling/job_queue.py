@@ -31,12 +31,14 @@ from raftkv.client.threads.forwarding import blocking, described_by, finished, s
 from raftkv.client.transaction import TxnOperation
 from raftkv.client.transport.engine import closed_error
 from raftkv.durations import Duration
-from raftkv.errors import ConfigError, Outcome, Unserved
+from raftkv.errors import ConfigError, DeadlineExceeded, Outcome, Unserved
 from raftkv.pb import rpc_pb2
 
 J = TypeVar("J", AsyncJob, Job)
 
 DEFAULT_RULES: Final = AttemptRules(ATTEMPTS_MAX, PAUSES_S, None)
+LAST_LOOK_S: Final = 1.0
+"""Time limit of the read that ends a wait without a job. Only its response tells an empty queue from an outage."""
 DRAIN_WAIT_S: Final = 0.25
 """Time after which `drain` checks whether another worker has taken its job. It doubles, in case the store is slow."""
 
@@ -97,16 +99,24 @@ class Jobs:
         return self._shared
 
     async def _get(self, timeout: Duration | None) -> tuple[Any, ...]:
-        wait = checked_wait(timeout)
-        if (job := await (self._take_if_ready(self._client.sender.timeout) if wait == 0 else self._take(wait))) is None:
+        wait, limit_s = checked_wait(timeout), self._client.sender.timeout
+        if wait == 0:
+            job = await self._take_if_ready(limit_s)
+        else:
+            job = await self._take(wait) or await self._take_if_ready(min(limit_s, LAST_LOOK_S))
+        if job is None:
             raise not_in_time(f"no job in {self._store.label!r}", timeout)
         return job
 
     async def _take_if_ready(self, limit_s: float) -> tuple[Any, ...] | None:
         """Like `_take`, but wait only for the store, and not for a job that this client may not begin yet."""
         end = time.monotonic() + limit_s
-        if not self._worker.ready and not await self._reader(limit_s).has_waiting():
-            return None
+        try:
+            if not self._worker.ready and not await self._reader(limit_s).has_waiting():
+                return None
+        except DeadlineExceeded as error:
+            kind = type(error) if isinstance(error, Unserved) else Unserved
+            raise kind(f"cannot read {self._store.label!r}: {error.message}", outcome=Outcome.NOT_APPLIED) from None
         job = await self._take(max(0.0, end - time.monotonic()), is_brief=True)
         if job is None and time.monotonic() >= end:
             raise Unserved(
@@ -233,6 +243,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
 
         Raises:
             DeadlineExceeded: there was no job in time.
+            Unserved: the time has ended during an outage, so jobs might be waiting. This is a `DeadlineExceeded`, too.
         """
         return _delivered(AsyncJob, await self._get(timeout))
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import queue
+import signal
 import threading
 from pathlib import Path
 
@@ -130,3 +131,26 @@ async def test_work_that_ends_during_a_long_outage_stays_finished(tmp_path: Path
         for worker in workers[2:]:
             worker.cancel()
         await asyncio.wait(workers)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("how", ["killed", "frozen"])
+async def test_a_wait_that_ends_in_an_outage_does_not_report_an_empty_queue(tmp_path: Path, how: str) -> None:
+    with servers_in(tmp_path) as servers:
+        node = servers.start().ready()
+        with raftkv.connect(node.endpoint) as kv:
+            async with raftkv.aio.connect(node.endpoint) as other:
+                with pytest.raises(raftkv.DeadlineExceeded, match="no job in") as empty:
+                    kv.queue("mails").get(timeout=0.1)
+                assert not isinstance(empty.value, raftkv.Unserved)
+                await other.queue("mails").put("ann")
+                if how == "frozen":
+                    node.process.send_signal(signal.SIGSTOP)
+                else:
+                    node.kill()
+
+                with pytest.raises(raftkv.Unserved):
+                    kv.queue("mails").get(timeout=0.1)
+                with pytest.raises(raftkv.Unserved):
+                    await other.queue("mails").get(timeout=0.1)
+                node.kill()
