@@ -386,6 +386,11 @@ class Claim:
     async def give_back(self) -> None:
         """Return a job that has not failed. This does not use up an attempt."""
         job, requests, notes = self.job, self._requests, self.job.ended()
+        if job.is_foreign:
+            with contextlib.suppress(NotFound):  # The key's lease has ended meanwhile.
+                await requests.transact(requests.store.put_back(job, self.bid.job.item.lease))
+            await requests.transact(requests.store.unclaim(job))
+            return
         if not self.is_delivered:
             notes = replace(notes, earlier=notes.earlier - 1)
         else:

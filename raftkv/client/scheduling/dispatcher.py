@@ -308,6 +308,8 @@ class Dispatcher:
             if await search.look(len(self._seats())):
                 await self._prepare_bids()
             orders.is_held_up = search.has_abandoned_next()
+            if search.has_foreign:
+                orders.suspend()
         else:
             await search.start_over()
             await self._order()

@@ -72,7 +72,8 @@ class HeldJobs:
         if order is not None:
             self.orders.pop(order, None)
         for claim in claims:
-            claim.bid.ready.append(claim)
+            if not claim.job.is_foreign:  # Otherwise, it is returned at the next check.
+                claim.bid.ready.append(claim)
 
     def take_back(self, claim: Claim) -> None:
         """Offer a job again, because its call was cancelled before it could return the job."""

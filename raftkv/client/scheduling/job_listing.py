@@ -16,8 +16,10 @@ from raftkv.client.scheduling.job_store import (
     StoredJob,
     by_key,
     id_of,
+    is_key,
     notes_of,
     ranges_in,
+    shows_foreign,
     split_delayed,
 )
 from raftkv.client.sending import Requester
@@ -72,41 +74,62 @@ class JobReader:
             by_name = (store.ids + name, store.failed + name, store.failed_notes + name)
             by_job = (area + key for area in (store.jobs, store.taken, store.notes, store.delayed))
             index, failed, failed_notes, item, claim, notes, delayed = await self._get(*by_name, *by_job)
-            if item is not None:
+            if item is not None and is_key(key):
                 return _queued(key, item, claim, notes)
             if delayed is not None:
                 return _delayed(key, delayed)
             if index is None or index.value == key:
-                return None if failed is None else _failed(name, failed, failed_notes)
+                return _failed(name, failed, failed_notes)
             key = index.value
 
     async def _find_failed(self, job_id: str) -> tuple[JobInfo, Notes] | None:
         store, name = self._store, _encoded(job_id)
         failed, notes = await self._get(store.failed + name, store.failed_notes + name)
-        return None if failed is None else _failed(name, failed, notes)
+        return _failed(name, failed, notes)
 
     async def count(self) -> int:
-        return sum(
-            found.count for found in await self._read(*map(self._counting, (self._store.jobs, self._store.delayed)))
-        )
+        store = self._store
+        delayed, *jobs = await self._read(self._counting(store.delayed), *store.samples(store.jobs))
+        return await self._without_foreign(store.jobs, jobs) + delayed.count
 
     async def has_waiting(self) -> bool:
         """Return whether a job is waiting. Unlike `counts`, this reads no claims."""
         store = self._store
-        jobs, taken, due = await self._read(*map(self._counting, (store.jobs, store.taken, store.due)))
-        return jobs.count > taken.count or due.count > 0
+        due, *found = await self._read(
+            self._counting(store.due), *store.samples(store.jobs), *store.samples(store.taken)
+        )
+        job_count = await self._without_foreign(store.jobs, found[:2])
+        return due.count > 0 or job_count > await self._without_foreign(store.taken, found[2:])
 
     async def counts(self) -> dict[JobState, int]:
         store = self._store
-        counted = map(self._counting, (store.jobs, store.delayed, store.due, store.failed))
-        jobs, delayed, due, failed, taken = await self._read(*counted, calls.range_request(prefix=store.taken))
-        running = sum(bool(claim.value) for claim in taken.items)
+        counted = map(self._counting, (store.delayed, store.due, store.failed, store.failed_notes))
+        delayed, due, failed, failed_notes, taken, *jobs = await self._read(
+            *counted, calls.range_request(prefix=store.taken), *store.samples(store.jobs)
+        )
+        claims = [claim for key, claim in by_key(store.taken, taken.items).items() if is_key(key)]
+        running = sum(bool(claim.value) for claim in claims)
         return {
-            "waiting": jobs.count - taken.count + due.count,
+            "waiting": max(0, await self._without_foreign(store.jobs, jobs) - len(claims)) + due.count,
             "running": running,
-            "delayed": delayed.count - due.count + taken.count - running,
-            "failed": failed.count,
+            "delayed": delayed.count - due.count + len(claims) - running,
+            "failed": failed.count if failed.count == failed_notes.count else await self._count_failed(),
         }
+
+    async def _without_foreign(self, area: bytes, samples: list[RangeResult]) -> int:
+        """Return the number of KEYs in an area, given the results of `JobStore.samples`."""
+        if not shows_foreign(area, samples):
+            return samples[0].count
+        return sum(map(is_key, await self._names(area)))
+
+    async def _count_failed(self) -> int:
+        names, noted = await self._names(self._store.failed), await self._names(self._store.failed_notes)
+        return sum(is_key(name) or name in noted for name in names)
+
+    async def _names(self, area: bytes) -> dict[bytes, KeyValue]:
+        request = calls.range_request(prefix=area)
+        request.keys_only = True
+        return await self._read_all(area, request)
 
     def areas(self, state: JobState | None) -> list[tuple[bytes, Pages]]:
         """Return the prefixes that have the jobs in a state (None: in any state), each with its pages for `page`."""
@@ -126,6 +149,8 @@ class JobReader:
         if (request := pages.next_page()) is None:
             return None
         store, items = self._store, by_key(area, pages.got(await self._sender.send(request, self._timeout)))
+        if area in (store.jobs, store.taken):
+            items = {key: item for key, item in items.items() if is_key(key)}
         if not items:
             return []
         if area == store.delayed:
@@ -136,7 +161,7 @@ class JobReader:
             return [_delayed(key, item)[0] for key, (item,) in due if item is not None]
         if area == store.failed:
             notes = await self._beside(store.failed_notes, items)
-            return [_failed(key, item, notes.get(key))[0] for key, item in items.items()]
+            return [job[0] for key, item in items.items() if (job := _failed(key, item, notes.get(key)))]
         if area == store.taken:
             found = [(key, await self._get(store.jobs + key, area + key, store.notes + key)) for key in items]
             return [_queued(key, item, claim, notes)[0] for key, (item, claim, notes) in found if item is not None]
@@ -163,7 +188,10 @@ class JobReader:
 
     async def _beside(self, area: bytes, items: dict[bytes, KeyValue]) -> dict[bytes, KeyValue]:
         """Read the keys of another area that belong to a page of jobs."""
-        pages = Pages(calls.range_request(area + min(items), area + max(items) + b"\0"))
+        return await self._read_all(area, calls.range_request(area + min(items), area + max(items) + b"\0"))
+
+    async def _read_all(self, area: bytes, whole: rpc_pb2.RangeRequest) -> dict[bytes, KeyValue]:
+        pages = Pages(whole)
         found: dict[bytes, KeyValue] = {}
         while (request := pages.next_page()) is not None:
             found |= by_key(area, pages.got(await self._sender.send(request, self._timeout)))
@@ -198,8 +226,10 @@ def _delayed(key: bytes, item: KeyValue) -> tuple[JobInfo, Notes]:
     return _info(item, value, id_of(key).decode(), state, notes.earlier, notes), notes
 
 
-def _failed(job_id: bytes, item: KeyValue, stored: KeyValue | None) -> tuple[JobInfo, Notes]:
-    """Notes that are older than the job describe an earlier failure."""
+def _failed(job_id: bytes, item: KeyValue | None, stored: KeyValue | None) -> tuple[JobInfo, Notes] | None:
+    """Returns None for a missing or foreign key. Notes that are older than the job describe an earlier failure."""
+    if item is None or (stored is None and not is_key(job_id)):
+        return None
     notes = Notes.parse(stored.value) if stored is not None and stored.mod_revision >= item.mod_revision else NO_NOTES
     return _info(item, item.value, job_id.decode(), "failed", notes.earlier, notes), notes
 

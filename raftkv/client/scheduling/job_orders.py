@@ -22,12 +22,12 @@ from raftkv.client.coordination.loop_tasks import PAUSE_S
 from raftkv.client.operation import Kind, Operation
 from raftkv.client.scheduling.attempts import AttemptRules, is_outage, log, retried_while_busy
 from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests
-from raftkv.client.scheduling.job_store import NO_NOTES, STOP_WORDS, StoredJob, notes_of, ranges_in
+from raftkv.client.scheduling.job_store import NO_NOTES, STOP_WORDS, StoredJob, notes_of, ranges_in, shows_foreign
 from raftkv.client.scheduling.worker import Worker, bid_for, signed
 from raftkv.client.transport.outcomes import CallFailed
 from raftkv.client.values import KeyValue
 from raftkv.errors import Cancelled, Code, NotFound, Outcome, RequestError
-from raftkv.pb import paths, store_pb2
+from raftkv.pb import paths, rpc_pb2, store_pb2
 
 CLAIM: Final = Kind(name="claim", is_batched=True, path="", parse=store_pb2.ClaimResponse.FromString)
 WAIT_FOR_JOBS: Final = Kind(
@@ -94,17 +94,26 @@ class JobOrders:
         request = store_pb2.WaitForJobsRequest(prefix=self._store.prefix).SerializeToString()
         try:
             seen = await self._requests.send(lambda: Operation(WAIT_FOR_JOBS, request, lambda response: response))
+            samples = [rpc_pb2.RequestOp(request_range=read) for read in self._store.samples(self._store.jobs)]
+            found = ranges_in(await self._requests.transact(rpc_pb2.TxnRequest(success=samples)))
         except Cancelled:
             raise
         except RequestError:  # The search reports what affects it, too.
-            self._asks_from = time.monotonic() + ASK_AGAIN_S
+            self.suspend()
             return False
         now, failed_at, self._failed_at = time.monotonic(), self._failed_at, None
         if failed_at is not None and now > failed_at + OUTAGE_S:
             self.outage_ended_at = now
+        if shows_foreign(self._store.jobs, found):
+            self.suspend()
+            return False
         self.is_offered = True
         self.free_count, self.due_ns = seen.free_count, seen.due_ns
         return True
+
+    def suspend(self) -> None:
+        """Let the client search for a while: the store hands out no jobs, or would hand out foreign keys, too."""
+        self.is_offered, self._asks_from = False, time.monotonic() + ASK_AGAIN_S
 
     async def wait(self, count: int) -> None:
         """Wait until a node wakes this client, which could take `count` jobs, or until the call ends otherwise."""
@@ -174,7 +183,10 @@ class JobOrders:
             notes = notes_of(old, calls.key_value(found.notes)) if found.HasField("notes") else NO_NOTES
             job = StoredJob(old.key[len(self._store.jobs) :], old, notes)
             item = KeyValue(old.key, old.value, old.create_revision, response.revision, old.version + 1)
-            claims.append(Claim(self._requests, order.bid(job, is_ahead=position >= order.request.count), item))
+            if job.is_foreign:
+                self.suspend()
+            is_ahead = position >= order.request.count and not job.is_foreign
+            claims.append(Claim(self._requests, order.bid(job, is_ahead=is_ahead), item))
         return claims
 
     async def clear_doubt(self, order: Order) -> None:
@@ -204,6 +216,8 @@ class JobOrders:
     async def _repeat(self, claim: Claim) -> None:
         """Do after the claim of a job with notes what a search does before: give it up, or sign its last attempt."""
         job, rules = claim.job, claim.bid.rules
+        if job.is_foreign:
+            return
         if rules.is_used_up(claim.bid.job.attempts_used):
             claim.is_ended = True
             unbegun = replace(job.notes, earlier=job.notes.earlier - 1)

@@ -21,7 +21,7 @@ from typing import Final
 from raftkv.client.coordination.key_queue import watch_from
 from raftkv.client.scheduling.claims import QueueRequests
 from raftkv.client.scheduling.due_jobs import DueJobs
-from raftkv.client.scheduling.job_store import Notes, Page, StoredJob, key_beyond
+from raftkv.client.scheduling.job_store import Notes, Page, StoredJob, is_key, key_beyond
 from raftkv.client.watches.watch_cursor import WatchBatch
 from raftkv.client.watches.watching import AsyncWatch
 from raftkv.errors import Compacted, DeadlineExceeded
@@ -51,11 +51,12 @@ class JobSearch:
     Attributes:
         backlog: number of free jobs that the last read has counted; 0 while the queue is watched.
         has_claims: whether a worker has had a job at the last read, or since.
+        has_foreign: whether the last read has passed over foreign keys.
     """
 
     def __init__(self, requests: QueueRequests) -> None:
         self.backlog = 0
-        self.has_claims = False
+        self.has_claims = self.has_foreign = False
         self.due = DueJobs(requests)
         self._requests = requests
         self._store = requests.store
@@ -136,7 +137,7 @@ class JobSearch:
         passed_over, self._free = self._free, {}
         has_rivals = time.monotonic() <= self._rivals_until
         limit = min(PAGE, PAGE_MIN + SPREAD * wanted) if has_rivals else PAGE
-        page = None
+        page, self.has_foreign = None, False
         if self._start and time.monotonic() < self._skips_until:
             page = await self._scan(self._start, limit)
         if page is None or not page.free:
@@ -175,6 +176,7 @@ class JobSearch:
     async def _page(self, start: bytes, end: bytes | None, limit: int) -> Page:
         store, transact = self._store, self._requests.transact
         page = store.parse_page(await transact(store.page(start, end, limit, time.time_ns() + LOOKAHEAD_NS)))
+        self.has_foreign |= page.has_foreign
         await asyncio.gather(*(transact(store.sweep(orphan)) for orphan in page.orphans))
         return page
 
@@ -213,7 +215,7 @@ class JobSearch:
                 item, is_put = event.item, event.kind == "put"
                 if item.key.startswith(store.jobs):
                     key = item.key[len(store.jobs) :]
-                    if is_put and item.version == 1:
+                    if is_put and item.version == 1 and is_key(key):
                         free[key] = StoredJob(key, item)
                     else:
                         free.pop(key, None)

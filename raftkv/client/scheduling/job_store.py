@@ -13,6 +13,9 @@ A KEY begins with a time in 16 hexadecimal digits, so jobs are sorted by age. `T
 and `TIME=ID` contains an ID of the user's choice. A job that is delayed again gets the KEY `TIME=ID` with its new due
 time, and keeps its ID.
 
+The program might have keys of its own in these areas. A key is *foreign* if no KEY follows the area, unless it is a
+failed job with notes. Foreign keys are neither run, listed nor counted.
+
 Older data can have notes and IDs without a job, so these count only while their job exists.
 """
 
@@ -43,6 +46,8 @@ DUE_PAGE: Final = 32
 of its 128 operations.
 """
 _TIME: Final = re.compile(rb"[0-9a-f]{16}")
+_KEY: Final = re.compile(rb"[0-9a-f]{16}(?:-[0-9a-f]{8}|=.+)", re.DOTALL)
+_DAY_NS: Final = 86400 * 10**9
 _OWN_ID: Final = re.compile(rb"[0-9a-f]{16}=(.+)", re.DOTALL)
 _spacing_ns = itertools.count()
 """Separates the KEYs of jobs with the same due time. Among 100,000 of them, two would have the same random part."""
@@ -114,6 +119,10 @@ class StoredJob:
         return id_of(self.key).decode()
 
     @property
+    def is_foreign(self) -> bool:
+        return not is_key(self.key)
+
+    @property
     def attempts(self) -> int:
         """Number of attempts that have begun."""
         return self.notes.earlier + self.item.version - 1
@@ -139,6 +148,7 @@ class Page:
         orphans: KEYs of notes without a job.
         due: the first delayed jobs, as pairs of due time and KEY.
         has_claims: whether a worker has one of the jobs.
+        has_foreign: whether there are foreign keys among the jobs.
     """
 
     revision: int
@@ -148,6 +158,7 @@ class Page:
     orphans: list[bytes]
     due: list[tuple[int, bytes]]
     has_claims: bool
+    has_foreign: bool
 
 
 class JobStore:
@@ -185,6 +196,8 @@ class JobStore:
         """Move a failed job back to the waiting jobs, under the conditions of `add`."""
         job_id = failed.key.removeprefix(self.failed)
         key = job_id if notes.key is None else notes.key.encode()
+        if not is_key(key):
+            key = _key_with_id(time.time_ns(), job_id)
         request = self.add(key, failed.value)
         request.compare.append(_unchanged(failed))
         request.success.extend(map(_delete, (failed.key, self.failed_notes + job_id, self.notes + key)))
@@ -230,12 +243,22 @@ class JobStore:
         free = [
             StoredJob.unclaimed(key, item, notes_of(item, notes.get(key)))
             for key, item in jobs.items()
-            if key not in taken and (following is None or key < following)
+            if key not in taken and is_key(key) and (following is None or key < following)
         ]
         orphans = [key for key in notes if key not in jobs and (following is None or key < following)]
         free_count = max(len(free), lists[0].count - lists[1].count)
         delayed = [self.parse_due(one.key) for one in due.items]
-        return Page(done.revision, free, free_count, following, orphans, delayed, bool(taken))
+        has_foreign = not all(map(is_key, jobs))
+        if following is not None and not all(map(is_key, taken)):
+            free_count = max(free_count, 1)  # Foreign keys were counted as claims, so later pages might have free jobs.
+        return Page(done.revision, free, free_count, following, orphans, delayed, any(map(is_key, taken)), has_foreign)
+
+    def samples(self, area: bytes) -> list[RangeRequest]:
+        """Count the keys of `jobs` or `taken`, and read one before and one after the times of its jobs. Nearly every
+        foreign key is sorted there.
+        """
+        starts = (area, b"%b%016x" % (area, time.time_ns() + _DAY_NS))
+        return [RangeRequest(key=start, range_end=requests.end_of(area), limit=1, keys_only=True) for start in starts]
 
     def read_due(self, before_ns: int, limit: int) -> TxnRequest:
         """Read the first keys below `NAME/jobs.due/`, with the sizes of their jobs."""
@@ -382,6 +405,15 @@ class JobStore:
         is_held = Compare(key=self.taken + job.key, target=Compare.MOD, mod_revision=job.item.mod_revision)
         return TxnRequest(compare=[is_held], success=[_delete(self.taken + job.key)])
 
+    def put_back(self, job: StoredJob, lease: int) -> TxnRequest:
+        """Undo the store's claim of a foreign key, which has detached it from its `lease`. The key's version stays above
+        1, and it has no notes, so the store does not hand it out again.
+        """
+        writes = [_delete(self.notes + job.key)]
+        if lease:
+            writes.append(RequestOp(request_put=PutRequest(key=job.item.key, lease=lease, ignore_value=True)))
+        return TxnRequest(compare=[_unchanged(job.item)], success=writes)
+
     def pause(self, job: StoredJob, notes: Notes, claim: QueueEntry, lease: int) -> TxnRequest:
         """Release a job when `lease` expires."""
         attach = RequestOp(request_put=PutRequest(key=claim.key, lease=lease))
@@ -450,6 +482,16 @@ def _key_with_id(at_ns: int, job_id: bytes) -> bytes:
 
 def random_key(at_ns: int) -> bytes:
     return b"%016x-%08x" % (at_ns, secrets.randbits(32))
+
+
+def is_key(name: bytes) -> bool:
+    """Return whether a name has the form of a KEY, which is the same in all releases."""
+    return _KEY.fullmatch(name) is not None
+
+
+def shows_foreign(area: bytes, samples: Iterable[RangeResult]) -> bool:
+    """Return whether the results of `JobStore.samples` contain a foreign key."""
+    return not all(is_key(item.key[len(area) :]) for found in samples for item in found.items)
 
 
 def id_of(key: bytes) -> bytes:

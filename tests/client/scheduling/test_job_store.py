@@ -21,13 +21,14 @@ def page_of(keys: list[bytes], start: bytes, limit: int) -> Page:
 
 def test_a_page_contains_the_claims_of_all_its_jobs() -> None:
     """If one claim is missing, workers try to take the same job for ever, and never reach the jobs after it."""
-    keys = [area + name for area in (STORE.jobs, STORE.taken) for name in (b"a", b"b", b"c")] + [STORE.jobs + b"d"]
+    *taken, last = (new_key("id", due_ns) for due_ns in range(1, 5))
+    keys = [area + name for area in (STORE.jobs, STORE.taken) for name in taken] + [STORE.jobs + last]
 
     first = page_of(keys, b"", 2)
     second = page_of(keys, first.following or b"", 2)
 
     assert (first.free, first.free_count) == ([], 1)
-    assert ([job.key for job in second.free], second.following) == ([b"d"], None)
+    assert ([job.key for job in second.free], second.following) == ([last], None)
 
 
 def test_a_page_ends_where_its_notes_were_cut_off() -> None:

@@ -94,9 +94,9 @@ def test_a_postponed_job_keeps_its_id_in_every_state(kv, name, own_id):
     assert kv.count(prefix=name) == 0
 
 
-def test_a_job_that_another_program_has_stored_under_any_key_can_be_postponed(kv, name):
+def test_a_job_that_another_program_has_stored_with_any_id_can_be_postponed(kv, name):
     queue = kv.queue(name)
-    kv.put(f"{name}/jobs/two\nlines", "mail")
+    kv.put(f"{name}/jobs/{1:016x}=two\nlines", "mail")
 
     queue.get(timeout=WAIT_S).postpone(0)
     with queue.get(timeout=WAIT_S) as job:
