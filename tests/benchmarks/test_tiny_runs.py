@@ -22,6 +22,7 @@ TINY = [
     "growth --keys=100 --seconds=1",
     "growth --keys=100 --versions=200 --sizing",
     "import_export --keys=1000",
+    "interfaces --size=3",
     "job_queue --finished=100 --backlog=100 --waiting=64 --repeats=1 --seconds=0.2",
     "job_queue --many=lock --workers=2 --seconds=0.5",
     "memory --values=10 --clients=0.01 --no-cgroups --limit=1024",
