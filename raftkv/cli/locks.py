@@ -69,8 +69,8 @@ def locks_list(settings: Settings, arguments: tuple[str, ...]) -> None:
 @locks.subcommand("release", "Take a lock from its holder.", examples=RELEASE_EXAMPLES)
 @takes("NAME [LEASE]", "locks release takes the name of a lock, and optionally the lease of its holder")
 def locks_release(settings: Settings, arguments: tuple[str, ...]) -> None:
-    """Take a lock, a slot or a leadership from its holder, and pass it to the first waiter. If a semaphore has several
-    holders, LEASE must choose one.
+    """Take a lock, a slot or a leadership from its holder, and pass it to the first waiter. If a semaphore or a
+    shared lock has several holders, LEASE must choose one.
 
     The holder is not stopped: a Python program gets LeaseLost, and its fenced writes fail. The session of a Go program
     ends, unless its lease has other keys.

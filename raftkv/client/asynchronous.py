@@ -17,6 +17,7 @@ from raftkv.client.coordination import lease_calls
 from raftkv.client.coordination.electing import AsyncElection
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.locking import AsyncLock
+from raftkv.client.coordination.reader_queue import KnownHolders, queue_of_lock
 from raftkv.client.coordination.registering import AsyncRegistration, Presence
 from raftkv.client.limits import Limits
 from raftkv.client.operation import Operation
@@ -81,6 +82,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         access = Access(endpoints, tls, login, channels, prefer_leader, namespace)
         self.sender: AsyncSender = AsyncSender(access, timeout, limits)
         self.op = Operations(self.sender.home.namespace)
+        self._known_holders: KnownHolders = {}
 
     async def put(
         self,
@@ -651,6 +653,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         timeout: Duration | None = None,
         lease: AsyncLease | None = None,
         on_lost: Callable[[AsyncLock], object] | None = None,
+        shared: bool = False,
     ) -> AsyncLock:
         """A distributed lock, which callers in all processes get one at a time, in the order in which they asked.
 
@@ -676,13 +679,16 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             lease: use this lease instead of a new one. A release does not revoke it. Two locks with the same name and
                 lease exclude each other.
             on_lost: called with the lock when it is lost.
+            shared: hold the lock together with other shared callers, as the reader of a read-write lock. It waits only
+                for earlier exclusive callers. The tokens of shared holders do not order their writes.
 
         Raises (when entered, or by `acquire`):
             DeadlineExceeded: the lock was not free in time.
             LeaseLost: the lease was lost during the wait.
         """
         home, limit = self.sender.home, self.sender.timeout
-        return AsyncLock(home, name, ttl, timeout=limit, wait=timeout, lease=lease, on_lost=on_lost)
+        queue = queue_of_lock(home, name, shared, self._known_holders, timeout=limit)
+        return AsyncLock(home, name, ttl, timeout=limit, wait=timeout, lease=lease, on_lost=on_lost, queue=queue)
 
     def election(
         self, name: Key, *, ttl: Duration = 10, on_lost: Callable[[AsyncElection], object] | None = None

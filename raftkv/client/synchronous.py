@@ -15,6 +15,7 @@ from raftkv.client.closing import Closing
 from raftkv.client.coordination.electing import Election
 from raftkv.client.coordination.leasing_sync import Lease
 from raftkv.client.coordination.locking import Lock
+from raftkv.client.coordination.reader_queue import KnownHolders, queue_of_lock
 from raftkv.client.coordination.registering import Presence, Registration
 from raftkv.client.limits import DEFAULT_TIMEOUT_S as DEFAULT_TIMEOUT_S
 from raftkv.client.limits import Limits
@@ -116,6 +117,7 @@ class Client(Closing):
         access = Access(endpoints, tls, login, channels, prefer_leader, namespace)
         self.sender = BlockingSender(access, timeout, limits)
         self.op = Operations(self.sender.home.namespace)
+        self._known_holders: KnownHolders = {}
         self._closed = False
 
     put = blocking(AsyncClient.put)
@@ -268,9 +270,13 @@ class Client(Closing):
         timeout: Duration | None = None,
         lease: Lease | None = None,
         on_lost: Callable[[Lock], object] | None = None,
+        shared: bool = False,
     ) -> Lock:
         runner, limit = self.sender.runner, self.sender.timeout
-        return self._kept(Lock(runner, name, ttl, timeout=limit, wait=timeout, lease=lease, on_lost=on_lost))
+        queue = queue_of_lock(runner, name, shared, self._known_holders, timeout=limit)
+        return self._kept(
+            Lock(runner, name, ttl, timeout=limit, wait=timeout, lease=lease, on_lost=on_lost, queue=queue)
+        )
 
     @described_by(AsyncClient.election)
     def election(

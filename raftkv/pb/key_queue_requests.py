@@ -103,11 +103,27 @@ def oldest(prefix: bytes, count: int) -> rpc_pb2.RangeRequest:
     return request
 
 
+def latest_before(prefix: bytes, create_revision: int, count: int) -> rpc_pb2.RangeRequest:
+    """Read the last keys below a prefix that were created before `create_revision`, the latest first."""
+    request = _one_of(prefix, rpc_pb2.RangeRequest.DESCEND)
+    request.max_create_revision, request.limit = create_revision - 1, count
+    return request
+
+
+def values_of(members: Sequence[FoundKey]) -> rpc_pb2.RangeRequest:
+    """Read the narrowest range of keys and create revisions that contains these members."""
+    keys, revisions = [one.key for one in members], list(map(_created, members))
+    return rpc_pb2.RangeRequest(
+        key=min(keys),
+        range_end=max(keys) + b"\0",
+        min_create_revision=min(revisions),
+        max_create_revision=max(revisions),
+    )
+
+
 def last_before(prefix: bytes, create_revision: int) -> Search:
     """Find the key of the last member that entered before `create_revision`."""
-    request = _one_of(prefix, rpc_pb2.RangeRequest.DESCEND)
-    request.max_create_revision = create_revision - 1
-    revision, found = yield request
+    revision, found = yield latest_before(prefix, create_revision, 1)
     if found and not is_member(prefix, found[0]):
         members = yield from all_members(prefix, revision)
         return max((one for one in members if one.create_revision < create_revision), key=_created, default=None)

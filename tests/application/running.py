@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 
 from raftkv import Compacted, RequestError
-from tests.application import coordination, keys, rights, scheduling, stale
+from tests.application import coordination, keys, read_write_locks, rights, scheduling, stale
 from tests.application.context import PATIENCE_S, Context, Setting, Step
 from tests.application.drawn.area import Area
 from tests.application.drawn.calls import requests
@@ -89,6 +89,8 @@ async def _record(run: Context) -> None:
 
 async def _work(run: Context, disturb: Callable[[Context], Awaitable[None]]) -> None:
     features = [keys.writes, *(steps for name, steps in STEPS.items() if name in run.setting.features)]
+    if "locks" in run.setting.features:
+        features.append(read_write_locks.read_write_locks)
     if FALLBACKS in run.setting.features:
         features += [keys.late_follows, coordination.crowded_semaphore]
     async with AsyncExitStack() as clients, asyncio.TaskGroup() as group:

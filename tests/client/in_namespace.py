@@ -24,7 +24,7 @@ MODULES = {
     *("test_watch", "test_mirror", "test_freshness", "test_lease", "test_ttl_leases", "test_register"),
     *("test_lock", "test_shared_lock", "test_direct_hold", "test_election", "test_queue_members", "test_semaphore"),
     *("test_leading", "test_jobs", "test_job_queue", "test_job_orders", "test_due_jobs", "test_edits"),
-    *("test_every", "test_registry", "test_drain", "test_returning_jobs", "test_endings"),
+    *("test_every", "test_registry", "test_drain", "test_returning_jobs", "test_endings", "test_reader_queue"),
 }
 STORES = {"endpoint", "node", "etcd"}
 OUTSIDERS = {"subprocess", "etcdctl", "servers_in", "LocalCluster", "cluster", "store", "new_store"}

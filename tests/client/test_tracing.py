@@ -317,6 +317,13 @@ async def test_the_wait_for_a_lock_is_a_span_but_no_duration_of_the_store(record
     assert {point.attributes["db.operation.name"] for point in recorded.durations.data.data_points} == {"lock.release"}
 
 
+async def test_a_shared_lock_has_the_spans_of_any_lock(recorded, kv):
+    async with block(kv.lock("readers", shared=True)), block(kv.lock("readers", shared=True)):
+        pass
+
+    assert recorded.names == ["lock.acquire"] * 2 + ["lock.release"] * 2
+
+
 async def test_renewals_and_idle_waits_make_no_spans(recorded, kv):
     async with block(kv.lease(5)), block(kv.lock("lock", ttl=5)), block(kv.register("me", "", ttl=5)):
         mirror = await settled(kv.mirror("config/"))

@@ -6,7 +6,8 @@
                                          │ AsyncLease   deletes the member's key if this process dies
                                          └ Ownership    lost with the lease or the key
 
-A blocking lock that is free and briefly held stays on the calling thread (`direct_hold`).
+A shared lock has another rule for its turn (`reader_queue`). A blocking lock that is free and briefly held stays on
+the calling thread (`direct_hold`).
 
 The client renews a lease three times per TTL, with ordinary calls. The owner of a lease uses its own clock to decide
 whether the lease has expired. A process that was paused for too long therefore notices the loss at its next check. It

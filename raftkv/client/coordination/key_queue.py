@@ -16,7 +16,7 @@ from raftkv.client import calls
 from raftkv.client.calls import Key, to_bytes
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.loop_tasks import EngineProvider, log, repeated
-from raftkv.client.coordination.signatures import leader_key, sign
+from raftkv.client.coordination.signatures import is_shared, leader_key, sign
 from raftkv.client.operation import LOCK, Kind, Operation
 from raftkv.client.transaction import Condition
 from raftkv.client.transport.outcomes import CallFailed
@@ -78,6 +78,13 @@ class QueueEntry:
         return is_far and (item.key, item.lease) == (self.key, self.lease)
 
 
+class OtherMode(RuntimeError):
+    """A lease has one key in a queue, so it cannot be both a reader and a writer."""
+
+    def __init__(self, prefix: bytes) -> None:
+        super().__init__(f"the lock {prefix[:-1]!r} cannot be shared and exclusive on one lease: release it first")
+
+
 class KeyQueue:
     """A queue in the store, whose members are keys that begin with the same name.
 
@@ -88,6 +95,8 @@ class KeyQueue:
         is_election: whether members have values. Otherwise, their keys contain signatures.
     """
 
+    is_shared = False
+    """Whether this client's member is a reader; see `reader_queue.py`."""
     _slots = 1
     """The number of members that are owners at the same time."""
 
@@ -130,6 +139,12 @@ class KeyQueue:
         request = store_pb2.LockRequest(prefix=self.prefix, lease=lease_id, grant_ttl=ttl, value=self._stored(value))
         return Operation(LOCK, request.SerializeToString(), result)
 
+    def confirming(self, place: QueueEntry) -> Operation[QueueEntry | None] | None:
+        """Return one read that is likely to show that a new member is an owner, although the queue was not free; None if
+        there is no such read. Its result is the updated entry, or None if it does not show that.
+        """
+        return None
+
     def leaving(self, place: QueueEntry) -> Operation[bool]:
         """Like `entering`, for a request that revokes the member's lease. Its result is whether the key existed."""
         request = store_pb2.LockRequest(prefix=self.prefix, lease=place.lease, leaves=True)
@@ -158,6 +173,8 @@ class KeyQueue:
             assert isinstance(found, RangeResult), f"a get was answered by {found!r}"
             assert found.first is not None, f"{key!r} does not exist, though the same transaction found it"
             if self.has_member(found.first):
+                if not self._is_election and is_shared(found.first.value) != self.is_shared:
+                    raise OtherMode(self.prefix)
                 stored = found.first.value if self._is_election else value
                 return QueueEntry(key, found.first.create_revision, lease_id, done.revision), stored
             await repeated(self._home, lambda: calls.txn(requests.if_attached(key, lease_id)), self._timeout)
@@ -170,6 +187,8 @@ class KeyQueue:
             await asyncio.wait((entering,))
         timeout = await lease.unanswered.settle(timeout)
         if not entering.cancelled():  # If the event loop has ended, the call was cancelled.
+            if isinstance(entering.exception(), OtherMode):
+                return None
             with contextlib.suppress(RequestError):
                 return entering.result()[0]
         key = requests.key_of(self.prefix, lease.id)
@@ -197,12 +216,16 @@ class KeyQueue:
 
     async def turn(self, place: QueueEntry) -> QueueEntry | None:
         """Wait until this member is an owner. Returns its updated entry; None if its key was deleted."""
-        began, owner = time.monotonic(), None
+        began = time.monotonic()
+        owner = await self._wait_for_turn(place)
+        return replace(owner, has_waited=True) if owner and time.monotonic() - began >= LONG_WAIT_S else owner
+
+    async def _wait_for_turn(self, place: QueueEntry) -> QueueEntry | None:
+        owner = None
         if self._home.usable().has_batches:
             owner = None if place.was_full else await self._among_oldest(place)
             owner = owner or await self._wait_at_node(place)
-        owner = owner or await self._watch_for_turn(place)
-        return replace(owner, has_waited=True) if owner and time.monotonic() - began >= LONG_WAIT_S else owner
+        return owner or await self._watch_for_turn(place)
 
     async def _among_oldest(self, place: QueueEntry) -> QueueEntry | None:
         """Return the updated entry if one read shows that it is an owner. Unlike a listing, this read is cached by the

@@ -54,11 +54,13 @@ class LocalTurn:
         number: number of the current or last turn, from 1.
         left_behind: the `KeyQueue.enter` call of an earlier turn, if the key that it created was not deleted yet. That
             key stays while its lease is renewed, and could be mistaken for the key of the next turn.
+        is_shared: whether the last caller that has asked for a turn wants a shared lock.
         member: returns the lock or election of the last turn; None if it does not exist any more.
     """
 
     def __init__(self) -> None:
         self.number = 0
+        self.is_shared = False
         self.left_behind: asyncio.Future[Any] | None = None
         self.member: Callable[[], TurnTaker | None] = lambda: None
         # The reference to the task is weak, because a finished task would otherwise stay in memory together with its

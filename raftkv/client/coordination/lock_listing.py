@@ -6,12 +6,13 @@ import time
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
+from itertools import takewhile
 from operator import attrgetter
 from typing import Final, Literal
 
 from raftkv.client import calls
 from raftkv.client.coordination import lease_calls
-from raftkv.client.coordination.signatures import Signature, leader_key
+from raftkv.client.coordination.signatures import Signature, is_shared, leader_key
 from raftkv.client.pages import Pages
 from raftkv.client.sending import Requester, Sender
 from raftkv.client.values import KeyValue, RangeResult
@@ -47,10 +48,13 @@ class MemberInfo:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LockInfo:
-    """A lock, semaphore or election. `waiters` is in order, and can be cut off: `waiting` counts all."""
+    """A lock, semaphore or election. `waiters` is in order, and can be cut off: `waiting` counts all.
+
+    A lock is "shared" while readers hold it, and `slots` is then their number.
+    """
 
     name: str
-    kind: Literal["lock", "semaphore", "election"]
+    kind: Literal["lock", "shared", "semaphore", "election"]
     slots: int
     holders: list[MemberInfo]
     waiters: list[MemberInfo]
@@ -78,10 +82,11 @@ async def lock_names(sender: Sender, prefix: bytes = b"") -> list[bytes]:
 
 async def read_lock(sender: Requester, name: bytes, *, members_max: int | None = None) -> LockInfo | None:
     """Describe a lock with its first `members_max` members; None if it has none."""
-    while True:
-        with suppress(Compacted):
-            items, count = await _members(sender, requests.prefix_of(name), members_max)
-            break
+    items, count = await _current_members(sender, name, members_max)
+    if len(items) < count and all(is_shared(item.value) for item in items):  # The first writer ends the holders.
+        items, count = await _current_members(sender, name, None)
+    readers = len(list(takewhile(lambda item: is_shared(item.value), items)))
+    items = items[:members_max]
     if not items:
         return None
     signatures = [Signature.parse(item.value) for item in items]
@@ -89,10 +94,11 @@ async def read_lock(sender: Requester, name: bytes, *, members_max: int | None =
     slots = next((one.slots for one in signatures if one is not None), 0)
     if signatures[0] is None and (leader := await _leader(sender, name, items[0].lease)) is not None:
         members[0] = replace(_member(items[0], leader), value=members[0].value or "")
-    held = slots or 1
+    held = readers or slots or 1
+    kind: Literal["lock", "shared", "semaphore"] = "shared" if readers else "semaphore" if slots else "lock"
     return LockInfo(
         name=name.decode(errors="backslashreplace"),
-        kind="election" if members[0].value is not None else "semaphore" if slots else "lock",
+        kind="election" if members[0].value is not None else kind,
         slots=held,
         holders=members[:held],
         waiters=members[held:],
@@ -102,10 +108,8 @@ async def read_lock(sender: Requester, name: bytes, *, members_max: int | None =
 
 async def count_members(sender: Requester, name: bytes) -> int:
     """Return the number of holders and waiters of a lock. Other keys below its name do not count."""
-    while True:
-        with suppress(Compacted):
-            _, count = await _members(sender, requests.prefix_of(name), 0)
-            return count
+    _, count = await _current_members(sender, name, 0)
+    return count
 
 
 async def release(sender: Requester, name: bytes, holder: MemberInfo) -> bool:
@@ -122,6 +126,12 @@ async def release(sender: Requester, name: bytes, holder: MemberInfo) -> bool:
         if holder.process is None and not await sender.send(lease_calls.keys(lease), None):
             await sender.send(lease_calls.revoke(lease), None)
     return True
+
+
+async def _current_members(sender: Requester, name: bytes, members_max: int | None) -> tuple[list[KeyValue], int]:
+    while True:
+        with suppress(Compacted):
+            return await _members(sender, requests.prefix_of(name), members_max)
 
 
 async def _members(sender: Requester, prefix: bytes, members_max: int | None) -> tuple[list[KeyValue], int]:

@@ -296,7 +296,7 @@ class Lock(QueueMember[_ThreadsLock]):
             RequestError: the lock was not free in time, and the client could not delete the caller's key, which is
                 attached to a lease of the caller. It keeps trying in the background.
             LeaseLost: the lease was revoked, or the caller's own lease was lost. Otherwise, a waiter outlasts outages.
-            RuntimeError: this thread or task holds the lock already.
+            RuntimeError: this thread or task holds the lock already, or its lease has the lock in the other mode.
         """
         return self._acquire(blocking, timeout, None)
 

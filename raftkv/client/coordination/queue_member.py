@@ -23,7 +23,7 @@ from typing import Any, ClassVar, Final
 from raftkv.client.callbacks import for_event_loop
 from raftkv.client.calls import Key
 from raftkv.client.cancelling import take_error
-from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
+from raftkv.client.coordination.key_queue import KeyQueue, OtherMode, QueueEntry
 from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL
 from raftkv.client.coordination.leasing import RELEASE_S, AsyncLease, AsyncLost
 from raftkv.client.coordination.local_turn import Caller, LocalTurn, this_task
@@ -259,6 +259,9 @@ class AsyncQueueMember:
             is_patient: if False, return False at once when another member is first.
             spent_s: the part of `wait` that an earlier attempt has used.
         """
+        if self._lends is not None and not self._turn.is_free and self._turn.is_shared != self._queue.is_shared:
+            raise OtherMode(self._queue.prefix)
+        self._turn.is_shared = self._queue.is_shared
         other = self._turn.member()
         if other is not None and other is not self and other.is_in_hands_of(caller):
             raise RuntimeError(

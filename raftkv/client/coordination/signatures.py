@@ -3,7 +3,8 @@
     NAME/LEASE                    of a lock or semaphore: {"process": "web1:4711", "since": 1798761600.250}
     raftkv-leaders/LEASE.json     the same for the leader of an election, whose own key has the program's value
 
-No client decides anything by a signature. Go programs write none, and ignore them.
+The holder of a shared lock adds `"shared": true`. That mark is all that other clients use (`reader_queue.py`). Go programs
+write no signatures, and ignore them.
 """
 
 from __future__ import annotations
@@ -16,6 +17,9 @@ from datetime import UTC, datetime
 from typing import Final
 
 SIGNATURE_BYTES_MAX: Final = 2048
+_BEGINNING: Final = b'{"process":"'
+_MARK: Final = ',"shared":true'
+_SHARED_END: Final = f"{_MARK}}}".encode()
 
 
 def this_process() -> str:
@@ -23,10 +27,16 @@ def this_process() -> str:
     return f"{socket.gethostname()}:{os.getpid()}"
 
 
-def sign(since: float, slots: int = 0) -> bytes:
+def sign(since: float, slots: int = 0, *, is_shared: bool = False) -> bytes:
     """Return the signature of this process. `slots` is 0, except for a semaphore."""
     of_semaphore = f',"slots":{slots}' if slots else ""
-    return f'{{"process":{json.dumps(this_process())},"since":{since:.3f}{of_semaphore}}}'.encode()
+    mark = _MARK if is_shared else ""
+    return f'{{"process":{json.dumps(this_process())},"since":{since:.3f}{of_semaphore}{mark}}}'.encode()
+
+
+def is_shared(value: bytes) -> bool:
+    """Return whether the value of a member's key marks it as a reader."""
+    return value.startswith(_BEGINNING) and value.endswith(_SHARED_END)
 
 
 def leader_key(lease: int) -> bytes:
@@ -44,7 +54,7 @@ class Signature:
     @staticmethod
     def parse(value: bytes) -> Signature | None:
         """Returns None for any other value."""
-        if len(value) > SIGNATURE_BYTES_MAX or not value.startswith(b'{"process":"'):
+        if len(value) > SIGNATURE_BYTES_MAX or not value.startswith(_BEGINNING):
             return None
         try:
             found = json.loads(value)

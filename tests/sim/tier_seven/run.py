@@ -12,6 +12,7 @@ from functools import partial
 from unittest.mock import patch
 
 import raftkv.aio
+from raftkv.client.coordination import reader_queue
 from raftkv.server.queues import turn_waiters
 from tests.application.context import Context, Setting, call
 from tests.application.history import require
@@ -70,6 +71,8 @@ class Run(tier_six.Run):
         if self.seed % 4 == 3:
             features.append(FALLBACKS)
             self._patches.enter_context(patch.object(turn_waiters, "WAITERS_MAX", 0))
+        if self.seed % 2:  # A few readers then count as a long queue.
+            self._patches.enter_context(patch.object(reader_queue, "SHORT_KEYS_MAX", 2))
         snapshot_count = rng.choice((20, 10_000))
         for host in self._cluster.hosts:
             host.config = replace(host.config, snapshot_count=snapshot_count, watch_progress_notify_interval_s=0.7)
