@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import socket
 import sys
 import time
@@ -18,8 +19,8 @@ from raftkv.lab.errors import LabError
 from raftkv.system import logs
 from raftkv.system.process import ProcessRef, exit_status, spawn
 
-NODE_LISTENS = "listening for clients"
-"""The log line of a node whose ports are open, even without a quorum."""
+NODE_LISTENS = re.compile("listening for clients|ready to serve client requests")
+"""The log line of a node whose ports are open, even without a quorum. etcd logs only the second."""
 _PROXY_DEADLINE_S = 60.0
 _POLL_S = 0.01
 _LOG_LINES_SHOWN = 12
@@ -101,7 +102,7 @@ class Launcher:
         """
         end = time.monotonic() + deadline_s
         for node in nodes:
-            while NODE_LISTENS not in logs.read_from(self.log_path(node.name), node.log_offset):
+            while not NODE_LISTENS.search(logs.read_from(self.log_path(node.name), node.log_offset)):
                 if not node.alive:
                     status = exit_status(node.process.pid) if node.process is not None else None
                     raise LabError(
