@@ -13,6 +13,7 @@ from raftkv.diagnosis.doctor.quorum import may_stop
 from raftkv.diagnosis.doctor.summary import examine, summary
 from raftkv.net.blocking_channel import NO_ANSWER
 from raftkv.pb import report_pb2, rpc_pb2
+from raftkv.transport.handshake import UnsupportedRelease
 from tests.diagnosis.doctor.reports import DAY_S, NOW, Change, cluster_of, healthy, mentions, without
 from tests.docs.cli import follow
 
@@ -43,10 +44,6 @@ def over_quota(reports: dict[str, report_pb2.NodeReport]) -> None:
 
 def alarm_advice(cluster: Cluster) -> list[tuple[str, str]]:
     return [(one.what, one.mend) for one in examine(cluster) if one.check == "alarm"]
-
-
-def far_apart(reports: dict[str, report_pb2.NodeReport]) -> None:
-    reports["n1"].links[0].round_trip = 0.08
 
 
 def cut(reports: dict[str, report_pb2.NodeReport]) -> None:
@@ -123,7 +120,6 @@ SICK: dict[str, tuple[str, Change, str, Level]] = {
         "n1 1.0, n2 1.1, n3 1.0",
         Level.WARNING,
     ),
-    "far apart": ("timeout", far_apart, "300 ms|n1 and n2|80 ms", Level.WARNING),
     "timeouts": (
         "timeout",
         of_n2("settings", election_timeout=1.0),
@@ -331,6 +327,18 @@ def test_doctor_suggests_a_new_peer_url_for_a_running_unreachable_member() -> No
     assert all("raftkv member update n3 --peer-urls=" in one.mend for one in found)
 
 
+def test_doctor_does_not_blame_the_network_if_a_member_refuses_peers_of_an_unsupported_release() -> None:
+    reports = healthy()
+    reports["n3"].leader = 0
+    for name in ("n1", "n2"):
+        reports[name].links[1].trouble = str(UnsupportedRelease(1))
+
+    found = examine(cluster_of(reports))
+
+    assert found
+    assert all(mentions(one.mend, "former release", "stop all members") for one in found)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("voters", [[1, 2], [1, 2, 3]])
 def test_doctor_asks_to_start_a_new_member_before_adding_another(voters: list[int]) -> None:
@@ -501,8 +509,6 @@ def test_doctor_suggests_to_disarm_an_alarm_that_a_client_has_raised() -> None:
 
 def test_distant_members_that_adapt_their_timeouts_are_no_problem() -> None:
     reports = healthy()
-    far_apart(reports)
-    for report in reports.values():
-        report.pacing.CopyFrom(report_pb2.Pacing())
+    reports["n1"].links[0].round_trip = 0.08
 
     assert not examine(cluster_of(reports))
