@@ -7,6 +7,7 @@ import pytest
 
 from raftkv import errors
 from raftkv.pb.store_pb2 import Command
+from raftkv.state.mvcc.read_txns import TOO_LARGE
 from raftkv.version import EQUAL_WORK, EXISTING_KEYS
 from tests.versions.programs import random_log
 
@@ -18,7 +19,6 @@ REFUSALS = (
     errors.DUPLICATE_KEY,
     errors.LEASE_NOT_FOUND,
     errors.COMPACTED,
-    errors.ANSWER_TOO_LARGE,
     errors.COMPARES_TOO_MUCH,
 )
 LATER_REFUSALS = (errors.TOO_MANY_REQUESTS, errors.COMPARES_TOO_LARGE, errors.DELETIONS_TOO_MUCH)
@@ -50,7 +50,8 @@ def assert_same_results(released, today, tmp_path, seed, cluster_version):
     assert answered | {"clock_advance"} == {
         one for one in KINDS if random_log.FIRST_VERSIONS.get(one, 1) <= cluster_version
     }
-    for refusal in REFUSALS + (LATER_REFUSALS if cluster_version >= EQUAL_WORK else ()):
+    too_large = TOO_LARGE if cluster_version >= EXISTING_KEYS else errors.ANSWER_TOO_LARGE
+    for refusal in (*REFUSALS, too_large, *(LATER_REFUSALS if cluster_version >= EQUAL_WORK else ())):
         assert any(refusal.format(keys=16, size=0) in line for line in found), refusal
 
 
