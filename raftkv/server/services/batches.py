@@ -372,9 +372,9 @@ def _last_fields(cluster_version: int, timeline: int) -> bytes:
     return store_pb2.BatchResponse(cluster_version=cluster_version, timeline=timeline).SerializeToString()
 
 
-def _parse(raw: bytes, limits: WriteChecks) -> store_pb2.BatchRequest:
+def _parse(raw: bytes, checks: WriteChecks) -> store_pb2.BatchRequest:
     if len(raw) > UNCOUNTED_BYTES:
-        fields_max = FIELDS_MAX + limits.txn_fields_max
+        fields_max = FIELDS_MAX + checks.txn_fields_max
         if batch_field_count(raw, fields_max) > fields_max:
             raise InvalidArgument(TOO_MANY_OPERATIONS)
     return parsed(_not_too_many, raw)

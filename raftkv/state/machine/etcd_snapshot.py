@@ -40,7 +40,6 @@ from raftkv.state.mvcc.schema import NEVER_COMPACTED
 from raftkv.state.mvcc.store import Store
 from raftkv.state.replicated_limits import NAME_BYTES_MAX
 from raftkv.system.disk import disk_errors
-from raftkv.version import ONE_HISTORY
 
 _REVISION = struct.Struct(">qcq")
 _TOMBSTONE: Final = b"t"
@@ -84,7 +83,6 @@ def _first_records(identity: int) -> records.Records:
     first = records.first(Bootstrap(cluster_id=identity, members=[], membership=membership))
     first.applied = SnapshotMeta(1, 1, membership)
     first.lineage, first.write_index = Lineage((Term(1, 1, identity),)), 1
-    first.cluster_version = ONE_HISTORY
     return first
 
 

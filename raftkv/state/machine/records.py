@@ -134,7 +134,7 @@ def load(store: Store) -> Records | None:
         raise DataDirError(
             f"{store.environment.path}: unsupported format {format_} (supported: {FORMAT} and {VERSIONED_FORMAT})"
         )
-    version = version_in(None if format_ == FORMAT else _need(store, VERSION_KEY))
+    version = 1 if format_ == FORMAT else _number(_need(store, VERSION_KEY))
     check_version(version, place=store.environment.path)
     try:
         cluster_id = _number(_need(store, _CLUSTER_KEY))
@@ -177,11 +177,6 @@ def _load_lineage(store: Store, records: Records) -> None:
     records.lineage = Lineage.of(numbers).after_gap(known_to, applied.index, applied.term)
     if known_to < applied.index and (store.revision > 1 or records.users.revision > UserTable().revision):
         records.write_index = applied.index
-
-
-def version_in(record: bytes | None) -> int:
-    """Return the cluster version that is stored in a record; a missing record means version 1."""
-    return 1 if record is None else _number(record)
 
 
 def check_version(version: int, *, place: Path) -> None:

@@ -60,9 +60,9 @@ def snapshot_status(
             with tempfile.TemporaryDirectory(prefix="raftkv-status-") as state:
                 version = convert_etcd_snapshot(path, Path(state), progress=progress)
                 progress("computing the hash")
-                summary = summarize(Path(state, DATA_FILE), meta_key=records.VERSION_KEY)
+                summary = summarize(Path(state, DATA_FILE))
         else:
-            summary = summarize(path, meta_key=records.VERSION_KEY)
+            summary = summarize(path)
             version = ETCD_STORAGE_VERSION
     return SnapshotStatus(summary, size, version, export.has_digest)
 

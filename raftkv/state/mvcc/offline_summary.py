@@ -25,13 +25,11 @@ class Summary:
         hash: checksum of all keys at `revision`, as HashKV returns it.
         revision: the last revision in the file.
         keys: number of keys that exist at this revision.
-        meta: the requested record of the state machine; None if there is none.
     """
 
     hash: int
     revision: int
     keys: int
-    meta: bytes | None
 
 
 def has_values(path: Path) -> bool:
@@ -43,12 +41,8 @@ def has_values(path: Path) -> bool:
     return values is not None and values.entries > 0
 
 
-def summarize(path: Path, *, meta_key: bytes) -> Summary:
+def summarize(path: Path) -> Summary:
     """Check a data file, and return a summary. The file might contain further bytes after its last page.
-
-    Args:
-        path: the file.
-        meta_key: key of the record to return in `Summary.meta`.
 
     Raises:
         CorruptionError: the file is damaged, or contains no state.
@@ -87,10 +81,7 @@ def summarize(path: Path, *, meta_key: bytes) -> Summary:
                 raise CorruptionError(f"{path} holds no state")
             revision, compact_revision, *_ = COUNTERS.unpack(unseal(COUNTERS_KEY, found, path))
             number = hash_view(txn, index_txn, databases, revision, compact_revision)
-            record = txn.get(meta_key, db=meta)
-            return Summary(
-                number, revision, _count_keys(index_txn, databases), record and unseal(meta_key, record, path)
-            )
+            return Summary(number, revision, _count_keys(index_txn, databases))
 
 
 def _count_keys(txn: lmdb.Transaction[bytes], databases: Databases) -> int:

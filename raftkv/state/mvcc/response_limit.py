@@ -30,7 +30,7 @@ class ResponseLimit:
     Invariant: the limit of a session is charged exactly as on the other members, which stop when it is used up.
     """
 
-    __slots__ = ("_allowance", "_bytes", "_is_stored", "_keys", "_size", "_uses_reserve", "is_spent")
+    __slots__ = ("_bytes", "_is_stored", "_keys", "_limit", "_size", "_uses_reserve", "is_spent")
 
     def __init__(self) -> None:
         self._bytes = RESERVE_BYTES
@@ -40,18 +40,18 @@ class ResponseLimit:
     def begin(self, limit: WorkLimit, *, is_stored: bool) -> None:
         """Begin the next response. `is_stored` says that all members create it, for a session."""
         limit.begin_answer()
-        self._allowance = limit
+        self._limit = limit
         self._is_stored = is_stored
         self._size = 0
         self._uses_reserve = self.is_spent = False
 
     def is_break_due(self) -> bool:
-        return self._uses_reserve or self._allowance.is_break_due()
+        return self._uses_reserve or self._limit.is_break_due()
 
     def has_room(self, size: int) -> bool:
         """Count `size` bytes of the response. Returns False if it is too large."""
         self._size += size
-        return (not self._uses_reserve and self._allowance.has_room(size)) or self._use_reserve()
+        return (not self._uses_reserve and self._limit.has_room(size)) or self._use_reserve()
 
     def _use_reserve(self) -> bool:
         self._uses_reserve = True
@@ -61,7 +61,7 @@ class ResponseLimit:
     def read_key(self, store: Store, request: rpc_pb2.RangeRequest) -> bytes:
         """See `WorkLimit.read_key`."""
         if not self._uses_reserve:
-            self._allowance.count_keys(1)
+            self._limit.count_keys(1)
         answer = read_range(store, request)
         return answer if self.has_room(len(answer)) else b""
 
@@ -82,7 +82,7 @@ class ResponseLimit:
 
     def _read_as_stored(self, store: Store, request: rpc_pb2.RangeRequest) -> Generator[bytes, None, bool]:
         """Read a range as all members do. Returns False, after only empty pieces, if the reserve must read it again."""
-        limit, size_before = self._allowance, self._size
+        limit, size_before = self._limit, self._size
         _, left_before = limit.left
         pieces = []
         for piece in limit.read_range(store, request):
@@ -99,7 +99,7 @@ class ResponseLimit:
 
     def _count(self, store: Store, keys: int) -> None:
         if not self._uses_reserve:
-            self._allowance.count_keys(keys)
+            self._limit.count_keys(keys)
             return
         if self._keys is None:
             self._keys = max(RESERVE_KEYS_MIN, store.index_txn.stat(store.environment.index.short_keys)["entries"])
@@ -114,12 +114,12 @@ class ResponseLimit:
             self._bytes -= self._size  # A failed response takes none of the reserve, because its memory is free again.
 
     def _error(self) -> ResourceExhausted:
-        keys_max, bytes_max = self._allowance.limits
+        keys_max, bytes_max = self._limit.limits
         if self._size > bytes_max:
             return too_large()
         if self._bytes < self._size <= SMALL_BYTES_MAX:
             text = SMALL_ANSWERS_TOO_LARGE.format(size=RESERVE_BYTES >> 20)
-        elif self._size > SMALL_BYTES_MAX and self._allowance.left[1] < 0:
+        elif self._size > SMALL_BYTES_MAX and self._limit.left[1] < 0:
             text = ANSWERS_TOO_LARGE.format(small=SMALL_BYTES_MAX >> 20, size=bytes_max >> 20)
         else:
             text = ANSWERS_READ_TOO_MUCH.format(keys=keys_max)

@@ -61,7 +61,7 @@ def app(kv: raftkv.Client, monkeypatch: pytest.MonkeyPatch) -> Deployments:
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_done", [True, False])
-def test_an_edit_during_the_upgrade_from_0_4_repeats_only_an_unfinished_run(
+def test_an_edit_of_a_record_without_times_repeats_only_an_unfinished_run(
     kv: raftkv.Client, app: Deployments, is_done: bool
 ) -> None:
     december, january = datetime(2025, 12, 1, tzinfo=UTC), datetime(2026, 1, 1, 6, tzinfo=UTC)

@@ -152,7 +152,7 @@ def test_snapshot_status_does_not_count_deleted_keys(tmp_path: Path) -> None:
     apply(machine, *(delete(key) for key in (b"b", long)))
     machine.close()
 
-    summary = summarize(tmp_path / "state" / "data.mdb", meta_key=b"version")
+    summary = summarize(tmp_path / "state" / "data.mdb")
 
     assert summary.keys == 3
 

@@ -42,7 +42,7 @@ def test_no_client_may_be_the_caller_of_a_members_command(machine, caller):
 @pytest.mark.parametrize(
     ("version", "caller", "is_applied"),
     [(MEMBER_COMMANDS, NOBODY, False), (MEMBER_COMMANDS, THE_NODE, True), (MEMBER_COMMANDS - 1, NOBODY, True)],
-    ids=["a client", "a member", "a login at a member of release 0.12"],
+    ids=["a client", "a member", "a login in an old entry"],
 )
 def test_a_login_needs_a_member_as_its_caller_once_all_members_agree_on_that(machine, version, caller, is_applied):
     prepare(machine, version)

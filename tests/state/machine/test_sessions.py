@@ -299,7 +299,6 @@ def test_sessions_that_expire_together_are_unknown_at_once_and_removed_in_slices
 
 
 def test_a_commit_removes_every_session_that_has_expired(tmp_path: Path) -> None:
-    """A member of an earlier release that receives the state would treat them as alive."""
     machine = open_machine(tmp_path)
     expired = opened(machine)
     machine.commit()

@@ -65,7 +65,7 @@ def history(of: Store) -> list[Change]:
 def test_a_deletion_in_slices_has_the_same_result_as_one_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    """Members write the slices at different times, and an earlier raftkv writes everything at once."""
+    """Members write the slices at different times."""
     chance = random.Random(seed)
     kinds = ["put"] * 6 + ["delete"] * 3 + ["revoke"]
     steps = [(chance.choice(kinds), chance.randrange(30), chance.randrange(1, 20)) for _ in range(60)]

@@ -45,7 +45,7 @@ def stored_after(path: Path, writes: list[list[Put]], *, together: bool) -> tupl
 
 @pytest.mark.parametrize("writes", [[NEW], [NEW, CHANGED], [NEW, REPEATED], [NEW, LONG, CHANGED]])
 def test_puts_of_one_write_are_stored_as_if_made_one_by_one(tmp_path: Path, writes: list[list[Put]]) -> None:
-    """A member of an earlier version makes them one by one, and must have the same data."""
+    """The data must not depend on which way a member takes."""
     together = stored_after(tmp_path / "together", writes, together=True)
 
     assert together == stored_after(tmp_path / "one by one", writes, together=False)

@@ -12,7 +12,6 @@ import pytest
 from raftkv.offline.stored_data import read_stored_data
 from raftkv.state.machine import StateMachine, read_seal
 from raftkv.state.machine.export import read_export
-from raftkv.state.machine.records import VERSION_KEY
 from raftkv.state.machine.restoring import snapshot_status
 from raftkv.state.mvcc.checking import contains_index
 from raftkv.state.mvcc.offline_summary import summarize
@@ -34,14 +33,14 @@ def hash_after_opening(state):
 def test_the_conversion_keeps_short_and_long_keys_and_happens_once(tmp_path, caplog):
     caplog.set_level("INFO")
     data = old_state(tmp_path)
-    before = summarize(data, meta_key=VERSION_KEY)
+    before = summarize(data)
     assert contains_index(data)
 
     for _ in range(2):
         StateMachine.open(tmp_path).close(commit=False)
 
     assert not contains_index(data)
-    assert summarize(data, meta_key=VERSION_KEY) == before
+    assert summarize(data) == before
     assert caplog.text.count("converting") == 1
 
 
@@ -71,7 +70,7 @@ def test_reading_the_directory_of_a_stopped_member_does_not_convert_it(tmp_path)
 def test_a_crash_or_a_full_disk_at_any_write_of_the_conversion_loses_nothing(tmp_path, calls, fault):
     for number in count(1):
         data = old_state(tmp_path / str(number))
-        expected = summarize(data, meta_key=VERSION_KEY).hash
+        expected = summarize(data).hash
         strace, *command = under_strace(
             [sys.executable, "-c", OPEN, str(data.parent)], f"{calls}:{fault}:when={number}"
         )

@@ -266,7 +266,7 @@ def test_a_txn_refused_because_of_earlier_work_can_be_repeated(store: Store) -> 
 def test_the_short_way_for_a_comparison_and_a_put_changes_no_result(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, allowance: type[WorkLimit]
 ) -> None:
-    """Members of earlier releases take the general way, so even the work that is left must be equal."""
+    """Stored entries must keep their results, so even the work that is left must be equal."""
 
     def results(name: str) -> list[object]:
         (tmp_path / name).mkdir()

@@ -45,9 +45,7 @@ def own_manual():
 
 @cache
 def aliases() -> dict[str, str]:
-    found = own_manual().aliases()
-    lines = found.values() if isinstance(found, dict) else found  # 0.11 has only the lines, and none for `Channels`.
-    return dict(line.split(" = ", 1) for line in lines if not line.startswith("Channels "))
+    return dict(line.split(" = ", 1) for line in own_manual().aliases().values())
 
 
 def alternatives(annotation: str) -> set[str]:
