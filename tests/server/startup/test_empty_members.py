@@ -405,15 +405,14 @@ def test_an_empty_member_returns_although_a_listed_address_leads_to_another_clus
     assert hosts.has_data("n2")
 
 
-def test_the_advice_beside_a_member_that_has_never_started_works(hosts):
+def test_an_empty_member_returns_beside_one_that_has_never_started(hosts):
     members = "n1 n2 n3 n4 n5"
     for node in [hosts.start(name, members, state="new") for name in members.split()[:4]]:
         node.wait_for(READY)
     hosts.run("raftkv put k v")
     hosts.empty("n2")
-    hosts.start("n2", members, state="new").wait_for("start all other members")
 
-    hosts.start("n5", members, state="new")
+    hosts.start("n2", members, state="new").wait_for(READY)
 
     assert hosts.has_data("n2")
 

@@ -220,7 +220,7 @@ async def test_a_damaged_login_file_makes_the_record_unreachable(alone: Serving,
     login.write_bytes(b"root:\xff\n")
     record = Record(EtcdKey([alone.endpoint], "tie", login_file=login), cluster_id=7, record_id=1)
 
-    with pytest.raises(Unavailable, match="login: not a text file"):
+    with pytest.raises(Unavailable, match="login: is not UTF-8 text"):
         await record.read()
 
 
