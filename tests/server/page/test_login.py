@@ -32,6 +32,15 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield url
 
 
+@pytest.fixture(autouse=True)
+def logged_out(request: pytest.FixtureRequest) -> Iterator[None]:
+    yield
+    if "browser" in request.fixturenames:
+        browser = request.getfixturevalue("browser")
+        browser.run("sessionStorage.clear()")
+        browser.reset()
+
+
 def switch_on(http: Http) -> None:
     wait_for(lambda: http.post("/v3/auth/user/add", ROOT).status == 200)
     assert http.post("/v3/auth/user/add", BOB).status == 200
@@ -52,7 +61,7 @@ def test_the_page_asks_for_a_login_with_sufficient_permissions(browser: Browser,
     assert browser.texts("h1") == ["raftkv"]
 
     log_in(browser, ROOT | {"password": "wrong"})
-    browser.see("#login [role=alert]", "(?s)authentication failed.*raftkv user add")
+    browser.see("#login [role=alert]", r"^Wrong user name or password\.$")
     browser.run("document.querySelector('#login form').reset()")
     log_in(browser, BOB)
     browser.see("#login [role=alert]", "(?s)permission denied.*raftkv user grant-role bob raftkv-monitor")
@@ -81,10 +90,86 @@ def test_a_user_for_monitoring_sees_the_cluster_but_no_keys(browser: Browser, gu
     readable = {"permType": "READ", "key": b64(b"sec"), "range_end": b64(b"sed")}
     assert http.post("/v3/auth/role/grant", {"name": "raftkv-monitor", "perm": readable}, login).status == 200
     browser.go(guarded)
-    log_in(browser, watcher)
     browser.see("#count", "watcher may read these")
     browser.click("#keys li button", "sec")
-    browser.see("#keys li", "secret")
+    browser.click("#keys li button", "secret")
+    browser.see("#no-change", "watcher may not change this key")
+    assert browser.texts("#keys button:disabled") == ["New key", "Edit", "Delete"]
+
+
+@needs("chromium", "chromedriver")
+def test_the_login_can_be_cancelled_and_opened_again(browser: Browser, guarded: str) -> None:
+    browser.go(guarded)
+    browser.see("#login", "user")
+    browser.type("\ue00c")  # Esc
+
+    browser.see("#spare", "not logged in")
+    browser.click("#log-in")
+    log_in(browser, ROOT)
+    browser.see("h1", "n1 leads")
+
+
+@needs("chromium", "chromedriver")
+def test_logging_out_leaves_nothing_of_the_user(browser: Browser, guarded: str) -> None:
+    browser.go(f"{guarded}/#keys?key=secret")
+    log_in(browser, ROOT)
+    browser.see("#key .value", "v")
+    assert browser.texts("#user") == ["root"]
+
+    browser.click("#log-out")
+
+    browser.see("#login", "user")
+    assert "secret" not in browser.run("return document.body.textContent + location")
+    assert "root" not in browser.run("return JSON.stringify(sessionStorage)")
+
+
+@needs("chromium", "chromedriver")
+def test_no_action_outlives_its_login_but_a_draft_outlives_its_token(browser: Browser, tmp_path: Path) -> None:
+    with LocalCluster.temporary(nodes=1, proxy=False, flags=("--enable-drills",), parent=tmp_path) as cluster:
+        cluster.up()
+        http = Http(f"http://{cluster.endpoint('n1')}")
+        writable = {"permType": "READWRITE", "key": b64(b"bob/"), "range_end": b64(b"bob0")}
+        http.put_key(b"bob/key", b"old")
+        http.post("/v3/auth/role/add", {"name": "raftkv-monitor"})
+        http.post("/v3/auth/role/grant", {"name": "raftkv-monitor", "perm": writable})
+        switch_on(http)
+        root = {"Authorization": http.post("/v3/auth/authenticate", ROOT).json["token"]}
+        http.post("/v3/auth/user/grant", {"user": "bob", "role": "raftkv-monitor"}, root)
+
+        def end_login() -> None:
+            assert http.post("/v3/auth/user/changepw", BOB, root).status == 200
+
+        def version() -> str:
+            return str(http.post("/v3/kv/range", {"key": b64(b"bob/key")}, root).json["kvs"][0]["version"])
+
+        browser.go(f"http://{cluster.endpoint('n1')}/#keys?key=bob/key")
+        log_in(browser, BOB)
+        browser.see("#no-drill", "Drills need the role root")
+        assert browser.texts(".drills button:disabled") == ["kill", "hang", "cut off"]
+        browser.run("const kill = document.querySelector('.drills button'); kill.disabled = false; kill.click()")
+        browser.see("#said", "permission denied")
+        assert browser.texts("#login") == []
+
+        browser.click("#edit")
+        browser.type(" draft")
+        end_login()
+        browser.see("#login", "The login has ended")
+        browser.click("#cancel-login")
+        browser.click("#save")
+        browser.see("#editor [role=alert]", "not logged in")
+        browser.click("#log-in")
+        log_in(browser, BOB)
+        browser.see("h1", "n1 leads")
+        assert version() == "1"
+        browser.click("#save")
+        browser.see("#key .value", "old draft")
+
+        end_login()
+        log_in(browser, ROOT)
+        browser.see("#user", "root")
+        browser.wait(lambda: browser.texts(".drills button:enabled"), "drills for root")
+        assert (browser.texts("#key"), version()) == ([], "2")
+        assert cluster.pid("n1") is not None
 
 
 @needs("chromium", "chromedriver")

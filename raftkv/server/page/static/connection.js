@@ -2,11 +2,13 @@
 
 import { byId, duration, now, say } from "./dom.js";
 import { hasDraft } from "./editor.js";
+import { continued, isLoginNeeded } from "./login.js";
 import { refreshParts, SILENCE_MS } from "./parts.js";
-import { continued, listen } from "./server.js";
+import { listen } from "./server.js";
 
 const TICK_MS = 250;
 const AGAIN_MS = 300;
+const REFUSED_AGAIN_MS = 1000;
 const BROKEN_MS = 1200; // A closed connection is clearer than silence, so the page waits less.
 const PROBE_MS = 2000;
 const MOVE_MS = 10_000; // A second move would cancel the first one, which might only be slow.
@@ -23,13 +25,11 @@ export async function follow(show) {
   lostAt = now() + SILENCE_MS;
   setInterval(() => judge(show), TICK_MS);
   for (;;) {
-    try {
-      await listen("/page/live", (name, data) => receive(show, name, data));
-    } catch (error) {
-      console.debug(error);
-    }
-    lostAt = Math.min(lostAt, now() + BROKEN_MS);
-    await new Promise((later) => setTimeout(later, AGAIN_MS));
+    const error = await listen("/page/live", (name, data) => receive(show, name, data)).catch((thrown) => thrown);
+    if (error) console.debug(error);
+    // A node that asks for a login does answer.
+    lostAt = error?.needsLogin ? now() + REFUSED_AGAIN_MS + SILENCE_MS : Math.min(lostAt, now() + BROKEN_MS);
+    await new Promise((later) => setTimeout(later, error?.needsLogin ? REFUSED_AGAIN_MS : AGAIN_MS));
   }
 }
 
@@ -45,6 +45,7 @@ function receive(show, name, data) {
 /** Why the page does not know the state of the cluster; empty if it does. */
 function doubt() {
   if (isLost()) return "no answer";
+  if (isLoginNeeded()) return "not logged in";
   return now() - heardAt < SILENCE_MS ? "" : "loading";
 }
 

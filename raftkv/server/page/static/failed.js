@@ -2,6 +2,7 @@
 
 import { byId, count, counted, element, keep, say, time } from "./dom.js";
 import { failureOf } from "./editor.js";
+import { whyNoWrite } from "./rights.js";
 import { post } from "./server.js";
 import { fromBase64, visible, visibleText } from "./text.js";
 
@@ -18,8 +19,16 @@ export function chooseQueue(queue, afterChange) {
   say(panel.querySelector("h3"), `Failed jobs of ${visibleText(queue.name)}`);
   panel.querySelector("ul").replaceChildren();
   tell("");
+  showFailedRights();
   panel.focus({ preventScroll: true });
   showFailed().then(() => panel.scrollIntoView({ block: "nearest", behavior: "instant" }), (error) => tell(error.message, "bad"));
+}
+
+/** Disable the buttons if the user may not use them, and say why. */
+export function showFailedRights() {
+  const why = chosen ? whyNoWrite(btoa(`${atob(chosen.key)}/failed/`), "this queue") : "";
+  panel.disabled = Boolean(why);
+  say(byId("no-retry"), why);
 }
 
 function tell(text, level = "") {

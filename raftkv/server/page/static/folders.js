@@ -4,8 +4,10 @@ import { folderOf, go, place } from "./address.js";
 import { byId, count, counted, element, keep, say } from "./dom.js";
 import { hasDraft } from "./editor.js";
 import { createKey, markOpenKey, openKey } from "./keys.js";
+import { userName } from "./login.js";
 import { Part, storeRevision } from "./parts.js";
-import { post, userName } from "./server.js";
+import { readRights } from "./rights.js";
+import { post } from "./server.js";
 import { exactText, fromBase64, toBase64, visible, visibleName } from "./text.js";
 
 const SLASH = 0x2f;
@@ -109,7 +111,7 @@ async function read(asked, rows, after) {
     say(byId("count"), found.count ? matching + counted(found.count, "key") : "no keys");
   } catch (error) {
     if (!isWanted()) return;
-    if (!error.isLasting) throw error;
+    if (!error.isLasting || error.needsLogin) throw error;
     if (error.isDenied && (await offerPermitted(asked))) return;
     if (!isWanted()) return;
     draw(asked, [], "");
@@ -133,9 +135,7 @@ function draw(asked, rows, after, folder = asked.folder) {
 async function offerPermitted(asked) {
   let permissions;
   try {
-    const { roles = [] } = await post("/v3/auth/user/get", { name: userName() });
-    const found = await Promise.all(roles.map((role) => post("/v3/auth/role/get", { role })));
-    permissions = found.flatMap((role) => role.perm ?? []).filter((one) => one.permType !== "WRITE");
+    permissions = (await readRights()).permissions.filter((one) => one.permType !== "WRITE");
   } catch (error) {
     console.debug(error); // The denial stays on the page.
     return false;

@@ -5,6 +5,7 @@ import { byId, bytes as sized, count, duration, element, say } from "./dom.js";
 import { deleteIfUnchanged, editableText, editor, failureOf, hasLease, mayDiscard, putIfUnchanged } from "./editor.js";
 import { indented } from "./json.js";
 import { Part } from "./parts.js";
+import { whyNoNewKey, whyNoWrite } from "./rights.js";
 import { post } from "./server.js";
 import { difference, fromBase64, hasCrlf, textOf, visible, visibleText } from "./text.js";
 import { revisionOf, versionsOf } from "./versions.js";
@@ -37,6 +38,16 @@ export function showKey(next, earlier) {
 export function openKey(key) {
   if (key !== place().key) go({ key });
   else if (mayDiscard() && go({ key })) open();
+}
+
+/** Disable the buttons that the user may not use, and say why. */
+export function showKeyRights() {
+  byId("create").disabled = Boolean(whyNoNewKey());
+  say(byId("no-create"), whyNoNewKey());
+  if (!shown?.chosen) return;
+  const why = whyNoWrite(shown.key, "this key");
+  for (const button of article.querySelectorAll("#edit, #restore, #delete")) button.disabled = Boolean(why);
+  say(byId("no-change"), why);
 }
 
 export function markOpenKey() {
@@ -102,7 +113,7 @@ async function open(takesFocus = true, message = null) {
   try {
     await read(state);
   } catch (error) {
-    state.mayRetry = !error.isLasting;
+    state.mayRetry = !error.isLasting || error.needsLogin;
     if (state === shown && !state.versions) article.replaceChildren(title(key), element("p", { class: "bad" }, error.message));
   }
   // A smooth scroll would end too early if the page grows above the key meanwhile, as it does with a new finding.
@@ -144,6 +155,7 @@ function draw(state) {
   const absence = state.revision ? `The key did not exist at revision ${count(state.revision)}.` : "The key does not exist.";
   const parts = state.chosen ? partsOf(state) : [element("p", {}, absence)];
   article.replaceChildren(...[title(state.key), ...parts, state.message].filter(Boolean));
+  showKeyRights();
   if (focused) (byId(focused.id) ?? article).focus({ preventScroll: true });
 }
 
@@ -168,7 +180,7 @@ function partsOf(state) {
   return [
     element("p", { class: "soft" }, facts.filter(Boolean).join(" · "), element("span", { id: "expiry", title: lease }, lease && state.expiry)),
     current ? null : element("p", { class: "warn" }, "The key has been deleted.", hasLostLease ? " This version had a lease, so it cannot be restored: it would never expire." : null),
-    element("p", { class: "actions" }, actions.filter(Boolean)),
+    element("p", { class: "actions" }, actions.filter(Boolean), element("span", { id: "no-change", class: "soft" })),
     element("div", { class: "versions", role: "group", "aria-label": "Versions" }, versions.map((version) => versionButton(state, version))),
     valueOf(chosen, isCurrent(state) ? null : current),
   ];

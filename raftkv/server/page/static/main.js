@@ -7,10 +7,15 @@ import { Charts } from "./charts.js";
 import { follow } from "./connection.js";
 import { byId, say } from "./dom.js";
 import { showDrill } from "./drill.js";
+import { mayDiscard } from "./editor.js";
+import { showFailedRights } from "./failed.js";
 import { showFolder } from "./folders.js";
-import { mayMove, showKey } from "./keys.js";
+import { mayMove, showKey, showKeyRights } from "./keys.js";
 import "./leases.js";
+import { offerLogin } from "./login.js";
 import { showMembers, showState, showUnknown } from "./members.js";
+import { followRights } from "./rights.js";
+import { authenticate } from "./server.js";
 import { showStories } from "./stories.js";
 
 const charts = new Charts(document.querySelector("#load .charts"));
@@ -47,6 +52,11 @@ document.addEventListener("keydown", (event) => {
   }
 });
 
+offerLogin({ authenticate, mayDiscard });
+followRights(() => {
+  showKeyRights();
+  showFailedRights();
+});
 followAddress({
   mayMove,
   show(place, earlier) {

@@ -1,6 +1,7 @@
 // The leader, the members and the links between them, and the buttons for drills.
 
 import { byId, bytes, clock, count, duration, element, keep, milliseconds, say } from "./dom.js";
+import { whyNoDrill } from "./rights.js";
 import { post } from "./server.js";
 
 const COLOURS = 8;
@@ -69,6 +70,7 @@ function showFindings(findings) {
 export function showMembers(cluster) {
   const withDrills = cluster.members.some((member) => member.takes_drills);
   document.querySelector("#members th.drills").hidden = !withDrills;
+  say(byId("no-drill"), withDrills ? whyNoDrill() : "");
   keep(
     document.querySelector("#members > .wide tbody"),
     byZone(cluster),
@@ -152,7 +154,7 @@ function showMember(row, member, withDrills, isGrouped) {
   say(health, member.trouble ?? (reasons.join("; ") || (member.health === "well" ? "healthy" : member.health)));
   health.classList.toggle("bad", isSilent || member.health !== "well" || reasons.length > 0);
   drills.hidden = !withDrills;
-  for (const button of drills.querySelectorAll("button")) button.disabled = isSilent || !member.takes_drills;
+  for (const button of drills.querySelectorAll("button")) button.disabled = isSilent || !member.takes_drills || Boolean(whyNoDrill());
 }
 
 async function harm(member, fault) {
@@ -164,7 +166,7 @@ async function harm(member, fault) {
     say(said, answer.did);
   } catch (error) {
     said.className = "bad";
-    say(said, error.message);
+    say(said, error.isDenied ? "permission denied: drills need the role root." : error.message);
   }
 }
 

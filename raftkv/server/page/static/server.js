@@ -1,22 +1,9 @@
-// Requests to the node that served this page: the live view, and etcd's API as JSON. Logs in where the node requires it.
+// Requests to the node that served this page: the live view, and etcd's API as JSON.
 
-import { byId } from "./dom.js";
+import { admitted, refused, token } from "./login.js";
 
 const UNAUTHENTICATED = 16;
 const ANSWER_MS = 30_000;
-const [, place, broughtUser, brought] = /^#?(.*?)(?:&user=([^&]*))?&login=(.*)$/.exec(location.hash) ?? [];
-let token = brought ?? ""; // A token needs no escaping in a URL.
-let user = new URLSearchParams(`user=${broughtUser ?? ""}`).get("user");
-if (brought) history.replaceState(null, "", `#${place}`);
-
-/** The name of the user; empty without a login. */
-export const userName = () => user;
-
-/** The URL of this page at another member. The token is in the fragment, which is not sent to servers. */
-export function continued(url) {
-  const isAsSafe = location.protocol === "http:" || url.startsWith("https:");
-  return token && isAsSafe ? `${url}/${location.hash || "#"}&user=${encodeURIComponent(user)}&login=${token}` : `${url}/${location.hash}`;
-}
 
 /** The full URL of a path. `fetch` refuses a relative one if the page's address has a user and a password. */
 function onThisNode(path) {
@@ -27,7 +14,7 @@ function onThisNode(path) {
 const OWN = { "Raftkv-Page": "1" };
 
 function headers(more = {}) {
-  return token ? { ...OWN, ...more, Authorization: token } : { ...OWN, ...more };
+  return token() ? { ...OWN, ...more, Authorization: token() } : { ...OWN, ...more };
 }
 
 /** The next step after each error. */
@@ -51,6 +38,7 @@ export class Refused extends Error {
   constructor(message, status = 500) {
     super(advised(message));
     this.isDenied = status === 403;
+    this.needsLogin = status === 401;
     this.isLasting = status < 500 && status !== 408 && status !== 499;
   }
 }
@@ -63,63 +51,31 @@ async function send(path, request, sentHeaders) {
   }
 }
 
-/** POST a JSON request, and return the JSON response. */
+async function contentOf(answer) {
+  const isText = answer.headers.get("Content-Type")?.startsWith("text/plain");
+  const found = isText ? { message: await answer.text() } : await answer.json().catch(() => ({}));
+  return { found, message: found.message ?? found.error ?? answer.statusText };
+}
+
+/** POST a JSON request, and return the JSON response. A refused request is never repeated, not even after a login. */
 export async function post(path, request) {
-  for (;;) {
-    const answer = await send(path, request, headers({ "Content-Type": "application/json" }));
-    const isText = answer.headers.get("Content-Type")?.startsWith("text/plain");
-    const found = isText ? { message: await answer.text() } : await answer.json().catch(() => ({}));
-    if (answer.ok) return found;
-    if (!needsLogin(answer, found)) throw new Refused(found.message ?? found.error ?? answer.statusText, answer.status);
-    await logIn(found.message);
-  }
+  const sentToken = token();
+  const answer = await send(path, request, headers({ "Content-Type": "application/json" }));
+  const { found, message } = await contentOf(answer);
+  if (answer.ok) return found;
+  if (/permission denied/.test(message)) throw new Refused(message, 403);
+  const needsLogin = answer.status === 401 || found.code === UNAUTHENTICATED || /user name is empty|invalid auth token|revision of auth store/.test(message);
+  if (!needsLogin) throw new Refused(message, answer.status);
+  refused(sentToken, message);
+  throw new Refused("not logged in. Log in, and try again.", 401);
 }
 
-function needsLogin(answer, found) {
-  return answer.status === 401 || found.code === UNAUTHENTICATED || /user name is empty|invalid auth token/.test(found.message ?? "");
-}
-
-const grantOf = (name) => `raftkv role add raftkv-monitor\nraftkv user grant-role ${name} raftkv-monitor`;
-
-function loginAdvice(message, name) {
-  if (/permission denied/.test(message)) {
-    return `permission denied: ${name} lacks the role raftkv-monitor. Log in as another user, or run:\n\n${grantOf(name)}`;
-  }
-  if (/authentication failed/.test(message)) {
-    return `${advised(message)}. The page needs a user with a password, even beside a certificate. To add one, run:\n\nraftkv user add NAME\n${grantOf("NAME")}`;
-  }
-  return /invalid auth token|revision of auth store/.test(message) ? "The login has ended. Log in again." : advised(message);
-}
-
-let asking = null;
-
-/** Ask for a name and a password until the server accepts them. Concurrent callers share one dialog. */
-function logIn(why = "") {
-  asking ??= new Promise((done) => {
-    const dialog = byId("login");
-    const form = dialog.querySelector("form");
-    const trouble = dialog.querySelector("[role=alert]");
-    trouble.textContent = token ? loginAdvice(why, user) : ""; // Show no error before the first login.
-    form.onsubmit = async (event) => {
-      event.preventDefault();
-      const { name, password } = Object.fromEntries(new FormData(form));
-      const found = await send("/v3/auth/authenticate", { name, password }, OWN).then((answer) => answer.json()).catch((error) => error);
-      if (!found.token) {
-        trouble.textContent = loginAdvice(found.message ?? "Login failed.", name);
-        return;
-      }
-      token = found.token;
-      user = name;
-      form.reset();
-      trouble.textContent = "";
-      dialog.close();
-      asking = null;
-      done();
-    };
-    dialog.oncancel = (event) => event.preventDefault();
-    dialog.showModal();
-  });
-  return asking;
+/** Return a new token. */
+export async function authenticate(name, password) {
+  const answer = await send("/v3/auth/authenticate", { name, password }, OWN);
+  const { found, message } = await contentOf(answer);
+  if (!found.token) throw new Refused(message, answer.status);
+  return found.token;
 }
 
 /** Controls a stream that ends with the page. Pages that the browser keeps for Back would use up its six connections. */
@@ -156,12 +112,14 @@ export async function listen(path, tell) {
   const silence = streamControl();
   let timer = setTimeout(() => silence.abort(), RECONNECT_MS);
   try {
+    const sentToken = token();
     const answer = await fetch(onThisNode(path), { headers: headers(), signal: silence.signal });
-    if (answer.status === 401) {
-      await logIn(await answer.text());
-      return;
+    if (!answer.ok) {
+      const message = await answer.text();
+      if (answer.status === 401) refused(sentToken, message);
+      throw new Refused(message, answer.status);
     }
-    if (!answer.ok) throw new Refused(await answer.text());
+    admitted(sentToken);
     const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
     let text = "";
     for (;;) {
