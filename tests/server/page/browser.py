@@ -94,6 +94,19 @@ class Browser:
         found = self.wait(lambda: self.run(script, selector, text), f"{selector} with {text!r}")
         self._call(f"element/{found[_ELEMENT]}/click", {})
 
+    def middle_of(self, selector: str) -> tuple[float, float]:
+        """The position of the first matching element in the window."""
+        script = """
+            const { x, y, width, height } = document.querySelector(arguments[0]).getBoundingClientRect();
+            return [x + width / 2, y + height / 2]"""
+        x, y = self.run(script, selector)
+        return x, y
+
+    def press(self, x: float, y: float, *, number: int) -> None:
+        """Click at a position. `number` is 2 for the second click of a double click."""
+        for kind in ("mousePressed", "mouseReleased"):
+            self._devtools("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=number)
+
     def type(self, text: str) -> None:
         """Send keys to the element with the focus."""
         keys = [{"type": kind, "value": key} for key in text for kind in ("keyDown", "keyUp")]

@@ -262,3 +262,48 @@ def test_a_failed_job_is_deleted_unless_another_has_taken_its_place(kv, browser,
     browser.answer(yes=True)
     browser.see("#retried", "was deleted")
     assert ([job.text for job in jobs.jobs()], kv.count(prefix="hopeless/failed")) == (["waiting"], 0)
+
+
+def test_the_second_click_of_a_double_click_does_not_hit_the_next_button(kv, browser, visit):
+    kv.put("twice", "1")
+    visit("key=twice")
+    browser.see("#key .value", "1")
+
+    browser.press(*browser.middle_of("#edit"), number=2)
+    assert browser.texts("#editor") == []
+    browser.click("#edit")
+    browser.see("#editor", "Save")
+
+
+def test_failed_jobs_keep_their_places_until_the_pointer_leaves(kv, browser, visit):
+    def fail(name):
+        jobs.put("", id=name)
+        jobs.get(timeout=WAIT_S).fail(name, retry=False)
+
+    jobs = kv.queue("still")
+    fail("a")
+    fail("b")
+    visit("")
+    browser.click("nav a", "Queues")
+    browser.click("#queues td button", "2")
+    browser.click("#failed li button", "Retry")
+    browser.see("#failed .gone", "^b")
+    jobs.delete("b")
+    fail("c")
+
+    browser.wait(lambda: browser.texts("#failed li b") == ["b", "a", "c"], "the new job below")
+    browser.click("#queues h2")
+    browser.wait(lambda: browser.texts("#failed li b") == ["c", "a"], "the newest job first")
+    kv.delete(prefix="still/")
+
+
+def test_a_link_ends_at_its_section_although_those_above_grow(kv, browser):
+    browser.reset()
+    browser.resize(1280, 300)
+    browser.go(f"http://{kv.endpoints[0]}/#schedules")
+    browser.see("#contact", "served by")
+
+    browser.run("document.body.style.overflowAnchor = 'none'; members.style.paddingTop = '900px'")
+
+    browser.wait(lambda: 0 < browser.middle_of("#schedules h2")[1] < 150, "the section at the top")
+    browser.resize(1280, 900)

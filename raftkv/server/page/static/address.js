@@ -5,6 +5,7 @@
 // Names are percent-encoded bytes. Without `folder`, the list shows the folder of the key.
 
 import { byId } from "./dom.js";
+import { scrollToSection, sectionInView } from "./position.js";
 import { fromBase64, toBase64 } from "./text.js";
 
 const SLASH = 0x2f;
@@ -47,6 +48,9 @@ let follower = null;
 
 export const place = () => current;
 
+/** The fragment of the place, with the section to which the user has scrolled. */
+export const fragmentInView = () => fragmentOf({ ...current, section: sectionInView() });
+
 /**
  * Call `show(place, earlier)` now and after each move, also if the place is the same.
  * `mayMove(place, earlier)` can keep the page where it is.
@@ -60,10 +64,10 @@ export function followAddress({ show, mayMove }) {
       history.pushState(null, "", fragmentOf(current));
       return;
     }
-    if (next.section !== current.section) byId(next.section)?.scrollIntoView();
+    if (next.section !== current.section) scrollToSection(byId(next.section));
     arrive(next);
   });
-  byId(current.section)?.scrollIntoView({ behavior: "instant" });
+  scrollToSection(byId(current.section));
   show(current, null);
 }
 

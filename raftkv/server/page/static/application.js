@@ -1,6 +1,6 @@
 // Queues, locks and schedules. A table is requested while its section is visible; the queues also now and then, for the top of the page.
 
-import { byId, count, counted, duration, element, keep, say, time } from "./dom.js";
+import { byId, count, counted, duration, element, keepStill, say, time } from "./dom.js";
 import { chooseQueue, showFailed } from "./failed.js";
 import { Part } from "./parts.js";
 import { post } from "./server.js";
@@ -31,7 +31,7 @@ class Table {
     const headings = [...table.querySelectorAll("th")];
     const cell = (heading, at) => element("td", { class: at ? heading.className : "key", "data-label": at ? heading.textContent : null }, element("span"));
     table.hidden = !rows.length;
-    keep(table.tBodies[0], rows, (row) => row.key, () => element("tr", {}, headings.map(cell)), (line, row) => {
+    keepStill(table.tBodies[0], rows, (row) => row.key, () => element("tr", {}, headings.map(cell)), (line, row) => {
       [row.name, ...this.cells(row)].forEach((text, at) => say(line.children[at].firstChild, visibleText(text)));
       this.decorate(line, row);
     });

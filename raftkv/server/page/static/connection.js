@@ -1,5 +1,6 @@
 // The connection to the node that served the page. It decides whether the page is current, and moves to another member if not.
 
+import { fragmentInView } from "./address.js";
 import { byId, duration, now, say } from "./dom.js";
 import { hasDraft } from "./editor.js";
 import { continued, isLoginNeeded } from "./login.js";
@@ -69,10 +70,10 @@ async function goElsewhere() {
   const found = await answeringMember();
   const button = byId("lost").querySelector("button");
   button.hidden = !found;
-  button.onclick = () => open(continued(found), "_blank", "noopener");
+  button.onclick = () => open(continued(found, fragmentInView()), "_blank", "noopener");
   const moves = found && isLost() && !hasDraft();
   searchAt = now() + (moves ? MOVE_MS : AGAIN_MS);
-  if (moves) location.replace(continued(found));
+  if (moves) location.replace(continued(found, fragmentInView()));
 }
 
 /** The URL of another member that serves the page, or null. All are asked at once: one that was down might be back. */

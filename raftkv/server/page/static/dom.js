@@ -41,6 +41,26 @@ export function keep(parent, items, keyOf, make, update = () => {}) {
   });
 }
 
+/** As `keep`, for rows with buttons. While the pointer is over them, none moves: new ones go last, and removed ones are struck out. */
+export function keepStill(parent, items, keyOf, make, update = () => {}) {
+  const revive = (child, item) => {
+    setGone(child, false);
+    update(child, item);
+  };
+  parent.onmouseleave = null;
+  if (!parent.matches(":hover")) return keep(parent, items, keyOf, make, revive);
+  const current = new Map(items.map((item) => [String(keyOf(item)), item]));
+  const keys = new Set([...[...parent.children].map((child) => child.dataset.key), ...current.keys()]);
+  keep(parent, [...keys], String, (key) => make(current.get(key)), (child, key) => (current.has(key) ? revive(child, current.get(key)) : setGone(child, true)));
+  parent.onmouseleave = () => parent.children.length && keep(parent, items, keyOf, make, revive);
+}
+
+function setGone(row, isGone) {
+  if (!isGone && !row.classList.contains("gone")) return;
+  row.classList.toggle("gone", isGone);
+  for (const button of row.querySelectorAll("button")) button.disabled = isGone;
+}
+
 export const count = (number) => Math.round(number).toLocaleString("en");
 export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 

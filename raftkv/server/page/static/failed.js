@@ -1,6 +1,6 @@
 // The newest failed jobs of one queue, which can be retried or deleted.
 
-import { byId, count, counted, element, keep, say, time } from "./dom.js";
+import { byId, count, counted, element, keepStill, say, time } from "./dom.js";
 import { failureOf } from "./editor.js";
 import { whyNoWrite } from "./rights.js";
 import { post } from "./server.js";
@@ -42,7 +42,7 @@ export async function showFailed() {
   const found = await post("/page/failed", { name: queue.key });
   if (queue !== chosen) return;
   failedCount = found.count;
-  keep(panel.querySelector("ul"), found.rows, (job) => `${job.id} ${job.mod_revision}`, (job) => failedJob(queue, job));
+  keepStill(panel.querySelector("ul"), found.rows, (job) => `${job.id} ${job.mod_revision}`, (job) => failedJob(queue, job));
   byId("retry-all").hidden = found.count < 2;
   const more = `These are the newest ${found.rows.length} of ${count(found.count)}; raftkv queue list shows all.`;
   say(panel.querySelector(":scope > .soft"), found.is_cut ? more : found.count ? "" : "None.");

@@ -1,7 +1,7 @@
 // The list of keys: one level of folders, or the keys that contain a text, now or at a revision.
 
 import { folderOf, go, place } from "./address.js";
-import { byId, count, counted, element, keep, say } from "./dom.js";
+import { byId, count, counted, element, keepStill, say } from "./dom.js";
 import { hasDraft } from "./editor.js";
 import { createKey, markOpenKey, openKey } from "./keys.js";
 import { userName } from "./login.js";
@@ -127,7 +127,7 @@ async function read(asked, rows, after) {
 function draw(asked, rows, after, folder = asked.folder) {
   Object.assign(asked, { rows, after });
   const showSize = (line, { keys, is_folder: isFolder }) => say(line.querySelector("small"), isFolder && keys ? counted(keys, "key") : "");
-  keep(entries, rows, (one) => `${one.is_folder} ${one.name} ${folder.length}`, (one) => element("li", {}, entry(one, folder)), showSize);
+  keepStill(entries, rows, (one) => `${one.is_folder} ${one.name} ${folder.length}`, (one) => element("li", {}, entry(one, folder)), showSize);
   markOpenKey();
 }
 

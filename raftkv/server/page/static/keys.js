@@ -5,6 +5,7 @@ import { byId, bytes as sized, count, duration, element, say } from "./dom.js";
 import { deleteIfUnchanged, editableText, editor, failureOf, hasLease, mayDiscard, putIfUnchanged } from "./editor.js";
 import { indented } from "./json.js";
 import { Part } from "./parts.js";
+import { leaveSection } from "./position.js";
 import { whyNoNewKey, whyNoWrite } from "./rights.js";
 import { post } from "./server.js";
 import { difference, fromBase64, hasCrlf, textOf, visible, visibleText } from "./text.js";
@@ -116,8 +117,9 @@ async function open(takesFocus = true, message = null) {
     state.mayRetry = !error.isLasting || error.needsLogin;
     if (state === shown && !state.versions) article.replaceChildren(title(key), element("p", { class: "bad" }, error.message));
   }
-  // A smooth scroll would end too early if the page grows above the key meanwhile, as it does with a new finding.
-  if (state === shown && document.activeElement === article) article.scrollIntoView({ block: "nearest", behavior: "instant" });
+  if (state !== shown || document.activeElement !== article) return;
+  leaveSection();
+  article.scrollIntoView({ block: "nearest" });
 }
 
 /** Read the versions, and draw them. An older version stays chosen. */

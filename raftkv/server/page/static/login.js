@@ -31,9 +31,9 @@ export const token = () => login.token;
 export const isLoginNeeded = () => isNeeded;
 
 /** The URL of this page at another member. The token is in the fragment, which is not sent to servers. */
-export function continued(url, fragment = location.hash) {
+export function continued(url, fragment) {
   const isAsSafe = location.protocol === "http:" || url.startsWith("https:");
-  return login.token && isAsSafe ? `${url}/${fragment || "#"}&user=${encodeURIComponent(login.user)}&login=${login.token}` : `${url}/${fragment}`;
+  return login.token && isAsSafe ? `${url}/${fragment}&user=${encodeURIComponent(login.user)}&login=${login.token}` : `${url}/${fragment}`;
 }
 
 /** Note that the node has refused a token. The dialog opens once, so that it stays closed if the user cancels it. */

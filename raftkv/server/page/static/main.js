@@ -14,6 +14,7 @@ import { mayMove, showKey, showKeyRights } from "./keys.js";
 import "./leases.js";
 import { offerLogin } from "./login.js";
 import { showMembers, showState, showUnknown } from "./members.js";
+import { scrollToSection } from "./position.js";
 import { followRights } from "./rights.js";
 import { authenticate } from "./server.js";
 import { showStories } from "./stories.js";
@@ -38,7 +39,7 @@ for (const link of document.querySelectorAll("a[href^='#']")) {
     go({ section: section.id });
     section.tabIndex = -1;
     section.focus({ preventScroll: true });
-    section.scrollIntoView();
+    scrollToSection(section);
   });
 }
 document.addEventListener("keydown", (event) => {

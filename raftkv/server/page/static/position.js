@@ -1,0 +1,53 @@
+// The scroll position while the page grows and shrinks: a linked section stays at the top, and a button under the pointer.
+
+const root = document.documentElement;
+let linked = null; // The section of the last link, until the user acts.
+let pointed = null;
+
+const topOf = (node) => node.getBoundingClientRect().top;
+
+/** Scroll to a section, and stay there while those above it grow. */
+export function scrollToSection(section) {
+  if (!section) return;
+  section.scrollIntoView();
+  linked = { section, scrolled: scrollY, height: root.scrollHeight };
+}
+
+export function leaveSection() {
+  linked = null;
+}
+
+/** The ID of the section that the user looks at; empty at the top of the page. */
+export function sectionInView() {
+  if (linked) return linked.section.id;
+  const sections = [...document.querySelectorAll("main > section:not(#findings)")];
+  return scrollY ? (sections.find((one) => one.getBoundingClientRect().bottom > innerHeight / 4)?.id ?? "") : "";
+}
+
+function onScroll() {
+  if (linked && linked.height === root.scrollHeight && linked.scrolled !== scrollY) leaveSection();
+  if (pointed) pointed.top = topOf(pointed.button);
+}
+
+function onResize() {
+  if (linked) scrollToSection(linked.section);
+  else if (pointed?.button.offsetParent) scrollBy(0, topOf(pointed.button) - pointed.top);
+}
+
+function onPointer({ target }) {
+  const button = target.closest("main button");
+  pointed = button && { button, top: topOf(button) };
+}
+
+/** The first click of a double click can put another button in the same place. */
+function dropSecondClick(event) {
+  if (event.detail < 2 || !event.target.closest("button")) return;
+  event.preventDefault();
+  event.stopPropagation();
+}
+
+new ResizeObserver(onResize).observe(document.body);
+addEventListener("scroll", onScroll, true);
+addEventListener("pointermove", onPointer);
+addEventListener("click", dropSecondClick, true);
+for (const act of ["pointerdown", "wheel", "keydown"]) addEventListener(act, leaveSection, { capture: true, passive: true });
