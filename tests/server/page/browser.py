@@ -127,6 +127,17 @@ class Browser:
                 raise
             return None
 
+    @contextmanager
+    def tab(self) -> Iterator[None]:
+        """Work in a new tab, which hides the current one until the block ends."""
+        earlier = self._call("window")
+        self._call("window", {"handle": self._call("window/new", {"type": "tab"})["handle"]})
+        try:
+            yield
+        finally:
+            _open(Request(f"{self._url}/window", method="DELETE"), timeout=CALL_S).close()
+            self._call("window", {"handle": earlier})
+
     def resize(self, width: int, height: int) -> None:
         self._devtools(
             "Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+
 import pytest
 
 import raftkv
@@ -38,6 +40,21 @@ def test_the_list_follows_new_and_deleted_keys(page, kv):
     page.wait(lambda: page.run(HAS_COLOUR, "#keys li"), "a current list")
     kv.delete("appears")
     page.wait(lambda: "appears" not in page.texts("#keys li"), "the deletion")
+
+
+def test_twenty_tabs_of_one_node_work(cluster, page, kv):
+    with ExitStack() as tabs:
+        for _ in range(19):
+            tabs.enter_context(page.tab())
+            page.go(f"http://{cluster.endpoint('n1')}/")
+            page.see("#contact", "served by")
+        page.click("#create")
+        page.type("tabs\ue004twenty")  # Tab
+        page.click("#save")
+        page.see("#key [role=status]", "Saved")
+
+    kv.put("meanwhile", "")
+    page.see("#keys li", "meanwhile")
 
 
 def test_the_page_passes_a_hanging_member_and_shows_the_lost_quorum(cluster, page):

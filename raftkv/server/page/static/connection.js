@@ -26,12 +26,21 @@ export async function follow(show) {
   lostAt = now() + SILENCE_MS;
   setInterval(() => judge(show), TICK_MS);
   for (;;) {
+    if (document.hidden) await untilVisible();
     const error = await listen("/page/live", (name, data) => receive(show, name, data)).catch((thrown) => thrown);
     if (error) console.debug(error);
+    if (document.hidden) continue;
     // A node that asks for a login does answer.
     lostAt = error?.needsLogin ? now() + REFUSED_AGAIN_MS + SILENCE_MS : Math.min(lostAt, now() + BROKEN_MS);
     await new Promise((later) => setTimeout(later, error?.needsLogin ? REFUSED_AGAIN_MS : AGAIN_MS));
   }
+}
+
+/** A browser opens only six connections to a node, so a hidden tab has no stream. Its silence is not the node's. */
+async function untilVisible() {
+  lostAt = Infinity;
+  while (document.hidden) await new Promise((changed) => document.addEventListener("visibilitychange", changed, { once: true }));
+  lostAt = now() + SILENCE_MS;
 }
 
 function receive(show, name, data) {

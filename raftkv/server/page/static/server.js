@@ -107,9 +107,10 @@ export async function* answers(path, ...requests) {
 
 const RECONNECT_MS = 8000; // A connection can die without notice.
 
-/** Server-sent events, until the connection ends or falls silent. Calls `tell(name, data)` with each. */
+/** Server-sent events, until the connection ends or falls silent, or the tab is hidden. Calls `tell(name, data)` with each. */
 export async function listen(path, tell) {
   const silence = streamControl();
+  document.addEventListener("visibilitychange", () => document.hidden && silence.abort(), { signal: silence.signal });
   let timer = setTimeout(() => silence.abort(), RECONNECT_MS);
   try {
     const sentToken = token();
