@@ -104,12 +104,12 @@ class Application:
         return _listed(entries, count, None)
 
     async def search(self, asked: Question) -> Json:
-        """List the next keys below a prefix that contain a text, whatever the case of its ASCII letters. The text may
+        """List the next keys below a prefix that contain a text, whatever the case of its letters. The text may
         begin in the prefix, but must end after it.
         """
         counted = await self._count(asked)  # This checks the permission and the revision.
-        text, end, searched = asked.text.encode().lower(), prefix_end(asked.name), list[bytes]()
-        earliest = max(0, len(asked.name) - len(text) + 1)
+        text, end, searched = asked.text.casefold(), prefix_end(asked.name), list[bytes]()
+        earliest = max(0, len(asked.name) - len(asked.text.encode()) + 1)
 
         def steps(store: Store) -> Steps:
             start: bytes | None = max(asked.name, asked.after and asked.after + b"\0")
@@ -120,8 +120,8 @@ class Application:
                 piece, start = select_slice(
                     store, start or b"", None if end == WHOLE_END else end, revision, SLICE_KEYS
                 )
-                is_near = text in b"".join(piece.keys).lower()
-                yield [key for key in piece.keys if text in key[earliest:].lower()] if is_near else []
+                is_near = text in _folded(b"\0".join(piece.keys))
+                yield [key for key in piece.keys if text in _folded(key[earliest:])] if is_near else []
                 if start is None:
                     return
             searched.append((start or b"").removesuffix(b"\0"))
@@ -163,7 +163,8 @@ class Application:
         found = [await reader.find(item.key.removeprefix(store.failed).decode(), "failed") for item in newest.kvs]
         fields = ("id", "attempts", "failed_at", "worker", "error", "traceback", "mod_revision")
         rows = [
-            {field: getattr(job, field) for field in fields} | {"value": _base64(job.value[:VALUE_BYTES_MAX])}
+            {field: getattr(job, field) for field in fields}
+            | {"value": _base64(_beginning(job.value)), "value_bytes": len(job.value)}
             for job, _ in filter(None, found)
         ]
         return {"rows": rows, "count": newest.count, "is_cut": newest.more}
@@ -241,6 +242,18 @@ def _listed(entries: list[Entry], count: int, searched: bytes | None) -> Json:
     after = entries[ENTRIES_MAX - 1].name if len(entries) > ENTRIES_MAX else searched
     shown = [asdict(entry) | {"name": _base64(entry.name)} for entry in entries[:ENTRIES_MAX]]
     return {"entries": shown, "count": count, "after": None if after is None else _base64(after)}
+
+
+def _folded(name: bytes) -> str:
+    return name.decode(errors="surrogateescape").casefold()
+
+
+def _beginning(value: bytes) -> bytes:
+    """Cut a long value, but not inside a character of UTF-8, whose later bytes begin with the bits 10."""
+    end = VALUE_BYTES_MAX
+    while VALUE_BYTES_MAX - 3 < end < len(value) and value[end] >> 6 == 0b10:
+        end -= 1
+    return value[:end]
 
 
 def _base64(data: bytes) -> str:

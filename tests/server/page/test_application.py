@@ -146,6 +146,7 @@ def test_the_page_shows_the_application_as_text_on_a_phone_and_retries_a_job(kv:
         page.see("#failed summary", f"ConnectionError.'{MARKUP}")
         page.see("#locks tbody tr", rf"(?s)lock{name}.*{this_process()} for .*1\. lease {lease.id:x}")
         page.see("#schedules tbody tr", rf"(?s)schedule{name}.*given up, \d+ days overdue.*(1970-01-01|1969-12-31)")
+        page.see("#schedules td", r"\d\d:\d\d:\d\d [A-Z]")
     width = page.run("return document.documentElement.scrollWidth")
     injected = page.run("return document.querySelectorAll('#owned').length")
     page.click("#failed button", "Retry")
@@ -172,6 +173,25 @@ def test_failed_jobs_show_at_the_top_newest_first_and_are_all_retried(kv, browse
     browser.see("#retried", r"Retried 121 jobs of flood\.$")
     assert kv.queue("flood").counts() == {"waiting": 121, "running": 0, "delayed": 0, "failed": 0}
     browser.wait(lambda: not browser.texts("#attention"), "no failed jobs at the top")
+
+
+def test_a_search_ignores_the_case_of_all_letters(kv):
+    kv.put_many({"season/Été": "", "season/ete": "", b"season/\xff": ""})
+
+    answer = Http(f"http://{kv.endpoints[0]}").post("/page/search", {"name": b64(b"season/"), "text": "été"}).json
+
+    assert [one["name"] for one in answer["entries"]] == [b64("season/Été".encode())]
+
+
+@pytest.mark.parametrize(("value", "shown"), [("a" + "é" * 600, "a" + "é" * 499), ("é" * 500, "é" * 500)], ids=len)
+def test_the_value_of_a_failed_job_is_cut_between_characters(kv, value, shown):
+    kv.queue("long").put(value)
+    kv.queue("long").get(timeout=WAIT_S).fail("no", retry=False)
+
+    (row,) = Http(f"http://{kv.endpoints[0]}").post("/page/failed", {"name": b64(b"long")}).json["rows"]
+
+    kv.delete(prefix="long/")
+    assert (row["value"], row["value_bytes"]) == (b64(shown.encode()), len(value.encode()))
 
 
 def test_retrying_all_leaves_the_jobs_that_fail_meanwhile(kv):

@@ -307,3 +307,34 @@ def test_a_link_ends_at_its_section_although_those_above_grow(kv, browser):
 
     browser.wait(lambda: 0 < browser.middle_of("#schedules h2")[1] < 150, "the section at the top")
     browser.resize(1280, 900)
+
+
+def test_one_changed_line_of_a_large_value_is_shown_alone(kv, browser, visit):
+    lines = [f"{number:0100}" for number in range(1500)]
+    first = kv.put("large", "\n".join(lines)).revision
+    kv.put("large", "\n".join([*lines[:1400], "changed", *lines[1401:]]))
+    visit("key=large")
+
+    browser.click(f"#version-{first}")
+
+    browser.see("#key .value", "1,380 unchanged lines")
+    assert [text.strip() for text in browser.texts(".removed, .added")] == [f"- {lines[1400]}", "+ changed"]
+    browser.see("#legend", f"- only in revision {first}")
+
+
+def test_all_versions_can_be_reached(kv, browser, visit):
+    for number in range(30):
+        kv.put("thirty", str(number))
+    visit("key=thirty")
+
+    browser.click("#older")
+
+    browser.wait(lambda: len(browser.texts(".versions button")) == 30, "all versions, and no button for more")
+
+
+def test_a_byte_and_the_text_of_its_escape_are_different_names(kv, browser, visit):
+    kv.put_many({b"alike/\xff": "", rb"alike/\xff": "", rb"alike/a\b": ""})
+    visit("folder=alike/")
+
+    browser.see("#count", "3 keys")
+    assert browser.texts("#keys li") == [r"\x5cxff", r"a\b", r"\xff"]

@@ -130,6 +130,9 @@ def test_no_action_outlives_its_login_but_a_draft_outlives_its_token(browser: Br
         http = Http(f"http://{cluster.endpoint('n1')}")
         writable = {"permType": "READWRITE", "key": b64(b"bob/"), "range_end": b64(b"bob0")}
         http.put_key(b"bob/key", b"old")
+        lease = http.post("/v3/lease/grant", {"TTL": 600}).json["ID"]
+        for key in (b"bob/session", b"secret"):
+            http.post("/v3/kv/put", {"key": b64(key), "lease": lease})
         http.post("/v3/auth/role/add", {"name": "raftkv-monitor"})
         http.post("/v3/auth/role/grant", {"name": "raftkv-monitor", "perm": writable})
         switch_on(http)
@@ -149,6 +152,9 @@ def test_no_action_outlives_its_login_but_a_draft_outlives_its_token(browser: Br
         browser.run("const kill = document.querySelector('.drills button'); kill.disabled = false; kill.click()")
         browser.see("#said", "permission denied")
         assert browser.texts("#login") == []
+
+        browser.click("nav a", "Leases")
+        browser.see("#leases td", "^bob/session$")
 
         browser.click("#edit")
         browser.type(" draft")

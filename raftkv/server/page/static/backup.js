@@ -14,7 +14,7 @@ function linesOf(backup) {
   if (!backup.stored_at) return [element("p", {}, "This archive is not known to have the latest writes."), element("p", { class: "soft" }, backup.archive)];
   const proof = backup.restored_at ? `was last proven ${duration(backup.unproven_ms / 1000)} ago` : "has not been proven yet";
   return [
-    element("p", {}, "If this site were lost now, at most the writes of the last ", element("b", {}, duration(backup.behind_ms / 1000)), ` would be missing. A restore ${proof}.`),
+    element("p", {}, "If this site were lost now, at most the writes of the last ", element("b", {}, backup.behind_ms < 1000 ? "second" : duration(backup.behind_ms / 1000)), ` would be missing. A restore ${proof}.`),
     element("p", { class: "soft" }, `${backup.archive}, revision ${backup.stored_revision}`),
   ];
 }

@@ -95,5 +95,9 @@ export const now = () => performance.timeOrigin + performance.now();
 export const clock = (at) => new Date(at * 1000).toLocaleTimeString("en-GB");
 export const precise = (at) => `${clock(at)}.${String(Math.floor((at % 1) * 1000)).padStart(3, "0")}`;
 export const day = (at) => new Date(at * 1000).toLocaleDateString("en-CA");
-/** A time in ISO 8601, as the local day and time. */
-export const time = (text) => (text ? `${day(Date.parse(text) / 1000)} ${clock(Date.parse(text) / 1000)}` : "–");
+/** A time in ISO 8601, as the local day and time with the browser's zone. */
+export function time(text) {
+  if (!text) return "–";
+  const at = new Date(text);
+  return `${day(at / 1000)} ${at.toLocaleTimeString("en-GB", { timeZoneName: "short" })}`;
+}

@@ -4,7 +4,7 @@ import { byId, count, counted, element, keepStill, say, time } from "./dom.js";
 import { failureOf } from "./editor.js";
 import { whyNoWrite } from "./rights.js";
 import { post } from "./server.js";
-import { fromBase64, visible, visibleText } from "./text.js";
+import { fromBase64, textOf, visibleText } from "./text.js";
 
 const panel = byId("failed");
 let chosen = null;
@@ -50,6 +50,7 @@ export async function showFailed() {
 
 function failedJob(queue, job) {
   const facts = [counted(job.attempts, "attempt"), job.failed_at && time(job.failed_at), job.worker].filter(Boolean).join(" · ");
+  const value = fromBase64(job.value);
   return element(
     "li",
     {},
@@ -60,7 +61,8 @@ function failedJob(queue, job) {
       "details",
       {},
       element("summary", { class: "bad" }, visibleText(job.error ?? "no error was recorded")),
-      element("pre", {}, visible(fromBase64(job.value))),
+      element("pre", {}, visibleText(textOf(value))),
+      value.length < job.value_bytes ? element("p", { class: "soft" }, `These are the first ${count(value.length)} of ${count(job.value_bytes)} bytes.`) : null,
       job.traceback ? element("pre", {}, visibleText(job.traceback)) : null,
     ),
   );

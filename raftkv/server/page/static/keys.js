@@ -1,6 +1,7 @@
 // One key with its versions, which can be compared, restored, edited and deleted. It follows the changes of others.
 
 import { go, place } from "./address.js";
+import { difference } from "./difference.js";
 import { byId, bytes as sized, count, duration, element, say } from "./dom.js";
 import { deleteIfUnchanged, editableText, editor, failureOf, hasLease, mayDiscard, putIfUnchanged } from "./editor.js";
 import { indented } from "./json.js";
@@ -8,10 +9,11 @@ import { Part } from "./parts.js";
 import { leaveSection } from "./position.js";
 import { whyNoNewKey, whyNoWrite } from "./rights.js";
 import { post } from "./server.js";
-import { difference, fromBase64, hasCrlf, textOf, visible, visibleText } from "./text.js";
+import { fromBase64, hasCrlf, textOf, visible, visibleText } from "./text.js";
 import { revisionOf, versionsOf } from "./versions.js";
 
 const SHOWN_CHARACTERS = 100_000;
+const VERSIONS = 20; // Each costs a request, so older ones are read on demand.
 const article = byId("key");
 
 /**
@@ -93,7 +95,7 @@ function edit({ key, current }) {
 }
 
 function compared(draft, current) {
-  return element("div", {}, element("p", { class: "soft" }, "Your text would change the stored value like this:"), valueOf(current, draft));
+  return element("div", {}, element("p", { class: "soft" }, "Your text would change the stored value like this (- removed, + added):"), valueOf(current, draft));
 }
 
 /** Show the current value of a key after a write, with a message. */
@@ -106,7 +108,7 @@ async function written(key, message, { changesList = false, level = "good" } = {
 /** Show the key of the address as it is, or was, with the versions before. */
 async function open(takesFocus = true, message = null) {
   const { key, revision } = place();
-  const state = { key, revision, message };
+  const state = { key, revision, message, wanted: VERSIONS };
   shown = state;
   article.hidden = false;
   article.replaceChildren(title(key));
@@ -124,7 +126,7 @@ async function open(takesFocus = true, message = null) {
 
 /** Read the versions, and draw them. An older version stays chosen. */
 async function read(state) {
-  const found = await versionsOf(state.key, state.revision);
+  const found = await versionsOf(state.key, state.revision, state.wanted);
   if (state !== shown) return;
   const older = state.chosen !== state.versions?.[0] && found.versions.find((one) => one.mod_revision === state.chosen.mod_revision);
   Object.assign(state, found, { chosen: older || found.versions[0] });
@@ -183,9 +185,20 @@ function partsOf(state) {
     element("p", { class: "soft" }, facts.filter(Boolean).join(" · "), element("span", { id: "expiry", title: lease }, lease && state.expiry)),
     current ? null : element("p", { class: "warn" }, "The key has been deleted.", hasLostLease ? " This version had a lease, so it cannot be restored: it would never expire." : null),
     element("p", { class: "actions" }, actions.filter(Boolean), element("span", { id: "no-change", class: "soft" })),
-    element("div", { class: "versions", role: "group", "aria-label": "Versions" }, versions.map((version) => versionButton(state, version))),
+    element("div", { class: "versions", role: "group", "aria-label": "Versions" }, versions.map((version) => versionButton(state, version)), state.hasOlder ? button("older", "Older versions", () => readOlder(state)) : null),
+    current && !isCurrent(state) ? element("p", { id: "legend", class: "soft" }, `- only in revision ${chosen.mod_revision}, + only in the current value`) : null,
     valueOf(chosen, isCurrent(state) ? null : current),
   ];
+}
+
+async function readOlder(state) {
+  state.wanted *= 2;
+  try {
+    await read(state);
+  } catch (error) {
+    state.message = element("p", { role: "alert", class: "bad" }, error.message);
+    if (state === shown) draw(state);
+  }
 }
 
 function versionButton(state, version) {
@@ -206,15 +219,15 @@ function valueOf(chosen, current) {
   const tidy = stored.map((text) => (isAsStored ? text : laidOut(text))).map((text) => (hasCrlf(text) ? text.replaceAll("\r", "") : text));
   if (!current) return element("pre", { class: "value" }, readable(tidy[0]));
   const texts = tidy[0] === tidy[1] ? stored : tidy; // Otherwise, a change of white space would not show.
-  const lines = difference(...texts.map(readable)).map(([sign, line]) =>
-    element("span", { class: { "+": "added", "-": "removed", " ": "" }[sign] }, `${sign} ${line}\n`),
+  const lines = difference(...texts.map(visibleText)).map(([sign, line]) =>
+    element("span", { class: { "+": "added", "-": "removed", " ": "", "…": "soft" }[sign] }, `${sign} ${line}\n`),
   );
   return element("pre", { class: "value", "aria-label": "Differences from the current value" }, lines);
 }
 
 function readable(whole) {
   const text = visibleText(whole);
-  return text.length > SHOWN_CHARACTERS ? `${text.slice(0, SHOWN_CHARACTERS)}\n… ${count(text.length)} characters` : text;
+  return text.length > SHOWN_CHARACTERS ? `${text.slice(0, SHOWN_CHARACTERS)}\n… the first ${count(SHOWN_CHARACTERS)} of ${count(text.length)} characters` : text;
 }
 
 /** Restore an old value, unless the key has changed since it was shown. */

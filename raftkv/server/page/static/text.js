@@ -42,40 +42,14 @@ function isSpelling(text, at) {
   return JOINER.test(text);
 }
 
-export const visible = (bytes) => visibleText(textOf(bytes));
+/** A name. A backslash that would look like an escape is escaped itself, so that different names look different. */
+export function visible(bytes) {
+  const plain = atob(toBase64(bytes)).replace(/\\(?=x[0-9a-f]{2})/g, String.raw`\x5c`);
+  return visibleText(textOf(fromBase64(btoa(plain))));
+}
 
 /** Whether a text has line breaks, and all of them are CRLF. */
 export const hasCrlf = (text) => text.includes("\r") && !/\r(?!\n)|(?<!\r)\n/.test(text);
 
 /** A name in a list: a line break would look like two names, and a blank at an end like none. */
 export const visibleName = (bytes) => visible(bytes).replace(/[\t\n]|^ | $/g, (blank) => escaped([blank.charCodeAt(0)]));
-
-const LINES_MAX = 1000;
-
-/** Lines of both texts: [sign, line], "+" only in the later one, "-" only in the earlier one. */
-export function difference(earlier, later) {
-  const [a, b] = [earlier.split("\n"), later.split("\n")];
-  if (a.length > LINES_MAX || b.length > LINES_MAX) return [...a.map((line) => ["-", line]), ...b.map((line) => ["+", line])];
-  const common = Array.from({ length: a.length + 1 }, () => new Uint16Array(b.length + 1));
-  for (let i = a.length - 1; i >= 0; i -= 1) {
-    for (let j = b.length - 1; j >= 0; j -= 1) {
-      common[i][j] = a[i] === b[j] ? common[i + 1][j + 1] + 1 : Math.max(common[i + 1][j], common[i][j + 1]);
-    }
-  }
-  const found = [];
-  let [i, j] = [0, 0];
-  while (i < a.length || j < b.length) {
-    if (i < a.length && j < b.length && a[i] === b[j]) {
-      found.push([" ", a[i]]);
-      i += 1;
-      j += 1;
-    } else if (j >= b.length || (i < a.length && common[i + 1][j] >= common[i][j + 1])) {
-      found.push(["-", a[i]]);
-      i += 1;
-    } else {
-      found.push(["+", b[j]]);
-      j += 1;
-    }
-  }
-  return found;
-}

@@ -2,8 +2,6 @@
 
 import { answers, post } from "./server.js";
 
-const VERSIONS = 20;
-
 async function get(key, revision = 0) {
   const found = await post("/v3/kv/range", { key, revision });
   return found.kvs?.[0];
@@ -15,25 +13,26 @@ export async function revisionOf(key) {
   return found.kvs?.[0].mod_revision;
 }
 
-/** The versions of a key up to a revision (0: now), the newest first, and its `current` one, if it exists. */
-export async function versionsOf(key, revision) {
+/** At most `wanted` versions of a key up to a revision (0: now), the newest first, and its `current` one, if it exists. */
+export async function versionsOf(key, revision, wanted) {
   const found = await get(key, revision);
   const item = found ?? (revision ? undefined : (await lastBeforeDeletions(key)).at(-1));
-  const versions = item ? [item, ...(await earlier(key, item))] : [];
-  return { versions, current: revision ? await get(key) : found };
+  const versions = item ? [item, ...(await earlier(key, item, wanted))] : [];
+  return { versions: versions.slice(0, wanted), hasOlder: versions.length > wanted, current: revision ? await get(key) : found };
 }
 
 /** Versions before this one, the newest first, as far as history is kept: those before a deletion, too. */
-async function earlier(key, item) {
+async function earlier(key, item, wanted) {
   const found = [];
   let last = item;
   let deleted = null;
-  while (found.length < VERSIONS) {
+  while (found.length < wanted) {
     if (Number(last.version) > 1) {
       try {
         last = await get(key, Number(last.mod_revision) - 1);
-      } catch {
-        break; // Compacted.
+      } catch (error) {
+        if (/compacted/.test(error.message)) break;
+        throw error;
       }
     } else {
       deleted ??= await lastBeforeDeletions(key);
