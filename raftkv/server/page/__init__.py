@@ -6,6 +6,7 @@
          │   server-sent      │                        the time of a linearizable read, and the last failovers,
          │   events           │                        explained as by `raftkv why`
          │── POST /page/drill ┼──► drills.py           only with --enable-drills
+         │── POST /page/align ┼──► alignment.py        the differences of two values
          │── POST /page/… ────┴──► application.py      folders, search, queues, locks and schedules
          └── POST /v3/… ─────────► the JSON gateway    values and leases use etcd's API
 

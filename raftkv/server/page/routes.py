@@ -16,6 +16,7 @@ from raftkv.pb import paths
 from raftkv.server import Sources
 from raftkv.server.auth.permit import Permit
 from raftkv.server.inventory import MALFORMED, Inventory
+from raftkv.server.page import alignment
 from raftkv.server.page.application import QUESTIONS, Application, Json, Question
 from raftkv.server.page.call import NOT_LET_IN, PageCall
 from raftkv.server.page.drills import Drills, NotDone
@@ -80,10 +81,12 @@ class Page:
         self._files = static_files()
         self._observer = Observer(sources)
         self._drills = Drills(sources)
+        self._aligner = alignment.Aligner()
         self._watching = 0
         self._live: dict[tuple[str, str], tuple[Handler, str]] = {
             ("GET", "live"): (self._show, paths.NODE_REPORT),
             ("POST", "drill"): (self._drill, paths.BREAK),
+            ("POST", "align"): (self._align, paths.NODE_REPORT),
         }
         """The handler for each HTTP method and path, and the gRPC method that the user must be allowed to call."""
         self._live |= {("POST", name): (self._ask, paths.NODE_REPORT) for name in QUESTIONS}
@@ -155,13 +158,21 @@ class Page:
         else:
             await _respond(exchange, 200, {"did": did})
 
+    async def _align(self, exchange: Exchange, _permit: Permit) -> None:
+        try:
+            found = await self._aligner.answer(await _body(exchange, alignment.REQUEST_BYTES_MAX))
+        except RequestError as error:
+            await _respond_with_error(exchange, error)
+        else:
+            await _respond(exchange, 200, found)
+
     async def _ask(self, exchange: Exchange, permit: Permit) -> None:
         application = Application(self._sources, self._inventory, PageCall(exchange))
         try:
             question = Question.parse(await _body(exchange, QUESTION_BYTES_MAX))
             found = await QUESTIONS[exchange.path.removeprefix(BELOW)](application, question)
         except RequestError as error:
-            await _respond(exchange, STATUSES.get(error.code, 503), {"message": error.message, "code": int(error.code)})
+            await _respond_with_error(exchange, error)
         except MALFORMED as error:
             await _respond(exchange, 400, {"message": f"these keys were not written by raftkv's client: {error}"})
         else:
@@ -183,6 +194,10 @@ async def _body(exchange: Exchange, bytes_max: int) -> bytes:
 
 async def _respond(exchange: Exchange, status: int, answer: Json) -> None:
     await exchange.respond(status, [*COMMON, JSON], json.dumps(answer, default=datetime.isoformat).encode())
+
+
+async def _respond_with_error(exchange: Exchange, error: RequestError) -> None:
+    await _respond(exchange, STATUSES.get(error.code, 503), {"message": error.message, "code": int(error.code)})
 
 
 async def _refuse(exchange: Exchange, status: int, why: str) -> None:

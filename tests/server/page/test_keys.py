@@ -322,6 +322,36 @@ def test_one_changed_line_of_a_large_value_is_shown_alone(kv, browser, visit):
     browser.see("#legend", f"- only in revision {first}")
 
 
+def test_changes_far_apart_are_shown_without_the_lines_between_them(kv, browser, visit):
+    lines = [str(number) for number in range(9000)]
+    first = kv.put("apart", "\n".join(["old", *lines, "gone", "end"])).revision
+    kv.put("apart", "\n".join(["new", *lines[:5000], "more", *lines[5000:], "end"]))
+    visit("key=apart")
+
+    browser.click(f"#version-{first}")
+
+    assert "may be marked" not in browser.see("#key .value", "(?s)4,980 unchanged lines.*3,980 unchanged lines")
+    assert [text.strip() for text in browser.texts(".removed, .added")] == ["- old", "+ new", "+ more", "- gone"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "shown"),
+    [
+        (b"\xff", rb"\xff", r"- \\xff\n\+ \\x5cxff"),
+        ("a\n" * 3000 + "b", "b" + "\na" * 3000, "some unchanged lines may be marked"),
+    ],
+    ids=["a byte and its escape", "too long"],
+)
+def test_a_comparison_hides_neither_a_change_nor_its_limit(kv, browser, visit, old, new, shown):
+    first = kv.put("odd", old).revision
+    kv.put("odd", new)
+    visit("key=odd")
+
+    browser.click(f"#version-{first}")
+
+    browser.see("#key .value", shown)
+
+
 def test_all_versions_can_be_reached(kv, browser, visit):
     for number in range(30):
         kv.put("thirty", str(number))

@@ -1,59 +1,49 @@
-// The differences between the lines of two texts.
+// The differences between the lines of two texts. The node aligns the lines: see alignment.py.
 
-import { counted } from "./dom.js";
+import { counted, element } from "./dom.js";
+import { post } from "./server.js";
 
-const PAIRS_MAX = 16_000_000; // The comparison needs two bytes for each pair of lines.
+const LINES_MAX = 60_000;
 const CONTEXT = 10;
 
-/** Lines as [sign, line]: "+" only in the later text, "-" only in the earlier one, " " in both, and "…" for a note. */
-export function difference(earlier, later) {
+/** Elements for runs of lines: "-" only in the earlier text, "+" only in the later one, and "…" for a note. */
+export async function difference(earlier, later) {
   const [a, b] = [earlier.split("\n"), later.split("\n")];
   const shorter = Math.min(a.length, b.length);
   let [head, tail] = [0, 0];
   while (head < shorter && a[head] === b[head]) head += 1;
   while (head + tail < shorter && a.at(-1 - tail) === b.at(-1 - tail)) tail += 1;
-  const middle = aligned(a.slice(head, a.length - tail), b.slice(head, b.length - tail));
-  return folded([...signed(" ", a.slice(0, head)), ...middle, ...signed(" ", a.slice(a.length - tail))]);
-}
-
-const signed = (sign, lines) => lines.map((line) => [sign, line]);
-
-/** Replace the middle of each long run of unchanged lines by a note. */
-function folded(lines) {
-  const runs = [];
-  for (const line of lines) {
-    if (line[0] === runs.at(-1)?.[0][0]) runs.at(-1).push(line);
-    else runs.push([line]);
-  }
-  return runs.flatMap((run) => {
-    if (run[0][0] !== " " || run.length <= 3 * CONTEXT) return run;
-    return [...run.slice(0, CONTEXT), ["…", counted(run.length - 2 * CONTEXT, "unchanged line")], ...run.slice(-CONTEXT)];
-  });
-}
-
-/** Align lines by their longest common subsequence. */
-function aligned(a, b) {
-  if (a.length * b.length > PAIRS_MAX) return [["…", "too many lines to compare; both texts follow whole"], ...signed("-", a), ...signed("+", b)];
-  const common = Array.from({ length: a.length + 1 }, () => new Uint16Array(b.length + 1));
-  for (let i = a.length - 1; i >= 0; i -= 1) {
-    for (let j = b.length - 1; j >= 0; j -= 1) {
-      common[i][j] = a[i] === b[j] ? common[i + 1][j + 1] + 1 : Math.max(common[i + 1][j], common[i][j + 1]);
-    }
-  }
-  const found = [];
+  const [oldLines, newLines] = [a, b].map((lines) => lines.slice(head, lines.length - tail));
+  const { matches, doubt } = await aligned(oldLines, newLines);
+  const runs = [doubt && note(`some unchanged lines may be marked, too: ${doubt}`), unchanged(a.slice(0, head))];
   let [i, j] = [0, 0];
-  while (i < a.length || j < b.length) {
-    if (i < a.length && j < b.length && a[i] === b[j]) {
-      found.push([" ", a[i]]);
-      i += 1;
-      j += 1;
-    } else if (j >= b.length || (i < a.length && common[i + 1][j] >= common[i][j + 1])) {
-      found.push(["-", a[i]]);
-      i += 1;
-    } else {
-      found.push(["+", b[j]]);
-      j += 1;
-    }
+  for (const [oldStart, newStart, size] of matches) {
+    runs.push(run("-", "removed", oldLines.slice(i, oldStart)), run("+", "added", newLines.slice(j, newStart)));
+    [i, j] = [oldStart + size, newStart + size];
+    runs.push(unchanged(oldLines.slice(oldStart, i)));
   }
-  return found;
+  return [...runs, unchanged(a.slice(a.length - tail))].flat().filter(Boolean);
+}
+
+/** The runs of equal lines as [start in a, start in b, count], and the reason if some might be missing. */
+async function aligned(a, b) {
+  const none = [[a.length, b.length, 0]];
+  if (!a.length || !b.length || a.length + b.length === 2) return { matches: none };
+  if (a.length + b.length > LINES_MAX) return { matches: none, doubt: "the values are too long" };
+  const numbers = new Map([...new Set([...a, ...b])].map((line, at) => [line, at]));
+  try {
+    const { matches, is_rough: isRough } = await post("/page/align", [a, b].map((lines) => lines.map((line) => numbers.get(line))));
+    return { matches, doubt: isRough && "the values are too long" };
+  } catch (error) {
+    return { matches: none, doubt: error.message };
+  }
+}
+
+const run = (sign, kind, lines) => lines.length > 0 && element("span", { class: kind }, lines.map((line) => `${sign} ${line}\n`).join(""));
+const note = (text) => run("…", "soft", [text]);
+
+/** A note replaces the middle of a long run. */
+function unchanged(lines) {
+  if (lines.length <= 3 * CONTEXT) return run(" ", "", lines);
+  return [run(" ", "", lines.slice(0, CONTEXT)), note(counted(lines.length - 2 * CONTEXT, "unchanged line")), run(" ", "", lines.slice(-CONTEXT))];
 }

@@ -99,5 +99,5 @@ export const day = (at) => new Date(at * 1000).toLocaleDateString("en-CA");
 export function time(text) {
   if (!text) return "–";
   const at = new Date(text);
-  return `${day(at / 1000)} ${at.toLocaleTimeString("en-GB", { timeZoneName: "short" })}`;
+  return `${day(at / 1000)} ${at.toLocaleTimeString("en-GB", { timeStyle: "long" })}`;
 }

@@ -53,7 +53,7 @@ export const failureOf = (error) => (error.isLasting ? error.message : `It is un
 
 /**
  * A form for the value of `item`, or without it for a new key whose name begins as `name`.
- * `compared(draft, current)` draws the differences of a concurrent change.
+ * `compared(draft, current)` resolves to the differences of a concurrent change.
  */
 export function editor({ item, name, compared, onSaved, onCancelled }) {
   const text = item ? editableText(item) : "";
@@ -105,7 +105,8 @@ export function editor({ item, name, compared, onSaved, onCancelled }) {
       const what = !current ? "was deleted in the meantime" : seen.get(key) ? "has changed in the meantime" : "exists already";
       button.textContent = hasLease(seen.get(key)) && !hasLease(current) ? "Save as a permanent key" : "Save anyway";
       seen.set(key, current);
-      trouble.replaceChildren(element("p", { class: "bad" }, `Not saved: the key ${what}.`), ...(current ? [compared({ value }, current)] : []));
+      trouble.replaceChildren(element("p", { class: "bad" }, `Not saved: the key ${what}.`));
+      if (current) trouble.append(await compared({ value }, current));
     } catch (error) {
       isInDoubt ||= !error.isLasting;
       trouble.replaceChildren(element("p", { class: "bad" }, failureOf(error)));

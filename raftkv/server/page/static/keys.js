@@ -94,8 +94,9 @@ function edit({ key, current }) {
   article.querySelector("textarea").focus();
 }
 
-function compared(draft, current) {
-  return element("div", {}, element("p", { class: "soft" }, "Your text would change the stored value like this (- removed, + added):"), valueOf(current, draft));
+async function compared(draft, current) {
+  const legend = element("p", { class: "soft" }, "Your text would change the stored value like this (- removed, + added):");
+  return element("div", {}, legend, element("pre", { class: "value" }, await differenceOf(current, draft)));
 }
 
 /** Show the current value of a key after a write, with a message. */
@@ -215,18 +216,25 @@ const laidOut = (text) => (text.length <= SHOWN_CHARACTERS ? indented(text) : te
 
 /** A value, or for an older version its differences from the current one. */
 function valueOf(chosen, current) {
-  const stored = [chosen, current].filter(Boolean).map((item) => textOf(fromBase64(item.value)));
-  const tidy = stored.map((text) => (isAsStored ? text : laidOut(text))).map((text) => (hasCrlf(text) ? text.replaceAll("\r", "") : text));
-  if (!current) return element("pre", { class: "value" }, readable(tidy[0]));
-  const texts = tidy[0] === tidy[1] ? stored : tidy; // Otherwise, a change of white space would not show.
-  const lines = difference(...texts.map(visibleText)).map(([sign, line]) =>
-    element("span", { class: { "+": "added", "-": "removed", " ": "", "…": "soft" }[sign] }, `${sign} ${line}\n`),
-  );
-  return element("pre", { class: "value", "aria-label": "Differences from the current value" }, lines);
+  if (!current) return element("pre", { class: "value" }, readable(tidied(fromBase64(chosen.value))));
+  const box = element("pre", { class: "value", "aria-label": "Differences from the current value" }, "Comparing.");
+  differenceOf(chosen, current).then((runs) => box.replaceChildren(...runs));
+  return box;
 }
 
-function readable(whole) {
-  const text = visibleText(whole);
+function tidied(bytes) {
+  const text = isAsStored ? textOf(bytes) : laidOut(textOf(bytes));
+  return visibleText(hasCrlf(text) ? text.replaceAll("\r", "") : text);
+}
+
+/** Tidying can hide a change, such as one of white space. Such values are compared as they are stored. */
+function differenceOf(earlier, later) {
+  const values = [earlier, later].map((item) => fromBase64(item.value));
+  const tidy = values.map(tidied);
+  return difference(...(tidy[0] === tidy[1] ? values.map(visible) : tidy));
+}
+
+function readable(text) {
   return text.length > SHOWN_CHARACTERS ? `${text.slice(0, SHOWN_CHARACTERS)}\n… the first ${count(SHOWN_CHARACTERS)} of ${count(text.length)} characters` : text;
 }
 
