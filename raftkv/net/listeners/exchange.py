@@ -16,6 +16,8 @@ NO_BODY = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
 """HTTP statuses whose responses have neither a body nor a Content-Length header."""
 CLIENT_CLOSED_REQUEST: Final = 499
 """The HTTP status of a cancelled call, as in etcd's gateway. The status 499 is not part of any HTTP standard."""
+UNBUFFERED: Final = ("X-Accel-Buffering", "no")
+"""The header of a stream. Without it, nginx holds back the response until its buffer is full."""
 
 
 def phrase_of(status: int) -> str:

@@ -26,8 +26,10 @@ from raftkv.system.shield import shielded
 from raftkv.version import __version__
 
 FRESH_S: Final = 0.9
+REPORT_S: Final = 2.0
+"""A member counts as silent after this time. With `ANSWER_S`, it must stay below `SILENCE_MS` of `parts.js`."""
 ANSWER_S: Final = 0.8
-"""Time limit for the reports of members, so that a hanging member does not delay the reports of the others."""
+"""Time limit for a flight record, and for the measured read."""
 RECORD_BYTES: Final = 48 * 1024
 """Bytes to read from the end of each flight record, enough for a few hundred events. Explaining a hundred events takes
 up to 0.1 s.
@@ -155,7 +157,7 @@ class Observer:
         asked_at = time.time()
         request = report_pb2.NodeRequest()
         try:
-            report = await self._members.ask(member, paths.NODE_REPORT, request, timeout_s=ANSWER_S)
+            report = await self._members.ask(member, paths.NODE_REPORT, request, timeout_s=REPORT_S)
         except NoAnswer as error:
             return str(error)
         return Answer(report=report, asked_at=asked_at, answered_at=time.time())

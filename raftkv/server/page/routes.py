@@ -11,7 +11,7 @@ from importlib.resources import files
 from typing import Final
 
 from raftkv.errors import Code, InvalidArgument, RequestError
-from raftkv.net.listeners.exchange import Answer, Exchange, Headers, MalformedBody
+from raftkv.net.listeners.exchange import UNBUFFERED, Answer, Exchange, Headers, MalformedBody
 from raftkv.pb import paths
 from raftkv.server import Sources
 from raftkv.server.auth.permit import Permit
@@ -119,9 +119,10 @@ class Page:
         stopping = self._sources.stopping
         looks, stories = 0, b""
         try:
-            await exchange.begin(200, [*COMMON, EVENTS])
+            await exchange.begin(200, [*COMMON, EVENTS, UNBUFFERED])
             while not stopping.is_set():
                 looks += 1
+                next_at = asyncio.get_running_loop().time() + INTERVAL_S
                 view = await self._observer.look()
                 try:
                     if looks % LOOKS_A_LOGIN == 0:
@@ -134,7 +135,7 @@ class Page:
                     await exchange.write(event("stories", stories))
                 await exchange.write(event("cluster", view.cluster))
                 try:
-                    async with asyncio.timeout(INTERVAL_S):
+                    async with asyncio.timeout_at(next_at):
                         await stopping.wait()
                 except TimeoutError:
                     continue

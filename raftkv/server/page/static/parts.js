@@ -28,8 +28,8 @@ export class Part {
    * If `isEager`, it also does so out of view at the start, and after an outage.
    */
   constructor(box, read, { isCurrent = () => false, againMs = 2000, unseenAgainMs = Infinity, isEager = false } = {}) {
-    Object.assign(this, { box, read, isCurrent, againMs, unseenAgainMs, isEager, isSeen: false, dueAt: 0, readAt: 0, lastMs: 0, request: null, error: "" });
-    this.note = box.closest("section").querySelector("h2").appendChild(element("small", { class: "age" }));
+    Object.assign(this, { box, read, isCurrent, againMs, unseenAgainMs, isEager, isSeen: false, dueAt: 0, readAt: 0, lastMs: 0, pauseMs: 0, request: null, error: "" });
+    this.note = box.closest("section").querySelector("h2").appendChild(element("small", { class: "freshness" }));
     new IntersectionObserver((entries) => {
       this.isSeen = entries.at(-1).isIntersecting;
     }).observe(box);
@@ -56,7 +56,7 @@ export class Part {
     // One slow answer has probably waited for a leader. Only two in a row show that the part is large.
     const tookMs = error ? 0 : now() - request.at;
     const pauseMs = Math.min(PAUSE_MS_MAX, Math.max(this.againMs, PAUSE_FACTOR * Math.min(tookMs, this.lastMs)));
-    Object.assign(this, { request: null, error, lastMs: tookMs, dueAt: now() + pauseMs });
+    Object.assign(this, { request: null, error, lastMs: tookMs, pauseMs, dueAt: now() + pauseMs });
     if (!error) this.readAt = now();
     this.mark();
   }
@@ -64,7 +64,9 @@ export class Part {
   mark() {
     const isLate = this.request && now() - this.request.at > SILENCE_MS;
     const why = outage || this.error || (isLate ? "no answer yet" : "");
-    const age = this.readAt && now() - this.readAt > this.againMs + SILENCE_MS ? `Read ${duration((now() - this.readAt) / 1000)} ago.` : "";
+    const ageMs = now() - this.readAt;
+    const showsAge = Math.max(ageMs, this.pauseMs + this.lastMs) > this.againMs + SILENCE_MS; // With long pauses, it would come and go.
+    const age = this.readAt && showsAge ? `Read ${duration(ageMs / 1000)} ago.` : "";
     const trouble = why && why !== "loading" ? `Not up to date: ${why}` : "";
     this.box.classList.toggle("old", Boolean(why));
     say(this.note, this.box.hidden ? "" : `${age} ${trouble}`.trim());

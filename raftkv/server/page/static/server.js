@@ -85,9 +85,10 @@ function streamControl() {
   return control;
 }
 
-/** Yield the responses of a streaming call until the caller stops reading. */
+/** Yield the responses of a streaming call until the caller stops reading. It fails if that takes too long. */
 export async function* answers(path, ...requests) {
   const enough = streamControl();
+  const timer = setTimeout(() => enough.abort(new Error("this node does not answer.")), ANSWER_MS);
   try {
     const body = requests.map((request) => JSON.stringify(request)).join("\n");
     const answer = await fetch(onThisNode(path), { method: "POST", headers: headers(), body, signal: enough.signal });
@@ -101,6 +102,7 @@ export async function* answers(path, ...requests) {
       for (const line of lines) yield JSON.parse(line);
     }
   } finally {
+    clearTimeout(timer);
     enough.abort();
   }
 }
