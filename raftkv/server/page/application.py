@@ -167,7 +167,7 @@ class Application:
             | {"value": _base64(_beginning(job.value)), "value_bytes": len(job.value)}
             for job, _ in filter(None, found)
         ]
-        return {"rows": rows, "count": newest.count, "is_cut": newest.more}
+        return {"rows": rows, "count": newest.count, "is_cut": newest.more, "revision": newest.header.revision}
 
     async def retry(self, asked: Question) -> Json:
         await import_client()

@@ -16,6 +16,7 @@ from typing import Any
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
+from raftkv.lab.cluster.access import CertificateFiles
 from tests.needs import require
 from tests.support import wait_for
 
@@ -35,6 +36,12 @@ FLAGS = (
     "--disable-dev-shm-usage",
     "--no-proxy-server",
 )
+PREFERENCES = {
+    "profile.content_settings.exceptions.auto_select_certificate": {
+        "https://127.0.0.1:*,*": {"setting": {"filters": [{}]}}
+    }
+}
+"""Answers the dialog that asks for a client certificate."""
 
 _open = build_opener(ProxyHandler({})).open
 
@@ -107,6 +114,9 @@ class Browser:
         for kind in ("mousePressed", "mouseReleased"):
             self._devtools("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=number)
 
+    def point(self, x: float, y: float) -> None:
+        self._devtools("Input.dispatchMouseEvent", type="mouseMoved", x=x, y=y)
+
     def type(self, text: str) -> None:
         """Send keys to the element with the focus."""
         keys = [{"type": kind, "value": key} for key in text for kind in ("keyDown", "keyUp")]
@@ -137,6 +147,12 @@ class Browser:
         finally:
             _open(Request(f"{self._url}/window", method="DELETE"), timeout=CALL_S).close()
             self._call("window", {"handle": earlier})
+
+    def delay(self, seconds: float) -> None:
+        """Delay the response to each request."""
+        self._devtools("Network.enable")
+        rates = {"downloadThroughput": -1, "uploadThroughput": -1}
+        self._devtools("Network.emulateNetworkConditions", offline=False, latency=seconds * 1000, **rates)
 
     def resize(self, width: int, height: int) -> None:
         self._devtools(
@@ -180,23 +196,44 @@ def call(url: str, body: Any = None) -> Any:
             raise AssertionError(f"{url}: {json.load(error)['value']['message']}") from None
 
 
+def _home_with(certificates: CertificateFiles, home: Path) -> str:
+    """Create a home directory with the certificate store that Chromium reads."""
+    store, bundle = home / ".pki/nssdb", home / "client.p12"
+    store.mkdir(parents=True)
+    certificate, key = certificates.client
+    commands: list[list[str | Path]] = [
+        ["openssl", "pkcs12", "-export", "-in", certificate, "-inkey", key, "-passout", "pass:", "-out", bundle],
+        ["certutil", "-d", store, "-N", "--empty-password"],
+        ["certutil", "-d", store, "-A", "-n", "ca", "-t", "C,,", "-i", certificates.ca],
+        ["pk12util", "-d", store, "-i", bundle, "-W", ""],
+    ]
+    for command in commands:
+        subprocess.run(command, check=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, timeout=CALL_S)
+    return str(home)
+
+
 @contextmanager
-def chromium(*more_flags: str) -> Iterator[Browser]:
-    """A window of a new browser, which ends with the block."""
+def chromium(*more_flags: str, certificates: CertificateFiles | None = None) -> Iterator[Browser]:
+    """A window of a new browser, which ends with the block. It trusts the CA of `certificates`, and is their client."""
     program = require("chromium")
     require("chromedriver")
     flags = [*FLAGS, *more_flags, *(["--no-sandbox"] if os.geteuid() == 0 else [])]
     with ExitStack() as stack:
         profile = stack.enter_context(TemporaryDirectory(prefix="chromium-", ignore_cleanup_errors=True))
+        home = {"HOME": _home_with(certificates, Path(profile, "home"))} if certificates else {}
         driver = subprocess.Popen(
-            ["chromedriver", "--port=0"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
+            ["chromedriver", "--port=0"],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            text=True,
+            env=os.environ | home,
         )
         stack.callback(driver.wait)
         stack.callback(driver.terminate)
         assert driver.stdout is not None
         stack.callback(driver.stdout.close)
         port = next(found[1] for line in driver.stdout if (found := re.search(r"successfully on port (\d+)", line)))
-        options = {"binary": program, "args": [*flags, f"--user-data-dir={profile}"]}
+        options = {"binary": program, "args": [*flags, f"--user-data-dir={profile}"], "prefs": PREFERENCES}
         wanted = {"browserName": "chrome", "goog:chromeOptions": options, "goog:loggingPrefs": {"browser": "ALL"}}
         root = f"http://127.0.0.1:{port}/session"
         session = call(root, {"capabilities": {"alwaysMatch": wanted}})["sessionId"]

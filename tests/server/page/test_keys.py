@@ -297,6 +297,41 @@ def test_failed_jobs_keep_their_places_until_the_pointer_leaves(kv, browser, vis
     kv.delete(prefix="still/")
 
 
+def test_retrying_all_leaves_a_job_that_fails_during_the_question(kv, browser, visit):
+    kv.put_many({f"asked/failed/{number:016x}-00000000": "" for number in range(2)})
+    visit("")
+    browser.click("nav a", "Queues")
+    browser.click("#queues td button", "2")
+    browser.click("#retry-all")
+
+    kv.put("asked/failed/late", "")
+    browser.answer(yes=True)
+
+    browser.see("#retried", r"Retried 2 jobs of asked\.$")
+    assert kv.delete(prefix="asked/failed/").deleted == 1
+    kv.delete(prefix="asked/")
+
+
+def test_a_button_stays_under_the_pointer_while_the_top_of_the_page_changes(browser, visit):
+    def set_height_above(pixels):
+        script = """
+            members.style.height = `${arguments[0]}px`;
+            return new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn)))"""
+        browser.run(script, pixels)
+
+    browser.resize(1280, 1600)
+    visit("")
+    browser.see("#contact", "served by")
+    browser.click("#state h1")
+    set_height_above(400)
+    x, y = browser.middle_of("#create")
+    browser.point(x, y)
+
+    for pixels in (100, 420):
+        set_height_above(pixels)
+        assert browser.middle_of("#create")[1] == pytest.approx(y, abs=2)
+
+
 def test_a_link_ends_at_its_section_although_those_above_grow(kv, browser):
     browser.reset()
     browser.resize(1280, 300)

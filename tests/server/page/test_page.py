@@ -20,6 +20,7 @@ from tests.server.page.browser import Browser
 from tests.server.services.test_flight import events
 from tests.support import wait_for
 
+NAVIGATION_BOTTOM = "return document.querySelector('nav').getBoundingClientRect().bottom"
 HOSTILE = {
     b"<img src=x onerror=\"document.title='owned'\">": b"<script>document.title='owned'</script>",
     b'"><b id=owned>': b"'\"</pre><b id=owned>\x1b[31m",
@@ -200,7 +201,11 @@ def test_the_page_fits_on_a_phone(cluster: LocalCluster, browser: Browser, kv: r
         " && one.getBoundingClientRect().right > innerWidth).map((one) => one.outerHTML)"
     )
 
+    browser.click("nav a", "Elections")
+    is_heading_free = browser.middle_of("#elections h2")[1] > browser.run(NAVIGATION_BOTTOM)
+
     browser.resize(1280, 900)
+    assert is_heading_free
     assert beyond == []
     assert width <= 390
     assert re.search("n1", " ".join(browser.texts("#members td")))

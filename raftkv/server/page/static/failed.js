@@ -8,7 +8,7 @@ import { fromBase64, textOf, visibleText } from "./text.js";
 
 const panel = byId("failed");
 let chosen = null;
-let failedCount = 0;
+let listed = null;
 let onChanged = null;
 
 export function chooseQueue(queue, afterChange) {
@@ -41,7 +41,7 @@ export async function showFailed() {
   if (!queue) return;
   const found = await post("/page/failed", { name: queue.key });
   if (queue !== chosen) return;
-  failedCount = found.count;
+  listed = found;
   keepStill(panel.querySelector("ul"), found.rows, (job) => `${job.id} ${job.mod_revision}`, (job) => failedJob(queue, job));
   byId("retry-all").hidden = found.count < 2;
   const more = `These are the newest ${found.rows.length} of ${count(found.count)}; raftkv queue list shows all.`;
@@ -97,16 +97,17 @@ async function change(button, write) {
   await onChanged();
 }
 
-/** Retry the jobs that have failed until now, some with each request. A job that fails again stays. */
+/** Retry the jobs that had failed when the list was read, some with each request. A job that fails again stays. */
 async function retryAll({ target: button }) {
   const queue = chosen;
+  const { count: failedCount, revision } = listed;
   if (!confirm(`Retry all ${counted(failedCount, "failed job")} of ${visibleText(queue.name)}?`)) return;
   button.disabled = true;
   let retried = 0;
   let skipped = 0;
   const done = () => `Retried ${counted(retried, "job")} of ${visibleText(queue.name)}.`;
   try {
-    let found = { after: "", revision: 0 };
+    let found = { after: "", revision };
     while (found.after !== null) {
       found = await post("/page/retry-all", { name: queue.key, after: found.after, revision: found.revision });
       retried += found.retried;

@@ -32,9 +32,10 @@ export function showState(cluster) {
     ? `since ${clock(cluster.leader_since)}, for ${duration(Math.max(0, cluster.clock - cluster.leader_since))} · term ${cluster.term} · `
     : "";
   // Without a leader, no voter serves, but some might answer.
+  const answering = cluster.members.filter((member) => member.is_voter && !member.trouble).length;
   const voters = cluster.leader
     ? `${cluster.serving} of ${cluster.voters} voters available`
-    : `${cluster.answering} of ${cluster.voters} voters ${cluster.answering === 1 ? "answers" : "answer"}`;
+    : `${answering} of ${cluster.voters} voters ${answering === 1 ? "answers" : "answer"}`;
   say(byId("since"), `${since}${voters} · revision ${count(cluster.revision)}${cluster.next_change ? ` · ${cluster.next_change}` : ""}`);
   showFindings(cluster.findings);
 }

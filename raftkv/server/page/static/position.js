@@ -1,8 +1,10 @@
 // The scroll position while the page grows and shrinks: a linked section stays at the top, and a button under the pointer.
 
 const root = document.documentElement;
+const main = document.querySelector("main");
 let linked = null; // The section of the last link, until the user acts.
 let pointed = null;
+let padded = null; // The section that padding holds in its place, until the pointer leaves it.
 
 const topOf = (node) => node.getBoundingClientRect().top;
 
@@ -31,10 +33,23 @@ function onScroll() {
 
 function onResize() {
   if (linked) scrollToSection(linked.section);
-  else if (pointed?.button.offsetParent) scrollBy(0, topOf(pointed.button) - pointed.top);
+  else if (pointed?.button.offsetParent) holdInPlace(pointed);
+}
+
+/** Padding does what scrolling cannot, if the page has shrunk near its top. */
+function holdInPlace({ button, top }) {
+  scrollBy(0, topOf(button) - top);
+  const missing = top - topOf(button);
+  if (missing < 1) return;
+  padded = button.closest("section");
+  main.style.paddingTop = `${parseFloat(main.style.paddingTop || 0) + missing}px`;
 }
 
 function onPointer({ target }) {
+  if (padded && !padded.contains(target)) {
+    padded = null;
+    main.style.paddingTop = "";
+  }
   const button = target.closest("main button");
   pointed = button && { button, top: topOf(button) };
 }
