@@ -63,7 +63,8 @@ def test_the_page_passes_a_hanging_member_and_shows_the_lost_quorum(cluster, pag
         page.see("#contact", "served by n3")
         page.see("#spare", "no quorum")
         page.see("#queues h2", "Not up to date: no quorum")
-        assert (page.run(HAS_COLOUR, "#members td"), page.run(HAS_COLOUR, "#queues table")) == (True, False)
+        page.wait(lambda: page.run(HAS_COLOUR, "#members td") and not page.texts("#lost"), "current members")
+        assert not page.run(HAS_COLOUR, "#queues table")
     finally:
         cluster.resume("n1", "n2")
 
@@ -85,6 +86,21 @@ def test_nothing_is_green_while_all_members_hang_and_one_answer_ends_that(cluste
         page.wait(lambda: not page.texts("#lost"), "no notice")
     finally:
         cluster.resume("n1", "n2", "n3")
+
+
+def test_a_draft_keeps_the_page_at_a_hanging_node_until_it_is_back(cluster, page, kv):
+    page.click("#create")
+    page.type("kept\ue004text")  # Tab
+    cluster.pause("n1")
+    try:
+        page.see("#lost", "Your text stays here.*Open another member")
+    finally:
+        cluster.resume("n1")
+
+    page.see("#since", "3 of 3 voters available")
+    page.click("#save")
+    page.see("#key [role=status]", "Saved")
+    assert kv.require("kept").text == "text"
 
 
 def test_the_page_moves_to_a_member_that_was_down_in_the_last_report(cluster, page):

@@ -191,7 +191,7 @@ def test_the_page_accepts_a_login_in_its_address(browser: Browser, guarded: str)
 
 
 @needs("chromium", "chromedriver")
-def test_a_login_on_the_page_survives_a_failover(browser: Browser, tmp_path: Path) -> None:
+def test_a_login_survives_a_failover_and_ends_at_both_members(browser: Browser, tmp_path: Path) -> None:
     """The page continues on another member when its own has died."""
     with LocalCluster.temporary(proxy=False, parent=tmp_path) as cluster:
         cluster.up()
@@ -206,6 +206,13 @@ def test_a_login_on_the_page_survives_a_failover(browser: Browser, tmp_path: Pat
         assert browser.texts("#login") == []
         assert re.fullmatch(r"http://[^/]+/#elections\?key=a/b", browser.url)
         browser.see("#key", "a/b")
+        assert browser.texts("#user") == ["root"]
+
+        browser.click("#log-out")
+        browser.see("#login", "user")
+        cluster.start(["n1"])
+        browser.go(f"http://{cluster.endpoint('n1')}/")
+        browser.see("#spare", "not logged in")
 
 
 @pytest.mark.long

@@ -3,7 +3,7 @@
 import { fragmentInView } from "./address.js";
 import { byId, duration, now, say } from "./dom.js";
 import { hasDraft } from "./editor.js";
-import { continued, isLoginNeeded } from "./login.js";
+import { continued, isLoginNeeded, moveTo } from "./login.js";
 import { refreshParts, SILENCE_MS } from "./parts.js";
 import { listen } from "./server.js";
 
@@ -18,6 +18,7 @@ let cluster = null;
 let heardAt = 0;
 let lostAt = Infinity; // The node counts as lost from this time, unless it answers before.
 let searchAt = 0;
+let elsewhere = null; // The URL of a member that has answered in the last search.
 
 const isLost = () => now() >= lostAt;
 
@@ -67,27 +68,36 @@ function judge(show) {
   const silence = heardAt ? `This node has not answered for ${duration((now() - heardAt) / 1000)}.` : "This node has not answered.";
   byId("contact").className = isLost() ? "lost" : "";
   say(byId("contact"), isLost() ? silence : why ? "" : `served by ${cluster.by}`);
-  byId("lost").hidden = !isLost();
-  if (!isLost()) return;
-  say(byId("lost").firstChild, `This node does not answer. ${hasDraft() ? "Your text stays here until it is back." : "Everything in grey is old."} `);
-  if (now() >= searchAt) goElsewhere();
+  const needsOther = isLost() || (!why && !cluster.has_quorum);
+  if (!needsOther) elsewhere = null;
+  else if (now() >= searchAt) goElsewhere();
+  showNotice();
 }
 
-/** Continue at another member. A draft would be lost, so the user can open that member beside it instead. */
+function showNotice() {
+  const [text, button] = byId("lost").children;
+  const lost = `This node does not answer. ${hasDraft() ? "Your text stays here until it is back." : "Everything in grey is old."} `;
+  say(text, isLost() ? lost : "This node is cut off from a member that is running. The others may have a quorum. ");
+  button.hidden = !elsewhere;
+  button.onclick = () => open(continued(elsewhere, fragmentInView()), "_blank", "noopener");
+  byId("lost").hidden = !isLost() && !elsewhere;
+}
+
+/**
+ * Continue at another member if this node is lost. The user decides if a draft would be lost, or if this node only lacks a quorum:
+ * the other member might lack one, too, and send the page back.
+ */
 async function goElsewhere() {
   searchAt = Infinity;
-  const found = await answeringMember();
-  const button = byId("lost").querySelector("button");
-  button.hidden = !found;
-  button.onclick = () => open(continued(found, fragmentInView()), "_blank", "noopener");
-  const moves = found && isLost() && !hasDraft();
+  elsewhere = await answeringMember();
+  const moves = elsewhere && isLost() && !hasDraft();
   searchAt = now() + (moves ? MOVE_MS : AGAIN_MS);
-  if (moves) location.replace(continued(found, fragmentInView()));
+  if (moves) moveTo(elsewhere, fragmentInView());
 }
 
-/** The URL of another member that serves the page, or null. All are asked at once: one that was down might be back. */
+/** The URL of a member that serves the page, but that this node does not report on; or null. All are asked at once: one that was down might be back. */
 async function answeringMember() {
-  const others = (cluster?.members ?? []).filter((member) => member.name !== cluster.by);
+  const others = (cluster?.members ?? []).filter((member) => member.name !== cluster.by && (isLost() || member.trouble));
   const urls = others.flatMap((member) => member.client_urls).filter((url) => !`${url}/`.startsWith(`${location.origin}/`));
   return Promise.any(urls.map(probe)).catch(() => null);
 }

@@ -36,6 +36,12 @@ export function continued(url, fragment) {
   return login.token && isAsSafe ? `${url}/${fragment}&user=${encodeURIComponent(login.user)}&login=${login.token}` : `${url}/${fragment}`;
 }
 
+/** Replace this page by that of another member. The tab must not keep the login here, where "Log out" would miss it. */
+export function moveTo(url, fragment) {
+  sessionStorage.removeItem(STORED);
+  location.replace(continued(url, fragment));
+}
+
 /** Note that the node has refused a token. The dialog opens once, so that it stays closed if the user cancels it. */
 export function refused(sentToken, message) {
   if (sentToken !== login.token || isNeeded) return;
