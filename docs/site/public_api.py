@@ -32,9 +32,9 @@ INTERNAL_BY_CLASS = {
     "Client": {"sender"},
     "Condition": {"compare", "namespace", "others"},
     "Schedule": {"id_of"},
-    "Txn": {"counters"},
-    "TxnBuilder": {"counters"},
-    "TxnOperation": {"counter", "namespace", "op"},
+    "Txn": {"counters", "expiring"},
+    "TxnBuilder": {"counters", "expiring"},
+    "TxnOperation": {"counter", "expiring", "namespace", "op"},
 }
 ALIASES = {
     "durations": "Duration",

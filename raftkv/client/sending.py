@@ -34,7 +34,7 @@ from raftkv.client.transport.engine import Engine, closed_error
 from raftkv.client.ttl_leases import ExpiryLeases, checked_lifetime
 from raftkv.client.values import KeyValue
 from raftkv.durations import Duration
-from raftkv.errors import Cancelled, NotFound
+from raftkv.errors import Cancelled, NotFound, Outcome, RequestError
 from raftkv.pb import rpc_pb2
 
 T = TypeVar("T")
@@ -125,14 +125,22 @@ class Sender:
 
     async def _write_expiring(self, make: Callable[[int], Operation[T]], ttl: int, end: float) -> T:
         while True:
-            lease = self.expiry.at_hand(ttl) or await self.run(
-                lambda _: self.expiry.take(ttl, timeout=_left_s(end)), _left_s(end)
-            )
+            lease = await self.shared_lease(ttl, end)
             try:
                 return await self.send(make(lease), _left_s(end))
             except NotFound as error:
                 if not self.expiry.forget(error) or time.monotonic() >= end:
                     raise
+
+    async def shared_lease(self, ttl: int, end: float) -> int:
+        """Return the lease for one key with a TTL, before the monotonic time `end`."""
+        try:
+            return self.expiry.at_hand(ttl) or await self.run(
+                lambda _: self.expiry.take(ttl, timeout=_left_s(end)), _left_s(end)
+            )
+        except RequestError as error:
+            error.outcome = Outcome.NOT_APPLIED  # A lease might have been granted, but the key was not sent.
+            raise
 
     async def increment(
         self,

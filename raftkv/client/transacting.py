@@ -19,9 +19,7 @@ from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.counters import number_in, put_of, unchanged
 from raftkv.client.sending import Sender
 from raftkv.client.threads.forwarding import settled
-from raftkv.client.transaction import OPERATIONS, TxnBuilder
-from raftkv.client.transport.engine import Engine
-from raftkv.client.ttl_leases import checked_lifetime
+from raftkv.client.transaction import OPERATIONS, TxnBuilder, TxnOperation
 from raftkv.client.values import IncrementResult, KeyValue, RangeResult, TxnResult
 from raftkv.durations import Duration
 from raftkv.errors import Compacted, DeadlineExceeded, FailedPrecondition, NotFound, Outcome
@@ -43,8 +41,7 @@ class AttemptBase:
         self._transaction = transaction
         self._read = transaction.known.copy()
         self._own: dict[bytes, KeyValue | None] = {}
-        self._writes = TxnBuilder()
-        self._ttls: dict[bytes, int] = {}
+        self._writes: dict[bytes, TxnOperation] = {}
         self.revision = transaction.known_revision
 
     async def find(self, key: Key) -> KeyValue | None:
@@ -62,34 +59,29 @@ class AttemptBase:
 
     def put(self, key: Key, value: Value, *, lease: SupportsIndex = 0, ttl: Duration | None = None) -> None:
         """Store a value when the transaction is committed. `lease` and `ttl` are as for `AsyncClient.put`."""
-        lifetime = checked_lifetime(ttl, lease)
-        operation = OPERATIONS.put(key, value, lease=lease)
+        operation = OPERATIONS.put(key, value, lease=lease, ttl=ttl)
         request = operation.op.request_put
         self._own[request.key] = KeyValue(request.key, request.value, 0, 0, 0, request.lease)
-        self._write(request.key, operation.op)
-        if lifetime is not None:
-            self._ttls[request.key] = lifetime
+        self._write(request.key, operation)
 
     def delete(self, key: Key) -> None:
         """Delete a key when the transaction is committed."""
         operation = OPERATIONS.delete(key)
         self._own[operation.op.request_delete_range.key] = None
-        self._write(operation.op.request_delete_range.key, operation.op)
+        self._write(operation.op.request_delete_range.key, operation)
 
-    def _write(self, key: bytes, operation: rpc_pb2.RequestOp) -> None:
+    def _write(self, key: bytes, operation: TxnOperation) -> None:
         """Add a write. It replaces an earlier write to the same key: a transaction can change a key only once."""
-        self._ttls.pop(key, None)
-        others = [one for one in self._writes.request.success if _key_of(one) != key]
-        del self._writes.request.success[:]
-        self._writes.request.success.extend([*others, operation])
+        self._writes.pop(key, None)
+        self._writes[key] = operation
 
     async def commit(self) -> bool:
         """Apply the writes. Returns False if a key that was read has changed."""
-        if not self._writes.request.success:
+        if not self._writes:
             return True
-        builder = self._writes.when(*(unchanged(key, item) for key, item in self._read.items()))
-        builder.otherwise(*map(OPERATIONS.get, self._read))
-        done = await self._transaction.send_with_ttls(builder, self._ttls)
+        builder = TxnBuilder().when(*(unchanged(key, item) for key, item in self._read.items()))
+        builder.then(*self._writes.values()).otherwise(*map(OPERATIONS.get, self._read))
+        done = await self._transaction.commit(builder)
         if done.succeeded:
             self._transaction.succeeded(self._read)
         else:
@@ -137,26 +129,8 @@ class _Transaction:
     async def send(self, builder: TxnBuilder) -> TxnResult:
         return await self._sender.send(calls.txn(builder.request), self.left_s)
 
-    async def send_with_ttls(self, builder: TxnBuilder, ttls: dict[bytes, int]) -> TxnResult:
-        """Send a transaction, in which the puts of the keys in `ttls` get shared leases with these TTLs."""
-        if not ttls:
-            return await self.send(builder)
-        expiry = self._sender.expiry
-
-        async def send(engine: Engine) -> TxnResult:
-            while True:
-                for put in (operation.request_put for operation in builder.request.success):
-                    if put.key in ttls:
-                        put.lease = await expiry.take(ttls[put.key], timeout=self.left_s)
-                try:
-                    return await engine.perform(calls.txn(builder.request), self.left_s)
-                except NotFound as error:
-                    # The missing lease might also be one that the caller has passed.
-                    has_own = any(one.request_put.lease and _key_of(one) not in ttls for one in builder.request.success)
-                    if not expiry.forget(error) or has_own or time.monotonic() >= self._end:
-                        raise
-
-        return await self._sender.run(send, self.left_s)
+    async def commit(self, builder: TxnBuilder) -> TxnResult:
+        return await commit(self._sender, builder, self.left_s)
 
     async def read(self, key: bytes, revision: int) -> tuple[KeyValue | None, int]:
         """Read a key at `revision` (0: the current revision). Returns the item and the revision of the read."""
@@ -261,6 +235,8 @@ async def transact(
 
 async def commit(sender: Sender, builder: TxnBuilder, timeout: Duration | None) -> TxnResult:
     """Apply a transaction; see `AsyncTxn.commit`."""
+    if builder.expiring:
+        return await _commit_with_ttls(sender, builder, timeout)
     if builder.counters:
         return await _commit_with_counters(sender, builder, timeout)
     return await sender.send(calls.txn(builder.request), timeout)
@@ -269,6 +245,27 @@ async def commit(sender: Sender, builder: TxnBuilder, timeout: Duration | None) 
 def too_small(subject: object) -> FailedPrecondition:
     """Return the error of a transaction that has failed only because a counter would fall below its `least` value."""
     return FailedPrecondition(f"a counter would fall below its least value: {subject!r} has written nothing")
+
+
+async def _commit_with_ttls(sender: Sender, builder: TxnBuilder, timeout: Duration | None) -> TxnResult:
+    """Apply a copy of a transaction, in which the puts with a TTL have shared leases. If one of these has expired or
+    was revoked, take new ones.
+    """
+    end = time.monotonic() + sender.seconds(timeout)
+    leased = TxnBuilder()
+    leased.request.CopyFrom(builder.request)
+    leased.counters = builder.counters
+    is_repeated = False
+    while True:
+        for put in builder.expiring:
+            put.find_in(leased.request).lease = await sender.shared_lease(put.ttl, end)
+        try:
+            return await commit(sender, leased, max(ATTEMPT_MIN_S, end - time.monotonic()))
+        except NotFound as error:
+            is_of_caller = is_repeated and _has_lease(builder.request)
+            if is_of_caller or not sender.expiry.forget(error) or time.monotonic() >= end:
+                raise
+        is_repeated = True
 
 
 async def _commit_with_counters(sender: Sender, builder: TxnBuilder, timeout: Duration | None) -> TxnResult:
@@ -336,5 +333,8 @@ def _items(done: TxnResult) -> list[KeyValue | None]:
     return found
 
 
-def _key_of(operation: rpc_pb2.RequestOp) -> bytes:
-    return operation.request_put.key or operation.request_delete_range.key
+def _has_lease(request: rpc_pb2.TxnRequest) -> bool:
+    return any(
+        one.request_put.lease or (one.HasField("request_txn") and _has_lease(one.request_txn))
+        for one in (*request.success, *request.failure)
+    )

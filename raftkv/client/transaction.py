@@ -19,6 +19,8 @@ from google.protobuf.message import DecodeError
 
 from raftkv.client import calls
 from raftkv.client.calls import Key, Sort, Value, to_bytes
+from raftkv.client.ttl_leases import checked_lifetime
+from raftkv.durations import Duration
 from raftkv.errors import ConfigError
 from raftkv.pb import rpc_pb2
 
@@ -157,12 +159,32 @@ class CounterChange:
 
 
 @dataclass(frozen=True, slots=True)
+class ExpiringPut:
+    """A put with a TTL, which gets its lease when the transaction is committed.
+
+    Attributes:
+        path: the branch and the index that lead to the put, for each transaction around it, from the outermost.
+    """
+
+    ttl: int
+    path: tuple[tuple[str, int], ...] = ()
+
+    def find_in(self, request: rpc_pb2.TxnRequest) -> rpc_pb2.PutRequest:
+        operation = rpc_pb2.RequestOp()
+        for branch, place in self.path:
+            operation = getattr(request, branch)[place]
+            request = operation.request_txn
+        return operation.request_put
+
+
+@dataclass(frozen=True, slots=True)
 class TxnOperation:
     """One operation in a transaction. Create it with `kv.op`."""
 
     op: rpc_pb2.RequestOp  # For an increment, it is filled in only after the counter was read.
     counter: CounterChange | None = None
     namespace: bytes | None = None
+    expiring: tuple[ExpiringPut, ...] = ()
 
 
 class Operations:
@@ -176,10 +198,14 @@ class Operations:
     def __repr__(self) -> str:
         return "<raftkv operations for transactions: put, get, range, delete, increment, txn>"
 
-    def put(self, key: Key, value: Value, *, lease: SupportsIndex = 0, previous: bool = False) -> TxnOperation:
-        """Store a value. The result of this operation is a `PutResult`."""
+    def put(
+        self, key: Key, value: Value, *, lease: SupportsIndex = 0, ttl: Duration | None = None, previous: bool = False
+    ) -> TxnOperation:
+        """Store a value. A `ttl` begins when the transaction is committed. The result is a `PutResult`."""
+        lifetime = checked_lifetime(ttl, lease)
         request = calls.put_request(key, value, lease=lease, previous=previous)
-        return TxnOperation(rpc_pb2.RequestOp(request_put=request), None, self._namespace)
+        expiring = () if lifetime is None else (ExpiringPut(lifetime),)
+        return TxnOperation(rpc_pb2.RequestOp(request_put=request), None, self._namespace, expiring)
 
     def get(self, key: Key) -> TxnOperation:
         """Read one key. The result is a `RangeResult`, whose `first` is None if the key does not exist."""
@@ -231,7 +257,8 @@ class Operations:
         if transaction.counters:
             raise ConfigError("a nested transaction cannot contain kv.op.increment; put it in the outer one")
         with _copying_nested():
-            return TxnOperation(rpc_pb2.RequestOp(request_txn=transaction.request), None, transaction.namespace)
+            nested = rpc_pb2.RequestOp(request_txn=transaction.request)
+        return TxnOperation(nested, None, transaction.namespace, tuple(transaction.expiring))
 
 
 OPERATIONS = Operations()
@@ -248,6 +275,7 @@ class TxnBuilder:
         self.request = rpc_pb2.TxnRequest()
         self.counters: dict[int, CounterChange] = {}
         """The counters that this transaction increments, by their index among the operations of `then`."""
+        self.expiring: list[ExpiringPut] = []
 
     def __repr__(self) -> str:
         request = self.request
@@ -270,6 +298,8 @@ class TxnBuilder:
         for place, operation in enumerate(operations, len(self.request.success)):
             if operation.counter is not None:
                 self.counters[place] = operation.counter
+            if operation.expiring:
+                self.expiring += _placed(operation, "success", place)
         with _copying_nested():
             self.request.success.extend(requests)
         return self
@@ -278,9 +308,16 @@ class TxnBuilder:
         """Add operations to apply if a condition does not hold."""
         requests = encoded(operations)
         self.namespace = _common_namespace(self.namespace, operations)
+        for place, operation in enumerate(operations, len(self.request.failure)):
+            if operation.expiring:
+                self.expiring += _placed(operation, "failure", place)
         with _copying_nested():
             self.request.failure.extend(requests)
         return self
+
+
+def _placed(operation: TxnOperation, branch: str, place: int) -> list[ExpiringPut]:
+    return [ExpiringPut(put.ttl, ((branch, place), *put.path)) for put in operation.expiring]
 
 
 def _common_namespace(namespace: bytes | None, parts: Iterable[Condition | TxnOperation]) -> bytes | None:

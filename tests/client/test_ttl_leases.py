@@ -32,6 +32,7 @@ WRITES: dict[str, Callable[[Any, str], Any]] = {
     "create": lambda kv, key: kv.create(key, "1", ttl=TTL_S),
     "put_many": lambda kv, key: kv.put_many({key: "1"}, ttl=TTL_S),
     "increment": lambda kv, key: kv.increment(key, ttl=TTL_S),
+    "txn": lambda kv, key: kv.txn().then(kv.op.put(key, "1", ttl=TTL_S)).commit(),
     "a lease that is not renewed": lambda kv, key: kv.put(key, "1", lease=kv.lease(TTL_S, renew=False)),
 }
 
@@ -206,3 +207,51 @@ def test_the_last_put_of_a_key_in_transact_decides_its_ttl(kv: raftkv.Client, en
     kv.transact(write)
 
     assert (bool(kv.time_to_live(name)), kv.time_to_live(f"{name}-kept")) == (True, None)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("branch", ["then", "otherwise"])
+@pytest.mark.parametrize("has_counter", [False, True])
+def test_only_the_puts_with_a_ttl_expire_in_any_part_of_a_transaction(kv, name, branch, has_counter):
+    inner = kv.txn().when(kv[name].exists).then(kv.op.put(f"{name}/unused", "", ttl=60))
+    inner.otherwise(kv.op.put(f"{name}/a", ""), kv.op.put(f"{name}/b", "", ttl="1h"))
+    txn = kv.txn().when(kv[name].missing if branch == "then" else kv[name].exists)
+    if has_counter:
+        txn.then(kv.op.increment(f"{name}-count"))
+    getattr(txn, branch)(kv.op.put(f"{name}/c", "", ttl="2h"), kv.op.txn(inner), kv.op.put(f"{name}/d", ""))
+
+    assert txn.commit().succeeded == (branch == "then")
+
+    hours = {item.key[-1:]: round((kv.time_to_live(item.key) or 0) / 3600) for item in kv.range(prefix=f"{name}/")}
+    assert hours == {b"a": 0, b"b": 1, b"c": 2, b"d": 0}
+
+
+@pytest.mark.long
+def test_a_transaction_takes_its_shared_lease_at_each_commit(kv, endpoint, name):
+    with kv.lease(600) as own:
+        txn = kv.txn().then(kv.op.put(name, "", ttl="1d"), kv.op.put(f"{name}-own", "", lease=own))
+        txn.commit()
+        shared = kv.require(name).lease
+        txn.commit()
+        assert kv.require(name).lease == shared
+        revoke(endpoint, shared)
+
+        txn.commit()
+
+        assert kv.require(name).lease not in (0, shared, own.id)
+    with pytest.raises(raftkv.NotFound):
+        txn.commit()
+
+
+@pytest.mark.long
+def test_a_periodic_run_can_write_a_key_with_a_ttl(kv, name):
+    with kv.every(1, lambda run: run.done(kv.op.put(f"{name}-last", run.id, ttl="1h")), name=name):
+        wait_for(lambda: f"{name}-last" in kv)
+
+    assert kv.time_to_live(f"{name}-last") > 3000
+
+
+@pytest.mark.parametrize("options", [{"ttl": 0}, {"ttl": 5, "lease": 7}])
+def test_an_operation_rejects_a_wrong_ttl_at_once(options):
+    with pytest.raises(raftkv.ConfigError, match="ttl"):
+        raftkv.Operations().put("key", "value", **options)

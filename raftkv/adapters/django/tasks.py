@@ -287,7 +287,7 @@ class RaftkvBackend(BaseTaskBackend):
         return finished(retried_through_outage(send, self._store.kv.sender, subject))
 
     def _write(self, task_id: str, record: Record, commit: Callable[[TxnOperation], None]) -> None:
-        """Pass the put of a record to `commit`. An operation has no `ttl`, so it gets one of the shared leases."""
+        """Pass the put of a record to `commit`. Unlike that of a `ttl`, its lease can be evictable."""
         self._store.with_lease(
             self._result_ttl_s,
             lambda lease: commit(self._store.kv.op.put(self._key(task_id), bytes(record), lease=lease)),

@@ -298,7 +298,7 @@ class PeriodicJob:
         sender = self._client.sender
 
         async def send() -> TxnResult:
-            if txn.counters:
+            if txn.counters or txn.expiring:
                 return await commit(sender, txn, None)
             return await sender.run(lambda _: repeated(sender.home, lambda: calls.txn(txn.request), sender.timeout))
 
