@@ -18,6 +18,7 @@ from raftkv.client.coordination.locking import AsyncLock
 from raftkv.client.maintenance import AsyncMaintenance
 from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule
 from raftkv.client.scheduling.job_queue import AsyncJobQueue
+from raftkv.client.scheduling.job_queues import AsyncJobQueues
 from raftkv.client.scheduling.jobs import AsyncJob
 from raftkv.client.scheduling.semaphore import AsyncSemaphore
 from raftkv.client.transacting import AsyncAttempt
@@ -33,6 +34,7 @@ __all__ = [
     "AsyncFollow",
     "AsyncJob",
     "AsyncJobQueue",
+    "AsyncJobQueues",
     "AsyncLease",
     "AsyncLock",
     "AsyncLost",

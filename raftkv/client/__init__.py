@@ -40,6 +40,8 @@ from raftkv.client.maintenance import Alarm, AsyncMaintenance, Maintenance, Targ
 from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule, OnCrash, Run, Schedule
 from raftkv.client.scheduling.job_listing import JobInfo, JobState
 from raftkv.client.scheduling.job_queue import AsyncJobQueue, JobQueue
+from raftkv.client.scheduling.job_queues import AsyncJobQueues, JobQueues
+from raftkv.client.scheduling.job_waiting import JobFailed
 from raftkv.client.scheduling.jobs import AsyncJob, Job
 from raftkv.client.scheduling.periods import Missed, Period
 from raftkv.client.scheduling.semaphore import AsyncSemaphore, Semaphore
@@ -75,6 +77,7 @@ __all__ = [
     "AsyncFollow",
     "AsyncJob",
     "AsyncJobQueue",
+    "AsyncJobQueues",
     "AsyncLease",
     "AsyncLock",
     "AsyncMaintenance",
@@ -99,8 +102,10 @@ __all__ = [
     "HashResult",
     "IncrementResult",
     "Job",
+    "JobFailed",
     "JobInfo",
     "JobQueue",
+    "JobQueues",
     "JobState",
     "Json",
     "Key",

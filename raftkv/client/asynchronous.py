@@ -25,6 +25,7 @@ from raftkv.client.pages import Pages
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, PAUSES_S, AttemptRules
 from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule, OnCrash
 from raftkv.client.scheduling.job_queue import AsyncJobQueue
+from raftkv.client.scheduling.job_queues import AsyncJobQueues
 from raftkv.client.scheduling.leading import AsyncLeading
 from raftkv.client.scheduling.periods import Missed, Period
 from raftkv.client.scheduling.semaphore import AsyncSemaphore, SlotQueue, checked_slots
@@ -870,6 +871,21 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
                 seconds, a `timedelta`, or a text such as "5m".
         """
         return AsyncJobQueue(self, name, ttl, AttemptRules.checked(attempts, pauses, time_limit))
+
+    def queues(self, *queues: AsyncJobQueue) -> AsyncJobQueues:
+        """Serve several queues with one worker. Each job comes from the first queue that has a waiting one.
+
+            async for job in kv.queues(kv.queue("urgent"), kv.queue("normal", time_limit="10m")):
+                async with job:
+                    await render(job.json())
+
+        Each queue keeps its settings and guarantees, and `job.queue` is the queue of a job. A running job is not
+        interrupted, and a queue that always has jobs starves the later ones.
+
+        Args:
+            queues: different queues of this client, the most urgent one first.
+        """
+        return AsyncJobQueues(self, queues)
 
     def txn(self) -> AsyncTxn:
         """Build a transaction: `await kv.txn().when(...).then(...).otherwise(...).commit()`."""

@@ -23,6 +23,7 @@ from raftkv.client.maintenance import Maintenance
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, PAUSES_S, AttemptRules
 from raftkv.client.scheduling.every import OnCrash, Run, Schedule
 from raftkv.client.scheduling.job_queue import JobQueue
+from raftkv.client.scheduling.job_queues import JobQueues
 from raftkv.client.scheduling.leading import leading
 from raftkv.client.scheduling.periods import Missed, Period
 from raftkv.client.scheduling.semaphore import Semaphore, SlotQueue, checked_slots
@@ -336,6 +337,10 @@ class Client(Closing):
         time_limit: Duration | None = None,
     ) -> JobQueue:
         return JobQueue(self, name, ttl, AttemptRules.checked(attempts, pauses, time_limit))
+
+    @described_by(AsyncClient.queues)
+    def queues(self, *queues: JobQueue) -> JobQueues:
+        return JobQueues(self, queues)
 
     @described_by(AsyncClient.txn)
     def txn(self) -> Txn:

@@ -113,12 +113,13 @@ def _of_coordination() -> Iterator[tuple[object, str, Traced]]:
 
 
 def _of_queues() -> Iterator[tuple[object, str, Traced]]:
-    def of_queue(name: str) -> Traced:
-        return Traced(f"queue.{name}", _label_of, calls_itself=True, queue=_label_of)
+    def of_queue(name: str, *, is_wait: bool = False) -> Traced:
+        return Traced(f"queue.{name}", _label_of, is_wait, calls_itself=True, queue=_label_of)
 
     for queue in JobQueue, AsyncJobQueue:
         for name in "put", "put_many", "create", "count", "counts", "find", "failed", "retry", "delete":
             yield queue, name, of_queue(name)
+        yield queue, "wait", of_queue("wait", is_wait=True)
     yield Jobs, "_read_page", of_queue("jobs")
     yield TakenJob, "_finish", Traced("job.done")
     for job in Job, AsyncJob:

@@ -25,6 +25,7 @@ MODULES = {
     *("test_lock", "test_shared_lock", "test_direct_hold", "test_election", "test_queue_members", "test_semaphore"),
     *("test_leading", "test_jobs", "test_job_queue", "test_job_orders", "test_due_jobs", "test_edits"),
     *("test_every", "test_registry", "test_drain", "test_returning_jobs", "test_endings", "test_reader_queue"),
+    *("test_job_waiting", "test_job_queues", "test_deleted_jobs", "test_foreign_keys"),
 }
 STORES = {"endpoint", "node", "etcd"}
 OUTSIDERS = {"subprocess", "etcdctl", "servers_in", "LocalCluster", "cluster", "store", "new_store"}

@@ -127,6 +127,7 @@ CALLS = {
     "queue.failed": lambda kv: kv.queue("mails").failed(),
     "queue.jobs": lambda kv: listed(kv.queue("mails").jobs("failed")),
     "queue.delete": lambda kv: kv.queue("mails").delete("secret-id"),
+    "queue.wait": lambda kv: kv.queue("mails").wait("secret-id"),
     "lock.acquire lock.release": lambda kv: hold(kv.lock("secret-lock")),
     "semaphore.acquire semaphore.release": lambda kv: hold(kv.semaphore("secret-slots", 2)),
     "election.campaign election.resign": lambda kv: hold(kv.leading("secret-election", value="secret-value")),

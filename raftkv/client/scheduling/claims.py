@@ -16,6 +16,7 @@ import weakref
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final, TypeVar
 
 from raftkv.client import calls
@@ -24,6 +25,7 @@ from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.loop_tasks import PAUSE_S, repeated
 from raftkv.client.operation import Operation
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, AttemptRules, log, retried_while_busy
+from raftkv.client.scheduling.job_listing import JobReader
 from raftkv.client.scheduling.job_store import JobStore, Notes, StoredJob, id_of, ranges_in
 from raftkv.client.scheduling.leading import this_process
 from raftkv.client.sending import Sender
@@ -78,6 +80,21 @@ class QueueRequests:
 
     async def get(self, key: bytes) -> KeyValue | None:
         return await self.send(lambda: calls.get(key))
+
+    def reader(self) -> JobReader:
+        return JobReader(_Patiently(self), self.store, None)
+
+    async def until_changed(self, key: bytes, mod_revision: int) -> None:
+        """Wait until a key is written or deleted. Read it first, so that the server need not search its history."""
+        request = rpc_pb2.RangeRequest(key=key, keys_only=True)
+        while True:
+            found = await self.send(lambda: calls.range_page(request))
+            if found.first is None or found.first.mod_revision != mod_revision:
+                return
+            with contextlib.suppress(Compacted):
+                async with watch_from(self.home, found.revision + 1, key=key) as events:
+                    await events.next()
+                    return
 
     async def claim(self, bids: list[Bid]) -> list[Claim]:
         """Send bids, and return the claims of those that have succeeded."""
@@ -174,6 +191,17 @@ class QueueRequests:
 
     async def send(self, make: Callable[[], Operation[T]]) -> T:
         return await retried_while_busy(lambda: repeated(self.home, make, math.inf, logger=log))
+
+
+@dataclass(frozen=True, slots=True)
+class _Patiently:
+    """A `Requester` for reads on the client's event loop. It has no time limit."""
+
+    requests: QueueRequests
+
+    async def send(self, operation: Operation[T], timeout: float | None) -> T:
+        copy = partial(Operation, operation.kind, operation.request, operation.convert, alone=operation.alone)
+        return await self.requests.send(copy)
 
 
 @dataclass(slots=True, eq=False)
@@ -340,7 +368,7 @@ class Claim:
         """Wait until the claim is gone. At the time limit, end the attempt as failed."""
         try:
             async with asyncio.timeout(self.time_left_s):
-                await self._until_changed()
+                await self._requests.until_changed(self.entry.key, self.entry.revision)
         except TimeoutError:
             while self.is_ending and not self.is_ended:  # noqa: ASYNC110 - another thread finishes the job
                 await asyncio.sleep(PAUSE_S)
@@ -405,19 +433,6 @@ class Claim:
             entry = self.entry
             await self._requests.transact(key_queue_requests.leave(entry.key, entry.revision, lease=entry.lease))
             raise
-
-    async def _until_changed(self) -> None:
-        """Read the claim first, so that the server need not search the history since its creation for the watch."""
-        entry = self.entry
-        request = rpc_pb2.TxnRequest(success=[rpc_pb2.RequestOp(request_range=calls.get_request(entry.key))])
-        while True:
-            (found,) = ranges_in(done := await self._requests.transact(request))
-            if found.first is None or not entry.is_same(found.first):
-                return
-            with contextlib.suppress(Compacted):
-                async with watch_from(self._requests.home, done.revision + 1, key=entry.key) as events:
-                    await events.next()
-                    return
 
     def _tell_if_over(self) -> None:
         if self.is_over:

@@ -17,16 +17,15 @@ import time
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
+from enum import Enum, auto
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
+from weakref import WeakValueDictionary
 
-from raftkv.client.coordination.loop_tasks import EngineProvider
-from raftkv.client.operation import Operation
 from raftkv.client.scheduling.attempts import log
 from raftkv.client.scheduling.claims import Bid, Claim, QueueRequests, Ticket
 from raftkv.client.scheduling.finisher import Finisher
 from raftkv.client.scheduling.held_jobs import HeldJobs, is_recent
-from raftkv.client.scheduling.job_listing import JobReader
 from raftkv.client.scheduling.job_orders import JobOrders, Order
 from raftkv.client.scheduling.job_search import JobSearch
 from raftkv.client.scheduling.job_store import NO_NOTES, JobStore, StoredJob
@@ -37,23 +36,20 @@ from raftkv.client.transport.rights import prefix_text
 from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, PermissionDenied, RequestError, Unavailable
 from raftkv.state.replicated_limits import AHEAD_SHARE, CLAIMED_BYTES, CLAIMS_MAX
 
-T = TypeVar("T")
-
 RECHECK_S: Final = 0.01
-"""Time after which a brief call first checks whether a job is still waiting."""
+"""Time after which a call without full patience first checks whether a job is still waiting."""
 CONFIRMED_MAX: Final = 16
 """Number of claims that one read confirms. Few workers begin more jobs within `TRUST_S`."""
 
 
-@dataclass(frozen=True, slots=True)
-class _OnLoop:
-    """A `Requester` for the client's event loop."""
+class Patience(Enum):
+    """How long a call waits for a job, within its timeout."""
 
-    home: EngineProvider
-    timeout: float
-
-    async def send(self, operation: Operation[T], timeout: float | None) -> T:
-        return await self.home.usable().perform(operation, self.timeout)
+    FULL = auto()
+    UNTIL_EMPTY = auto()
+    """It ends as soon as no job is waiting."""
+    NONE = auto()
+    """It also ends if the client may not begin the next job yet."""
 
 
 @dataclass(slots=True, eq=False)
@@ -61,16 +57,16 @@ class _Call:
     """A call that waits for a job.
 
     Attributes:
+        ticket: None for a call that takes no job, and ends when one is free.
         is_loop: whether the call is a step of `for job in queue`, which `stop` ends.
-        is_brief: whether the call ends as soon as no job is waiting, or the client may not begin the next one.
         is_overdue: whether the call ends as soon as the claims in flight are answered.
     """
 
     worker: Worker
-    ticket: Ticket
+    ticket: Ticket | None
     result: asyncio.Future[Claim | None]
     is_loop: bool
-    is_brief: bool
+    patience: Patience
     is_overdue: bool = False
 
 
@@ -86,6 +82,8 @@ class Dispatcher:
         self._all = sender.dispatchers
         self.waits_to_be_alone = False
         """Whether the next job must run alone. The client's other queues then begin only such jobs."""
+        self.idle_turns = WeakValueDictionary[tuple[bytes, ...], asyncio.Lock]()
+        """For `QueueOrder`, by the names of the queues that begin with this one."""
         self._search = JobSearch(self._requests)
         self._orders = JobOrders(self._requests)
         self.held = HeldJobs(self._requests, self._orders, self._on_tick)
@@ -97,7 +95,7 @@ class Dispatcher:
         self._is_ordering = False
 
     async def take(
-        self, worker: Worker, ticket: Ticket, timeout: float | None, *, is_loop: bool, is_brief: bool = False
+        self, worker: Worker, ticket: Ticket, timeout: float | None, *, is_loop: bool, patience: Patience
     ) -> Claim | None:
         """Wait for a job, and begin it. Returns None after the timeout, or if the worker's loop was stopped."""
         self._loop = loop = asyncio.get_running_loop()
@@ -112,13 +110,35 @@ class Dispatcher:
             return None
         if claim is not None or (is_loop and worker.is_stopped):
             return claim
-        call = _Call(worker, ticket, loop.create_future(), is_loop, is_brief)
-        timer = None if timeout is None else loop.call_at(began + timeout, self._dismiss, call)
+        end = None if timeout is None else began + timeout
+        return await self._result_of(_Call(worker, ticket, loop.create_future(), is_loop, patience), end)
+
+    async def until_free(self, worker: Worker, *, is_loop: bool) -> None:
+        """Wait until a job is free, without claiming it. Meanwhile, do all else that a waiting worker does."""
+        if self._all.is_closed:
+            raise closed_error()
+        if not worker.ready:
+            loop = asyncio.get_running_loop()
+            await self._result_of(_Call(worker, None, loop.create_future(), is_loop, Patience.FULL), None)
+
+    def expects_job(self, worker: Worker) -> bool:
+        """Return whether the last response has shown a job for this worker."""
+        return bool(worker.ready or (self._orders.free_count if self._orders.is_offered else self._search.backlog))
+
+    async def has_waiting(self) -> bool:
+        """Read whether a job is waiting, through any outage."""
+        try:
+            return await self._requests.reader().has_waiting()
+        except PermissionDenied:
+            return True  # The attempt to take one then reports which rights a worker needs.
+
+    async def _result_of(self, call: _Call, end: float | None) -> Claim | None:
+        timer = None if end is None else call.result.get_loop().call_at(end, self._dismiss, call)
         self._calls[call] = None
         checking = None
         try:
             self._start_serving()
-            if is_brief:
+            if call.patience is not Patience.FULL:
                 checking = self._home.usable().spawn(self._dismiss_if_empty(call))
             return await call.result
         except asyncio.CancelledError:
@@ -209,21 +229,21 @@ class Dispatcher:
                 self._dismiss(call)
 
     async def _dismiss_if_empty(self, call: _Call) -> None:
-        """End a brief call when other workers have taken the waiting jobs."""
-        reader, pause_s = JobReader(_OnLoop(self._home, self._timeout), self._requests.store, None), RECHECK_S
+        """End a call when other workers have taken the waiting jobs."""
+        pause_s = RECHECK_S
         with contextlib.suppress(RequestError):  # The search for a job reports what affects it, too.
             await asyncio.sleep(pause_s)
-            while await reader.has_waiting():
+            while await self.has_waiting():
                 pause_s = min(2 * pause_s, TICK_S)
                 await asyncio.sleep(pause_s)
             self._deliver()
             self._dismiss(call)
 
     async def _hold_back(self) -> None:
-        """Pause, because the client may not begin the next job yet. Brief calls do not wait for that."""
+        """Pause, because the client may not begin the next job yet. Calls without patience end instead."""
         self._deliver()
         for call in self._waiting():
-            if call.is_brief:
+            if call.patience is Patience.NONE:
                 self._dismiss(call)
         await asyncio.sleep(TICK_S)
 
@@ -244,8 +264,17 @@ class Dispatcher:
     def _waiting(self) -> list[_Call]:
         return [call for call in self._calls if not call.result.done()]
 
+    def _report_free(self) -> None:
+        for call in self._waiting():
+            if call.ticket is None:
+                call.result.set_result(None)
+
     def _deliver(self) -> None:
         for call in self._waiting():
+            if call.ticket is None:
+                if call.worker.ready:
+                    call.result.set_result(None)
+                continue
             claim = call.worker.begin_next(call.ticket, has_waited=True)
             if claim is not None or (call.is_overdue and not self._is_claiming_for(call.worker)):
                 call.result.set_result(claim)
@@ -335,10 +364,14 @@ class Dispatcher:
             orders.free_count, orders.due_ns = orders.free_count + promoted, 0
         if not orders.free_count:
             return
+        self._report_free()
+        if not self._waiting():
+            return
         await _renew_leases(self._wanted(workers_max))
         if any(queue.excludes(is_alone=False) for queue in list(self._all.values())):
             await self._hold_back()
             return
+        self._report_free()  # Further calls might have come meanwhile.
         self._deliver()
         await self._send_orders(self._wanted(workers_max))
         self._deliver()
@@ -376,6 +409,7 @@ class Dispatcher:
 
     async def _prepare_bids(self) -> None:
         """Take the next step towards bids: get leases, give up a job, or choose the jobs."""
+        self._report_free()
         seats = self._seats()
         if await _renew_leases(worker for worker, _ in seats):
             return

@@ -87,6 +87,15 @@ class JobReader:
         failed, notes = await self._get(store.failed + name, store.failed_notes + name)
         return _failed(name, failed, notes)
 
+    async def failed_again(self, job_id: str, after_revision: int) -> JobInfo | None:
+        """Return a job that was given up after a revision, and is stored under its KEY because its ID was in use."""
+        request = calls.range_request(prefix=self._store.failed, keys_only=True)
+        request.min_mod_revision = after_revision + 1
+        names = await self._read_all(self._store.failed, request)
+        name = max((name for name in names if is_key(name) and id_of(name) == job_id.encode()), default=None)
+        found = None if name is None else await self._find_failed(name.decode())
+        return None if found is None else found[0]
+
     async def count(self) -> int:
         store = self._store
         delayed, *jobs = await self._read(self._counting(store.delayed), *store.samples(store.jobs))

@@ -4,41 +4,35 @@
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 from itertools import chain, islice
-from typing import Any, Final, TypeVar
+from typing import Final
 
 from raftkv.client import calls
 from raftkv.client.bulk import CHUNK_BYTES, CHUNK_ROWS, Chunk, store_chunks
 from raftkv.client.calls import Key, Value, to_bytes
-from raftkv.client.coordination.leasing import checked_ttl, checked_wait, not_in_time
+from raftkv.client.coordination.leasing import checked_ttl
 from raftkv.client.pages import Pages
 from raftkv.client.scheduling.attempts import ATTEMPTS_MAX, DURATION_MAX_S, PAUSES_S, AttemptRules, seconds_of
-from raftkv.client.scheduling.claims import Ticket
-from raftkv.client.scheduling.dispatcher import Dispatcher
 from raftkv.client.scheduling.job_listing import JobInfo, JobReader, JobState
 from raftkv.client.scheduling.job_store import JobStore, id_of, new_key, random_key, ranges_in
-from raftkv.client.scheduling.jobs import AsyncJob, Job, run_in_block
+from raftkv.client.scheduling.job_waiting import JobEnd
+from raftkv.client.scheduling.jobs import AsyncJob, J, Job, delivered, run_in_block
 from raftkv.client.scheduling.running import check_function
+from raftkv.client.scheduling.taking import Taker
 from raftkv.client.scheduling.worker import Worker
 from raftkv.client.sending import Requester, SendingClient
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import blocking, described_by, finished, settled
 from raftkv.client.transaction import TxnOperation
-from raftkv.client.transport.engine import closed_error
 from raftkv.durations import Duration
-from raftkv.errors import ConfigError, DeadlineExceeded, Outcome, Unserved
+from raftkv.errors import ConfigError
 from raftkv.pb import rpc_pb2
 
-J = TypeVar("J", AsyncJob, Job)
-
 DEFAULT_RULES: Final = AttemptRules(ATTEMPTS_MAX, PAUSES_S, None)
-LAST_LOOK_S: Final = 1.0
-"""Time limit of the read that ends a wait without a job. Only its response tells an empty queue from an outage."""
 DRAIN_WAIT_S: Final = 0.25
 """Time after which `drain` checks whether another worker has taken its job. It doubles, in case the store is slow."""
 
@@ -49,8 +43,7 @@ class Jobs:
     def __init__(self, client: SendingClient, name: Key, ttl: Duration, rules: AttemptRules = DEFAULT_RULES) -> None:
         self._client = client
         self._store = JobStore(name)
-        self._worker = Worker(client.sender, rules, checked_ttl(ttl))
-        self._shared: Dispatcher | None = None
+        self._taker = Taker(client.sender, self._store, Worker(client.sender, rules, checked_ttl(ttl)))
 
     def adding(
         self, value: Value, *, id: str | None = None, delay: Duration | None = None, at: datetime | None = None
@@ -66,77 +59,21 @@ class Jobs:
 
         This method can be called on any thread, and in a signal handler. It does not affect `get`.
         """
-        self._worker.is_stopped = True
-        if self._shared is not None:
-            self._shared.wake_stopped()
-
-    async def _take(
-        self, timeout: float | None, *, is_loop: bool = False, is_brief: bool = False
-    ) -> tuple[Any, ...] | None:
-        """Return the arguments for a job; None after the timeout or, for a loop, after `stop`."""
-        sender, worker = self._client.sender, self._worker
-        if is_loop and worker.is_stopped:
-            return None
-        ticket = Ticket()
-        try:
-            claim = worker.begin_next(ticket) or await sender.run(
-                lambda _: self._dispatcher().take(worker, ticket, timeout, is_loop=is_loop, is_brief=is_brief), timeout
-            )
-        except BaseException as error:
-            ticket.is_void = True
-            if self._shared is not None and isinstance(error, asyncio.CancelledError | KeyboardInterrupt | SystemExit):
-                await self._shared.settle(sender)
-            raise
-        return None if claim is None else (self._client, self._store, worker, claim, ticket, self._shared)
-
-    def _dispatcher(self) -> Dispatcher:
-        """Return the client's dispatcher for this queue. Call this method on the client's event loop."""
-        sender, name = self._client.sender, self._store.name
-        # A forked child finds none of its parent's dispatchers.
-        self._shared = sender.dispatchers.get(name) or sender.dispatchers.setdefault(
-            name, Dispatcher(sender, self._store)
-        )
-        return self._shared
-
-    async def _get(self, timeout: Duration | None) -> tuple[Any, ...]:
-        wait, limit_s = checked_wait(timeout), self._client.sender.timeout
-        if wait == 0:
-            job = await self._take_if_ready(limit_s)
-        else:
-            job = await self._take(wait) or await self._take_if_ready(min(limit_s, LAST_LOOK_S))
-        if job is None:
-            raise not_in_time(f"no job in {self._store.label!r}", timeout)
-        return job
-
-    async def _take_if_ready(self, limit_s: float) -> tuple[Any, ...] | None:
-        """Like `_take`, but wait only for the store, and not for a job that this client may not begin yet."""
-        end = time.monotonic() + limit_s
-        try:
-            if not self._worker.ready and not await self._reader(limit_s).has_waiting():
-                return None
-        except DeadlineExceeded as error:
-            kind = type(error) if isinstance(error, Unserved) else Unserved
-            raise kind(f"cannot read {self._store.label!r}: {error.message}", outcome=Outcome.NOT_APPLIED) from None
-        job = await self._take(max(0.0, end - time.monotonic()), is_brief=True)
-        if job is None and time.monotonic() >= end:
-            raise Unserved(
-                f"no server has handed out a job of {self._store.label!r} in time", outcome=Outcome.NOT_APPLIED
-            )
-        return job
+        self._taker.stop()
 
     async def _drain(self, kind: type[J], function: Callable[[J], object]) -> int:
         """See `AsyncJobQueue.drain`."""
         check_function(function, name="function", takes="the job")
         run_count, wait_s = 0, DRAIN_WAIT_S
         returned: set[str] = set()
-        self._worker.is_draining = True
+        self._taker.worker.claims_ahead = False
         try:
             while ready_count := await self._count_ready(returned):
                 for _ in range(ready_count):
-                    if (taken := await self._take(wait_s)) is None:
+                    if (taken := await self._taker.take(wait_s)) is None:
                         wait_s = min(2 * wait_s, self._client.sender.timeout)
                         break
-                    job = _delivered(kind, taken)
+                    job = delivered(kind, self, taken)
                     if job.id in returned:
                         await settled(job.postpone(0))  # This moves it behind the jobs that have not run.
                         continue
@@ -144,12 +81,12 @@ class Jobs:
                     if not await run_in_block(job, function):
                         returned.add(job.id)
         finally:
-            self._worker.is_draining = False
+            self._taker.worker.claims_ahead = True
         return run_count
 
     async def _count_ready(self, without: set[str]) -> int:
         """Count the waiting jobs and those that this worker has claimed in advance, without certain IDs."""
-        reader, count = self._reader(None), len(self._worker.ready)
+        reader, count = self._reader(None), len(self._taker.worker.ready)
         for area in reader.areas("waiting"):
             while (jobs := await reader.page(*area)) is not None:
                 count += sum(job.state == "waiting" and job.id not in without for job in jobs)
@@ -245,7 +182,24 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
             DeadlineExceeded: there was no job in time.
             Unserved: the time has ended during an outage, so jobs might be waiting. This is a `DeadlineExceeded`, too.
         """
-        return _delivered(AsyncJob, await self._get(timeout))
+        return delivered(AsyncJob, self, await self._taker.get(timeout))
+
+    async def wait(self, job_id: str, *, timeout: Duration | None = None) -> None:
+        """Wait until the job with an ID is no longer waiting, delayed or running. Any process can wait, at any time.
+
+        A retry, a postponement and an outage do not end the wait. It also returns for a job that was deleted or never
+        existed, so let the worker write a result with `job.done`: a read after `wait` sees it.
+
+        Args:
+            job_id: as returned by `put`.
+            timeout: seconds; None: no limit; 0: only check.
+
+        Raises:
+            JobFailed: the job was given up.
+            DeadlineExceeded: the job has not ended in time. It stays in the queue.
+            Unserved: the time has ended during an outage, so the job's state is unknown. Also a `DeadlineExceeded`.
+        """
+        await JobEnd(self._client.sender, self._store, job_id).wait(timeout)
 
     async def drain(self, function: Callable[[AsyncJob], object]) -> int:
         """Run the jobs that are ready, one after the other on the calling thread or task, and return their number. Use
@@ -314,9 +268,9 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         return False
 
     async def __anext__(self) -> AsyncJob:
-        if (job := await self._take(None, is_loop=True)) is None:
+        if (taken := await self._taker.take(None, is_loop=True)) is None:
             raise StopAsyncIteration
-        return _delivered(AsyncJob, job)
+        return delivered(AsyncJob, self, taken)
 
 
 class JobQueue(Jobs, Iterator[Job]):
@@ -325,6 +279,7 @@ class JobQueue(Jobs, Iterator[Job]):
     put = blocking(AsyncJobQueue.put)
     put_many = blocking(AsyncJobQueue.put_many)
     create = blocking(AsyncJobQueue.create)
+    wait = blocking(AsyncJobQueue.wait)
     count = blocking(AsyncJobQueue.count)
     counts = blocking(AsyncJobQueue.counts)
     find = blocking(AsyncJobQueue.find)
@@ -333,7 +288,7 @@ class JobQueue(Jobs, Iterator[Job]):
 
     @described_by(AsyncJobQueue.get)
     def get(self, *, timeout: Duration | None = None) -> Job:
-        return _delivered(Job, finished(self._get(timeout)))
+        return delivered(Job, self, finished(self._taker.get(timeout)))
 
     @described_by(AsyncJobQueue.drain)
     def drain(self, function: Callable[[Job], object]) -> int:
@@ -359,9 +314,9 @@ class JobQueue(Jobs, Iterator[Job]):
         return {job.id: job for job in self.jobs("failed", timeout=timeout)}
 
     def __next__(self) -> Job:
-        if (job := finished(self._take(None, is_loop=True))) is None:
+        if (taken := finished(self._taker.take(None, is_loop=True))) is None:
             raise StopIteration
-        return _delivered(Job, job)
+        return delivered(Job, self, taken)
 
 
 async def retry_job(sender: Requester, store: JobStore, job_id: str, timeout: float | None) -> bool:
@@ -378,13 +333,13 @@ async def _add(sender: Requester, store: JobStore, request: rpc_pb2.TxnRequest, 
     return done.succeeded
 
 
-def _delivered(kind: type[J], arguments: tuple[Any, ...]) -> J:
-    """Create a job. Up to the last step, an interrupt returns it to the queue."""
-    job, (*_, claim, ticket, _) = kind(*arguments), arguments
-    if not claim.deliver():
-        raise closed_error()
-    claim.kept = ticket
-    return job
+def taker_like(queue: object, client: SendingClient) -> Taker:
+    """Return a new worker with the settings of a queue, or raise ConfigError unless that is a queue of `client`."""
+    if not isinstance(queue, Jobs):
+        raise ConfigError(f"queues() takes the results of queue(), one argument for each, not {queue!r}")
+    if queue._client.sender is not client.sender:
+        raise ConfigError(f"{queue!r} belongs to another client; create all queues with this one")
+    return Taker(client.sender, queue._store, queue._taker.worker.another())
 
 
 def _chunks(store: JobStore, values: Iterable[Value], due_ns: int) -> Iterator[Chunk]:

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Coroutine
 from functools import partial
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from raftkv.client import calls
 from raftkv.client.cancelling import is_cancelled
@@ -24,19 +24,20 @@ from raftkv.client.scheduling.attempts import (
     retried_while_busy,
     seconds_of,
 )
-from raftkv.client.scheduling.claims import Claim, Ticket
-from raftkv.client.scheduling.dispatcher import Dispatcher
-from raftkv.client.scheduling.job_store import JobStore, ranges_in
+from raftkv.client.scheduling.job_store import ranges_in
 from raftkv.client.scheduling.running import check_result
-from raftkv.client.scheduling.worker import Worker
-from raftkv.client.sending import SendingClient
+from raftkv.client.scheduling.taking import Taken
 from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import blocking, finished, settled
 from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import Condition, TxnBuilder, TxnOperation
+from raftkv.client.transport.engine import closed_error
 from raftkv.durations import Duration
 from raftkv.errors import ConfigError, LeaseLost, Outcome, RequestError
+
+if TYPE_CHECKING:
+    from raftkv.client.scheduling.job_queue import AsyncJobQueue, JobQueue
 
 DONE_ATTEMPT_S: Final = 300.0
 """Time limit of one request that finishes a job. It is long, because within one request, raftkv's servers recognize a
@@ -55,25 +56,19 @@ class TakenJob:
         item: key and value of the job.
     """
 
-    def __init__(
-        self,
-        client: SendingClient,
-        store: JobStore,
-        worker: Worker,
-        claim: Claim,
-        ticket: Ticket,
-        dispatcher: Dispatcher,
-    ) -> None:
+    def __init__(self, taken: Taken) -> None:
+        taker, claim, ticket = taken
+        assert taker.dispatcher is not None, "a dispatcher has claimed the job"
         self.id = claim.job.id
         self.attempt = claim.job.attempts
         self.is_last_attempt = claim.is_last
         self.item = claim.job.item
-        self._client = client
-        self._store = store
-        self._worker = worker
+        self._sender = taker.sender
+        self._store = taker.store
+        self._worker = taker.worker
         self._claim = claim
         self._ticket = ticket
-        self._dispatcher = dispatcher
+        self._dispatcher = taker.dispatcher
         self._entered_by = os.getpid()
         """The process that has entered the `with` block. A child forked within the block must not end the job."""
         self._on_failure: Callable[[BaseException], None] = lambda _: None
@@ -96,7 +91,7 @@ class TakenJob:
     @property
     def fence(self) -> Condition:
         """A condition for transactions that holds while this worker has the job."""
-        return self._claim.entry.fence(self._client.sender.home.namespace)
+        return self._claim.entry.fence(self._sender.home.namespace)
 
     @property
     def fencing_token(self) -> int:
@@ -117,7 +112,7 @@ class TakenJob:
         if claim.is_ended:
             why = "has exceeded its time limit" if claim.is_timed_out else "was already finished or returned"
             raise LeaseLost(f"{self!r} {why}: nothing was written")
-        seconds = None if timeout is None else self._client.sender.seconds(timeout)
+        seconds = None if timeout is None else self._sender.seconds(timeout)
         work_s = time.monotonic() - (claim.began_at or 0.0)
         self._worker.note_work(work_s, has_writes=bool(writes) or timeout is not None)
         try:
@@ -150,7 +145,7 @@ class TakenJob:
                 raise
 
         try:
-            is_done = await retried_through_outage(send, self._client.sender, self)
+            is_done = await retried_through_outage(send, self._sender, self)
         except RequestError as error:
             error.outcome = Outcome.UNKNOWN if doubts else error.outcome
             raise
@@ -163,7 +158,7 @@ class TakenJob:
         claim, dispatcher = self._claim, self._dispatcher
         if not claim.is_on_thread and await dispatcher.finisher.finish(claim.job):
             return True
-        return await dispatcher.finish_and_claim(claim, self._worker, self._client.sender, DONE_ATTEMPT_S)
+        return await dispatcher.finish_and_claim(claim, self._worker, self._sender, DONE_ATTEMPT_S)
 
     async def _commit_any(self, writes: tuple[TxnOperation, ...], timeout: float) -> bool:
         """Finish the job with its claim, or without it if the lease has expired, for example in an outage. If no other
@@ -176,7 +171,7 @@ class TakenJob:
 
     async def _commit(self, entry: QueueEntry | None, writes: tuple[TxnOperation, ...], timeout: float) -> bool:
         """Send the transaction of `JobStore.finish`. Returns False if its condition does not hold."""
-        sender = self._client.sender
+        sender = self._sender
         txn = self._store.finish(self._claim.job, entry, TxnBuilder(sender.home.namespace).then(*writes))
         result = await retried_while_busy(
             lambda: commit(sender, txn, timeout), timeout=sender.seconds(timeout), sender=sender, is_repeatable=False
@@ -187,7 +182,7 @@ class TakenJob:
 
     async def _return(self, work: Callable[[], Coroutine[Any, Any, None]], timeout: Duration | None = None) -> None:
         """Run `work`, which ends the attempt, unless it has ended. After the timeout, it continues in the background."""
-        claim, sender = self._claim, self._client.sender
+        claim, sender = self._claim, self._sender
         seconds = sender.seconds(timeout)
         if not claim.is_ended:
             try:
@@ -200,7 +195,7 @@ class TakenJob:
     async def _stop(self) -> None:
         """Return the job after an orderly stop, and those that an interrupted `done` has claimed."""
         await self._return(self._claim.give_back)  # This does nothing if the interrupted request has succeeded.
-        await self._dispatcher.settle(self._client.sender)
+        await self._dispatcher.settle(self._sender)
 
     async def _end(self, error: BaseException | None) -> bool:
         """End a `with` block: complete the job, or return it to the queue after an exception. Returns True if the
@@ -247,7 +242,7 @@ class TakenJob:
         if not claim.is_over or claim.is_timed_out or claim.bid.lease.validity.is_over:
             return False
         try:
-            item = await self._client.sender.send(calls.get(self.item.key), None)
+            item = await self._sender.send(calls.get(self.item.key), None)
         except RequestError:
             return False
         except BaseException:
@@ -277,10 +272,12 @@ class AsyncJob(TakenJob):
 
     Attributes:
         lost: an event that is set when the worker's lease is lost, the job is deleted, or its time limit has passed.
+        queue: the queue that the job comes from.
     """
 
-    def __init__(self, *job: Any) -> None:
-        super().__init__(*job)
+    def __init__(self, queue: AsyncJobQueue, taken: Taken) -> None:
+        super().__init__(taken)
+        self.queue: AsyncJobQueue = queue
         claim = self._claim
         self.lost = AsyncLost(lambda: claim)
         self._limit: asyncio.Timeout | None = None
@@ -379,10 +376,12 @@ class Job(TakenJob):
 
     Attributes:
         lost: an event that is set when the worker's lease is lost, the job is deleted, or its time limit has passed.
+        queue: the queue that the job comes from.
     """
 
-    def __init__(self, *job: Any) -> None:
-        super().__init__(*job)
+    def __init__(self, queue: JobQueue, taken: Taken) -> None:
+        super().__init__(taken)
+        self.queue: JobQueue = queue
         claim = self._claim
         claim.is_on_thread = True
         self.lost = LeaseLostEvent(lambda: claim)
@@ -408,9 +407,21 @@ class Job(TakenJob):
         return finished(self._end(error))
 
 
+J = TypeVar("J", AsyncJob, Job)
+
+
+def delivered(kind: type[J], queue: Any, taken: Taken) -> J:
+    """Create a job. Up to the last step, an interrupt returns it to the queue."""
+    job = kind(queue, taken)
+    if not taken.claim.deliver():
+        raise closed_error()
+    taken.claim.kept = taken.ticket
+    return job
+
+
 async def run_in_block(job: TakenJob, function: Callable[[Any], object]) -> bool:
     """Call `function` in the job's `with` block, and raise what that only logs, also in a block of `function`
-    itjob. Returns False if the job was not finished, but returned to the queue or given up.
+    itself. Returns False if the job was not finished, but returned to the queue or given up.
     """
     failures: list[BaseException] = []
     job._on_failure = failures.append

@@ -51,16 +51,19 @@ class Worker:
         """Claims whose jobs have not begun. Any thread can take one."""
         self.finished_at: deque[float] = deque(maxlen=AHEAD_MAX)
         self.is_stopped = False
-        self.is_draining = False
-        """If so, no job is claimed in advance, because `drain` must leave none behind when it raises."""
+        self.claims_ahead = True
+        """False in `drain`, which must leave no job behind when it raises, and for all but the first of several queues."""
         self._repeats_from = 0.0
         """Time before which this worker takes no job that has lost its worker; see `REPORT_S`."""
         self._has_had_lease = False
         self._ordered_ahead_max = 0
-        self._home = sender.home
-        self._timeout = sender.timeout
+        self._sender = sender
         self._ttl = ttl
         self._granting: asyncio.Future[AsyncLease] | None = None
+
+    def another(self) -> Worker:
+        """Return a worker with the same settings, and a lease of its own."""
+        return Worker(self._sender, self.rules, self._ttl)
 
     def begin_next(self, ticket: Ticket, *, has_waited: bool = False) -> Claim | None:
         """Begin a job that is already claimed, unless there is none, or it must be confirmed first. A call that
@@ -102,7 +105,7 @@ class Worker:
         return max(0, len(times) - bisect_left(times, time.monotonic() - AHEAD_S) - 1)
 
     def _may_claim_ahead(self) -> bool:
-        return not self.is_stopped and not self.is_draining and self.rules.attempts > ALONE_ATTEMPTS
+        return not self.is_stopped and self.claims_ahead and self.rules.attempts > ALONE_ATTEMPTS
 
     def awaits_report(self, job: StoredJob, outage_ended_at: float) -> bool:
         return job.notes.has_died and time.monotonic() < max(self._repeats_from, outage_ended_at + REPORT_S)
@@ -113,7 +116,7 @@ class Worker:
 
     async def renew_lease(self) -> None:
         """Request a new lease."""
-        home, ttl, timeout, worker = self._home, self._ttl, self._timeout, weakref.ref(self)
+        home, ttl, timeout, worker = self._sender.home, self._ttl, self._sender.timeout, weakref.ref(self)
 
         def new_lease() -> AsyncLease:
             lease = AsyncLease(home, ttl, timeout=timeout, goes_with_client=True)

@@ -1,0 +1,126 @@
+"""Takes jobs from one queue, on the thread or task of the program. The `Dispatcher` does the rest on the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final, NamedTuple
+
+from raftkv.client.coordination.leasing import checked_wait, not_in_time
+from raftkv.client.scheduling.claims import Claim, Ticket
+from raftkv.client.scheduling.dispatcher import Dispatcher, Patience
+from raftkv.client.scheduling.job_listing import JobReader
+from raftkv.client.scheduling.job_store import JobStore
+from raftkv.client.scheduling.worker import Worker
+from raftkv.client.sending import Sender
+from raftkv.durations import Duration
+from raftkv.errors import DeadlineExceeded, Outcome, Unserved
+
+LAST_LOOK_S: Final = 1.0
+"""Time limit of the read that ends a wait in vain. Only its response shows that there is no outage."""
+
+
+class Taken(NamedTuple):
+    """A job that has begun, on its way to the program."""
+
+    taker: Taker
+    claim: Claim
+    ticket: Ticket
+
+
+class JobSource:
+    """One queue or several, from which a worker takes jobs."""
+
+    def __init__(self, sender: Sender, names: str) -> None:
+        self.sender = sender
+        self.names = names
+
+    async def get(self, timeout: Duration | None) -> Taken:
+        """See `AsyncJobQueue.get`."""
+        wait_s = checked_wait(timeout)
+        taken = None if wait_s == 0 else await self.take(wait_s)
+        taken = taken or await self.take_if_ready(last_look_s(self.sender, wait_s))
+        if taken is None:
+            raise not_in_time(f"no job in {self.names}", timeout)
+        return taken
+
+    async def take(self, timeout: float | None, *, is_loop: bool = False) -> Taken | None:
+        """Wait for a job. Returns None after the timeout or, for a loop, after `stop`."""
+        raise NotImplementedError
+
+    async def take_if_ready(self, limit_s: float) -> Taken | None:
+        """Like `take`, but wait only for the store, and not for a job that this client may not begin yet."""
+        raise NotImplementedError
+
+
+class Taker(JobSource):
+    """Takes the jobs of one queue for one worker."""
+
+    def __init__(self, sender: Sender, store: JobStore, worker: Worker) -> None:
+        super().__init__(sender, repr(store.label))
+        self.store = store
+        self.worker = worker
+        self.dispatcher: Dispatcher | None = None
+
+    def stop(self) -> None:
+        self.worker.is_stopped = True
+        if self.dispatcher is not None:
+            self.dispatcher.wake_stopped()
+
+    async def take(
+        self, timeout: float | None, *, is_loop: bool = False, patience: Patience = Patience.FULL
+    ) -> Taken | None:
+        worker = self.worker
+        if is_loop and worker.is_stopped:
+            return None
+        ticket = Ticket()
+        try:
+            claim = worker.begin_next(ticket) or await self.sender.run(
+                lambda _: self.on_loop().take(worker, ticket, timeout, is_loop=is_loop, patience=patience), timeout
+            )
+        except BaseException as error:
+            ticket.is_void = True
+            await self.settle_after(error)
+            raise
+        return None if claim is None else Taken(self, claim, ticket)
+
+    async def take_if_ready(self, limit_s: float) -> Taken | None:
+        end = time.monotonic() + limit_s
+        with reading_of(self.store):
+            if not self.worker.ready and not await JobReader(self.sender, self.store, limit_s).has_waiting():
+                return None
+        taken = await self.take(max(0.0, end - time.monotonic()), patience=Patience.NONE)
+        if taken is None and time.monotonic() >= end:
+            raise Unserved(f"no server has handed out a job of {self.names} in time", outcome=Outcome.NOT_APPLIED)
+        return taken
+
+    async def settle_after(self, error: BaseException) -> None:
+        """If a call was interrupted, wait briefly for the claims that are in flight for it."""
+        if self.dispatcher is not None and isinstance(error, asyncio.CancelledError | KeyboardInterrupt | SystemExit):
+            await self.dispatcher.settle(self.sender)
+
+    def on_loop(self) -> Dispatcher:
+        """Return the client's dispatcher for this queue. Call this method on the client's event loop."""
+        sender, name = self.sender, self.store.name
+        # A forked child finds none of its parent's dispatchers.
+        self.dispatcher = sender.dispatchers.get(name) or sender.dispatchers.setdefault(
+            name, Dispatcher(sender, self.store)
+        )
+        return self.dispatcher
+
+
+def last_look_s(sender: Sender, wait_s: float | None) -> float:
+    """Return the time limit of the read that follows a wait. Without a wait, it is that of any other call."""
+    return sender.timeout if wait_s == 0 else min(sender.timeout, LAST_LOOK_S)
+
+
+@contextmanager
+def reading_of(store: JobStore) -> Iterator[None]:
+    """Raise `Unserved` if a read times out, so that the program can tell this from a wait in vain."""
+    try:
+        yield
+    except DeadlineExceeded as error:
+        kind = type(error) if isinstance(error, Unserved) else Unserved
+        raise kind(f"cannot read {store.label!r}: {error.message}", outcome=Outcome.NOT_APPLIED) from None
