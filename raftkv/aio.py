@@ -15,6 +15,7 @@ from raftkv.client.connecting import connect_async as connect
 from raftkv.client.coordination.electing import AsyncElection, AsyncObservation
 from raftkv.client.coordination.leasing import AsyncLease, AsyncLost
 from raftkv.client.coordination.locking import AsyncLock
+from raftkv.client.coordination.registering import AsyncRegistration
 from raftkv.client.maintenance import AsyncMaintenance
 from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule
 from raftkv.client.scheduling.job_queue import AsyncJobQueue
@@ -42,6 +43,7 @@ __all__ = [
     "AsyncMirror",
     "AsyncObservation",
     "AsyncRange",
+    "AsyncRegistration",
     "AsyncRun",
     "AsyncSchedule",
     "AsyncSemaphore",

@@ -35,6 +35,7 @@ from raftkv.client.coordination.electing import AsyncElection, AsyncObservation,
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.leasing_sync import Lease, LeaseLostEvent
 from raftkv.client.coordination.locking import AsyncLock, Lock
+from raftkv.client.coordination.registering import AsyncRegistration, Registration
 from raftkv.client.limits import Limits
 from raftkv.client.maintenance import Alarm, AsyncMaintenance, Maintenance, Target
 from raftkv.client.scheduling.every import AsyncRun, AsyncSchedule, OnCrash, Run, Schedule
@@ -84,6 +85,7 @@ __all__ = [
     "AsyncMirror",
     "AsyncObservation",
     "AsyncRange",
+    "AsyncRegistration",
     "AsyncRun",
     "AsyncSchedule",
     "AsyncSemaphore",
@@ -132,6 +134,7 @@ __all__ = [
     "PutResult",
     "Range",
     "RangeResult",
+    "Registration",
     "Rows",
     "Run",
     "Schedule",

@@ -621,7 +621,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
     def register(
         self, key: Key, value: Value, *, ttl: Duration = 10, timeout: Duration | None = None
-    ) -> AbstractAsyncContextManager[None]:
+    ) -> AsyncRegistration:
         """Keep a key present while a block runs, so that other processes can find this one.
 
             async with kv.register("running/web-1", "10.0.0.7:8000"):

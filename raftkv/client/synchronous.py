@@ -256,9 +256,7 @@ class Client(Closing):
         return self._kept(Lease(self.sender.runner, ttl, timeout=seconds, on_lost=on_lost, renew=renew))
 
     @described_by(AsyncClient.register)
-    def register(
-        self, key: Key, value: Value, *, ttl: Duration = 10, timeout: Duration | None = None
-    ) -> AbstractContextManager[None]:
+    def register(self, key: Key, value: Value, *, ttl: Duration = 10, timeout: Duration | None = None) -> Registration:
         runner = self.sender.runner
         return self._kept(Registration(runner, Presence(runner, key, value, ttl, self.sender.seconds(timeout))))
 

@@ -253,7 +253,9 @@ class Operations:
         return TxnOperation(rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=change.key)), change, self._namespace)
 
     def txn(self, transaction: TxnBuilder) -> TxnOperation:
-        """Nest a transaction in another transaction. The result of this operation is a `TxnResult`."""
+        """Nest a transaction in another one. Its conditions compare the state before the outer transaction, while its
+        reads see the earlier writes. The result of this operation is a `TxnResult`.
+        """
         if transaction.counters:
             raise ConfigError("a nested transaction cannot contain kv.op.increment; put it in the outer one")
         with _copying_nested():

@@ -108,7 +108,7 @@ def _of_coordination() -> Iterator[tuple[object, str, Traced]]:
         yield from ((election, name, of_member(name)) for name in ("proclaim", "resign", "leader"))
 
     for block, enter, leave in (Registration, "__enter__", "__exit__"), (AsyncRegistration, "__aenter__", "__aexit__"):
-        for method, name in (enter, "register"), (leave, "unregister"):
+        for method, name in (enter, "register"), ("update", "register"), (leave, "unregister"):
             yield block, method, Traced(name, lambda registration, *_: registration._presence._key)
 
 

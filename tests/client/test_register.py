@@ -63,6 +63,37 @@ def test_a_replaced_registration_returns_only_after_its_successor(kv, key, caplo
         assert kv.require(key).text == "old"
 
 
+async def test_an_update_keeps_the_lease_and_needs_a_running_block(endpoint, key):
+    async with raftkv.aio.connect(endpoint, timeout=WAIT_S) as kv:
+        async with kv.register(key, "here", ttl=600) as registration:
+            before = await kv.require(key)
+            await registration.update("draining")
+            after = await kv.require(key)
+
+        assert (after.text, after.lease) == ("draining", before.lease)
+        with pytest.raises(RuntimeError, match="within its block"):
+            await registration.update("gone")
+        assert not await kv.exists(key)
+
+
+def test_an_update_leaves_a_successor_alone_and_appears_after_it(kv, key):
+    with kv.register(key, "old", ttl=600) as registration:
+        with kv.register(key, "new", ttl=600):
+            registration.update("draining")
+            assert kv.require(key).text == "new"
+
+        wait_for(lambda: key in kv)
+        assert kv.require(key).text == "draining"
+
+
+def test_a_plain_put_of_a_registered_key_stays_and_the_warning_names_update(kv, key, caplog):
+    with kv.register(key, "here", ttl=600):
+        kv.put(key, "mine")
+        wait_for(lambda: "change its value with update()" in caplog.text)
+
+    assert kv.require(key).text == "mine"
+
+
 def test_a_registration_rejects_a_wrong_ttl_and_a_second_block(kv, key):
     with pytest.raises(raftkv.ConfigError, match="ttl is 0"):
         kv.register(key, "", ttl=0)

@@ -18,6 +18,8 @@ INTENDED_CHANGES: Final[dict[str, str]] = {
     "raftkv serve no longer takes --enable-grpc-gateway VALUE": "it is a switch with an effect; =true and =false work",
     "raftkv serve no longer leaves --enable-grpc-gateway unset or off by default": "JSON is served by default, as before",
     "raftkv.storage.DataDir.raise_format is gone": "opening a directory sets the format",
+    "raftkv.Client.register no longer returns AbstractContextManager[None]": "its block gets an object with `update`",
+    "raftkv.aio.AsyncClient.register no longer returns AbstractAsyncContextManager[None]": "likewise",
     **{
         f'raftkv_client_memory_{metric} no longer has use="{use}"': "the backstop has replaced this share"
         for metric in ("bytes", "waits_total", "refusals_total")

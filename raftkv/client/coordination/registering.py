@@ -12,16 +12,18 @@ from __future__ import annotations
 import asyncio
 import time
 from functools import partial
-from typing import Final
+from typing import Final, Self
 
 from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.coordination.key_queue import watch_from
 from raftkv.client.coordination.leasing import AsyncLease, checked_ttl
 from raftkv.client.coordination.loop_tasks import PAUSE_S, EngineProvider, end_block, log, repeated
+from raftkv.client.limits import checked_timeout
 from raftkv.client.threads.blocks import guarded, if_interrupted
+from raftkv.client.threads.forwarding import described_by
 from raftkv.client.threads.runner import Runner
-from raftkv.client.transaction import OPERATIONS, KeyReference, TxnBuilder
+from raftkv.client.transaction import OPERATIONS, Condition, KeyReference, TxnBuilder
 from raftkv.client.transport.engine import Engine
 from raftkv.durations import Duration
 from raftkv.errors import Compacted, DeadlineExceeded, LeaseLost, NotFound, PermissionDenied, RequestError, Unavailable
@@ -39,6 +41,8 @@ class Presence:
         self._home = home
         self._key = to_bytes(key)
         self._value = to_bytes(value, "value")
+        self._is_outdated = False
+        """Whether the key might still have the value from before the last `update`."""
         self._new_lease = partial(AsyncLease, home, checked_ttl(ttl), timeout=timeout, goes_with_client=True)
         self._lease = self._new_lease()
         self._own_leases: set[int] = set()
@@ -68,6 +72,20 @@ class Presence:
             await self.abandon()
             raise
 
+    async def update(self, value: Value, timeout: Duration | None) -> None:
+        """See `AsyncRegistration.update`."""
+        seconds = self.timeout if timeout is None else checked_timeout(timeout)
+        if self._task is None:
+            raise RuntimeError("a registration can be updated only within its block, and not in a forked child")
+        self._value, self._is_outdated = to_bytes(value, "value"), True
+        await self._put_if(KeyReference(self._key).lease == self._lease.id, self._lease.id, seconds)
+
+    async def _put_if(self, condition: Condition, lease_id: int, timeout: float) -> None:
+        value = self._value
+        txn = TxnBuilder().when(condition).then(OPERATIONS.put(self._key, value, lease=lease_id))
+        if await repeated(self._home, lambda: calls.txn(txn.request), timeout):
+            self._is_outdated = value is not self._value
+
     async def stop(self) -> None:
         """Remove the key, unless another process has replaced it."""
         self._end_task()
@@ -83,6 +101,7 @@ class Presence:
         self._home.discard(self)
         if self._task is not None:
             self._task.cancel()
+            self._task = None
 
     def use(self, engine: Engine) -> None:
         self._task = engine.spawn(self._run(engine))
@@ -118,19 +137,23 @@ class Presence:
         request = rpc_pb2.RangeRequest(key=self._key)
         found = await repeated(self._home, lambda: calls.range_page(request), self.timeout)
         item = found.first
+        is_unchanged = KeyReference(self._key).mod_revision == (0 if item is None else item.mod_revision)
         if item is not None and item.lease == lease_id:
             self._own_leases = {lease_id}
             if self._trouble:
                 log.warning("%r is registered again", self._key)
                 self._trouble = ""
+            if self._is_outdated and item.value != self._value:
+                await self._put_if(is_unchanged, lease_id, self.timeout)
+                return
+        elif item is not None and not item.lease:
+            self._report("a put has made the key permanent; change its value with update() of the registration")
         elif item is not None and item.lease not in self._own_leases:
             self._report("another client has replaced the key")
         else:
             self._report(self._trouble or "the key was deleted")
             self._own_leases.add(lease_id)
-            is_unchanged = KeyReference(self._key).mod_revision == (0 if item is None else item.mod_revision)
-            txn = TxnBuilder().when(is_unchanged).then(OPERATIONS.put(self._key, self._value, lease=lease_id))
-            await repeated(self._home, lambda: calls.txn(txn.request), self.timeout)
+            await self._put_if(is_unchanged, lease_id, self.timeout)
             return
         async with watch_from(self._home, found.revision + 1, key=self._key) as events:
             await events.next()
@@ -147,22 +170,32 @@ class Presence:
 
 
 class AsyncRegistration:
-    """The context manager of `AsyncClient.register`."""
+    """A key that is present while a block runs. Create it with `AsyncClient.register`."""
 
     def __init__(self, home: EngineProvider, presence: Presence) -> None:
         self._home = home
         self._presence = presence
 
-    async def __aenter__(self) -> None:
+    async def update(self, value: Value, *, timeout: Duration | None = None) -> None:
+        """Change the value, and keep the key's TTL. While the key is lost or belongs to a successor, nothing is written,
+        and the new value appears when it is registered again.
+
+        Raises:
+            RequestError: the request failed. The client still uses the new value whenever it puts the key again.
+        """
+        await self._presence.update(value, timeout)
+
+    async def __aenter__(self) -> Self:
         self._presence.enter_once()
         await self._presence.start()
+        return self
 
     async def __aexit__(self, *_: object) -> None:
         await end_block(self._home, self._presence.stop)
 
 
 class Registration:
-    """The context manager of `Client.register`."""
+    """A key that is present while a block runs. Create it with `Client.register`."""
 
     client: object = None
     """Reference to the client, which keeps the client open while this object exists."""
@@ -171,11 +204,17 @@ class Registration:
         self._runner = runner
         self._presence = presence
 
-    def __enter__(self) -> None:
+    @described_by(AsyncRegistration.update)
+    def update(self, value: Value, *, timeout: Duration | None = None) -> None:
+        presence = self._presence
+        self._runner.run(lambda _: presence.update(value, timeout), presence.timeout if timeout is None else timeout)
+
+    def __enter__(self) -> Self:
         runner, presence = self._runner, self._presence
         presence.enter_once()
         if_interrupted(self, lambda: runner.run_if_open(lambda _: presence.abandon()))
         runner.run(lambda _: presence.start(), presence.timeout)
+        return self
 
     @guarded
     def __exit__(self, *_: object) -> None:

@@ -34,7 +34,7 @@ from raftkv.client.transacting import commit, too_small
 from raftkv.client.transaction import Condition, TxnBuilder, TxnOperation
 from raftkv.client.transport.engine import closed_error
 from raftkv.durations import Duration
-from raftkv.errors import ConfigError, LeaseLost, Outcome, RequestError
+from raftkv.errors import TOO_MANY_OPERATIONS, ConfigError, InvalidArgument, LeaseLost, Outcome, RequestError
 
 if TYPE_CHECKING:
     from raftkv.client.scheduling.job_queue import AsyncJobQueue, JobQueue
@@ -43,6 +43,10 @@ DONE_ATTEMPT_S: Final = 300.0
 """Time limit of one request that finishes a job. It is long, because within one request, raftkv's servers recognize a
 repetition and return its first response. They keep a session for twice this time.
 """
+TOO_MANY_WRITES: Final = (
+    "done() got {count} writes, and needs up to 8 more operations; allowed: 120 writes with the default --max-txn-ops "
+    "of 128. Add further jobs before done(), with put(id=...)"
+)
 
 
 class TakenJob:
@@ -173,9 +177,13 @@ class TakenJob:
         """Send the transaction of `JobStore.finish`. Returns False if its condition does not hold."""
         sender = self._sender
         txn = self._store.finish(self._claim.job, entry, TxnBuilder(sender.home.namespace).then(*writes))
-        result = await retried_while_busy(
-            lambda: commit(sender, txn, timeout), timeout=sender.seconds(timeout), sender=sender, is_repeatable=False
-        )
+        send = partial(commit, sender, txn, timeout)
+        try:
+            result = await retried_while_busy(send, timeout=sender.seconds(timeout), sender=sender, is_repeatable=False)
+        except InvalidArgument as error:
+            if error.message == TOO_MANY_OPERATIONS:
+                error.args = (f"{error.message}; {TOO_MANY_WRITES.format(count=len(writes))}",)
+            raise
         if not result.succeeded and entry is not None and any(map(entry.is_same, ranges_in(result)[0].items)):
             raise too_small(self)
         return result.succeeded
@@ -298,7 +306,7 @@ class AsyncJob(TakenJob):
         """Remove the job from the queue, and apply writes in the same transaction.
 
         Args:
-            writes: operations from `kv.op`, or from `queue.adding` to add a follow-up job.
+            writes: up to 120 operations from `kv.op`, or from `queue.adding` to add a follow-up job.
             timeout: seconds; None: wait until the store answers. The queue's time limit does not end this wait.
 
         Raises:

@@ -53,6 +53,20 @@ def test_the_result_of_a_job_can_be_read_after_the_wait_and_expires(kv, name):
     assert 3000 < kv.time_to_live(f"{name}-result") <= 3600
 
 
+def test_done_takes_120_writes_of_the_largest_kind_and_names_this_limit(kv, name):
+    queue = kv.queue(name, pauses=0)
+    queue.put("book", id="book")
+    queue.get(timeout=WAIT_S).fail()
+    job = queue.get(timeout=WAIT_S)
+    parts = [queue.adding("page", id=str(number), delay="1h") for number in range(128)]
+
+    with pytest.raises(raftkv.InvalidArgument, match=r"done\(\) got 128 writes.*allowed: 120 writes"):
+        job.done(*parts)
+    job.done(kv.op.increment(f"{name}-books"), *parts[:119])
+
+    assert queue.count() == 119
+
+
 @pytest.mark.parametrize("own_id", [None, "order-7"])
 async def test_a_delay_a_retry_a_postponement_and_a_dead_worker_do_not_end_the_wait(aio, endpoint, name, own_id):
     queue = aio.queue(name, pauses=0)
