@@ -297,7 +297,7 @@ def gate_of(
 
 def _signed_tokens(flag: str) -> JsonWebTokens | None:
     """Parse the flag `--auth-token`; None if tokens are not signed."""
-    if flag.partition(",")[0] in ("", "simple"):
+    if flag in ("", "simple"):
         return None
     from raftkv.server.auth.jwt import tokens_of  # PyJWT and `cryptography` take several MiB of memory.
 

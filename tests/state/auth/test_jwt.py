@@ -222,6 +222,8 @@ def test_the_flag_takes_every_duration_of_go_and_refuses_unknown_options(tmp_pat
     assert before + 1800 <= tokens.read(tokens.sign("bob", 7))[1] <= time.time() + 1800
     with pytest.raises(ConfigError, match="unknown options: aud; allowed: "):
         with_secret(tmp_path, b"secret", ",aud=shop")
+    with pytest.raises(ConfigError, match="'simple,ttl=1m'; allowed: "):
+        tokens_of("simple,ttl=1m")
 
 
 @pytest.mark.long
