@@ -57,7 +57,7 @@ TABLE: dict[str, dict[str, dict[str, float]]] = {
         "state.machine.short_reads": {"RANGES_MAX": 2},
         "state.mvcc.large_values": {"LARGE_BYTES": 16},
         "state.mvcc.lease_changes": {"CHANGES_MAX": 2},
-        "state.mvcc.leases": {"KNOWN_MAX": 2},
+        "state.mvcc.leases": {"KNOWN_MAX": 2, "CHECKS_MAX": 3, "CHECKED_KEYS_MIN": 1, "OUTSIDERS_MAX": 1},
         "state.mvcc.reading": {"COUNTED_KEYS": 2},
         "state.mvcc.selection": {"SLICE_KEYS": 2, "FEW_KEYS": 2},
         "state.mvcc.short_ranges": {"SHORT_KEYS": 8, "SHORT_QUEUE_KEYS": 4, "SHORT_BYTES": 4000, "SHORT_BLOCKS": 24},

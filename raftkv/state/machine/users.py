@@ -56,7 +56,7 @@ def lease_is_in(store: Store, lease_id: int, keys: KeySet) -> bool:
     """Return whether all keys that are attached to a lease are in a set of keys."""
     leases = store.leases
     next_key = partial(leases.next_short_key, lease_id, may_be_deleted=keys.holds)  # Such a key changes no result.
-    return keys.holds_all(next_key) and all(map(keys.holds, leases.long_keys(lease_id)))
+    return keys.holds_all(next_key) and leases.holds_long_keys(lease_id, keys.holds)
 
 
 def load_tokens(store: Store) -> Tokens:
