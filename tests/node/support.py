@@ -287,13 +287,14 @@ class Member:
         is_threaded: bool = False,
         record: TieBreakerPort | None = None,
         cluster_version: int = CLUSTER_VERSION_MIN,
+        cpu_clock: Callable[[], float] | None = None,
     ) -> None:
         self.path = path / f"n{node}"
         self.path.mkdir()
         self.network = network or Network()
         self.network.members[node] = self
         self.clock = Clock()
-        self.machine = open_machine(self.path / "state", clock=self.clock)
+        self.machine = open_machine(self.path / "state", clock=self.clock, cpu_clock=cpu_clock)
         self.machine.records.cluster_version = cluster_version  # Without an entry, so the first write has index 2.
         self.raft = new_raft(node, voters=voters)
         self.log = HeldLog()

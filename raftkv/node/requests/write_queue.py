@@ -70,8 +70,8 @@ class Submission:
     """Whether its batch was applied, even after the caller had given up."""
     parts: Sequence[Submission] = ()
     """The submissions by which `turns` has replaced this one."""
-    on_answers: Callable[[Sequence[Any]], None] | None = None
-    """Gets the responses before the caller does, even if the caller has given up."""
+    on_measured: Callable[[Sequence[float]], None] | None = None
+    """Gets the CPU time that each command took to apply, in seconds, even if the caller has given up."""
 
     @property
     def weight(self) -> int:

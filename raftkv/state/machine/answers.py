@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import field
 
 from raftkv.errors import RequestError, as_result
 from raftkv.immutable import immutable
@@ -51,6 +52,8 @@ class AppliedBatch:
 
     sequence: int
     answers: Sequence[Answer]
+    cpu_s: Sequence[float] = field(default=(), compare=False)
+    """The CPU time of each command; 0 for small work and plain puts. Empty if the batch has only plain puts."""
 
 
 def apply_command(

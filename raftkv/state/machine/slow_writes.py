@@ -1,4 +1,4 @@
-"""Logs and counts the writes that take long to apply, and names the user if the write itself was the cause.
+"""Times the writes, logs and counts those that take long to apply, and names the user if the write itself was the cause.
 
 A write is *costly* if the apply thread's CPU time for it exceeds the limit. Any other slow write has waited for a
 processor or the disk, which is not its user's fault. Other work between the steps of a write does not count. Small work
@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import logging
 import math
-import time
 from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
@@ -64,24 +63,21 @@ class SlowWrites:
         is_timing: whether a step of `timed` is running. Only then may `begin` and `end` be called.
     """
 
-    def __init__(
-        self, clock: Callable[[], float] = time.monotonic, cpu_clock: Callable[[], float] = time.thread_time
-    ) -> None:
+    def __init__(self, clock: Callable[[], float], cpu_clock: Callable[[], float]) -> None:
         self.limit_s = math.inf
         self.is_timing = False
         self.costly = Cause(logging.WARNING)
         self.delayed = Cause(logging.INFO)
         self._clock = clock
         self._cpu_clock = cpu_clock
-        self._began_at = self._cpu_read_at = self._cpu_read_s = 0.0
+        self._began_at = self._cpu_began_s = 0.0
         self._took_s = self._cpu_s = 0.0
         """The times of the current command before `_began_at`."""
 
     def timed(self, steps: Steps[T]) -> Steps[T]:
         """Run steps, and leave out the time between them."""
         while True:
-            self._began_at = self._cpu_read_at = self._clock()
-            self._cpu_read_s = self._cpu_clock()
+            self._start_clocks()
             self.is_timing = True
             try:
                 next(steps)
@@ -94,14 +90,18 @@ class SlowWrites:
             yield
 
     def begin(self) -> None:
-        self._began_at = self._clock()
+        self._start_clocks()
         self._took_s = self._cpu_s = 0.0
 
-    def end(self, command: store_pb2.Command, caller: Caller) -> None:
-        now = self._clock()
-        if self._took_s + now - self._began_at <= self.limit_s:
-            return
+    def end(self, command: store_pb2.Command, caller: Caller) -> float:
+        """Return the CPU time of the command."""
         self._add_times()
+        if self._took_s > self.limit_s:
+            self._report(command, caller)
+        return self._cpu_s
+
+    def _report(self, command: store_pb2.Command, caller: Caller) -> None:
+        now = self._clock()
         kind, took = command.WhichOneof("operation"), duration(self._took_s)
         if self._cpu_s > self.limit_s:
             self.costly.add(now, lambda: f"slow write: {kind}{_subject(command)}{_by(caller)} took {took} to apply")
@@ -109,15 +109,13 @@ class SlowWrites:
             why = f"but only {duration(self._cpu_s)} of CPU time: the host was busy, or its disk slow"
             self.delayed.add(now, lambda: f"slow write: {kind} took {took} to apply, {why}")
 
+    def _start_clocks(self) -> None:
+        self._began_at = self._clock()
+        self._cpu_began_s = self._cpu_clock()
+
     def _add_times(self) -> None:
-        """Reading the CPU time needs a system call, so `begin` omits it. Earlier commands of the step are assumed to have
-        had a processor all the time, which can only excuse this one.
-        """
-        now, cpu_s = self._clock(), self._cpu_clock()
-        self._took_s += now - self._began_at
-        self._cpu_s += max(0.0, cpu_s - self._cpu_read_s - (self._began_at - self._cpu_read_at))
-        self._began_at = self._cpu_read_at = now
-        self._cpu_read_s = cpu_s
+        self._took_s += self._clock() - self._began_at
+        self._cpu_s += self._cpu_clock() - self._cpu_began_s
 
 
 def _by(caller: Caller) -> str:

@@ -122,6 +122,14 @@ class KeyBlocks:
             size -= len(block.answers.get(False, b""))
         return keys <= 0 or size <= 0
 
+    def has_ends(self, start: bytes, end: bytes | None) -> bool:
+        """Return whether a range begins and ends within blocks. Its keys have then probably all been counted."""
+        if self._around(start) is None:
+            return False
+        position = len(self.starts) if end is None else bisect_left(self.starts, end)
+        last_end = self._blocks[self.starts[position - 1]].end
+        return last_end is None or (end is not None and end <= last_end)
+
     def next_border(self, start: bytes, end: bytes | None) -> bytes | None:
         """Return where a read from `start` must end: at the next start or end of a block, or at `end` if that is first."""
         position = bisect_right(self.starts, start)

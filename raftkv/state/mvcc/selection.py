@@ -87,9 +87,10 @@ def select_slices(
     looked: Looked = None,
     *,
     with_deleted: bool = False,
+    first_keys: int = 0,
 ) -> Iterator[Slice]:
     """Yield the keys of a range at a revision, in slices of about `slice_keys`, between which the store may change.
-    `looked` is called with each slice, so that the caller can limit the work.
+    `looked` is called with each slice, so that the caller can limit the work. `first_keys` shortens the first slice.
     """
     if not range_end:
         packed = store.version_at(key, revision)
@@ -101,7 +102,7 @@ def select_slices(
         return
     end = None if range_end == FROM_KEY else range_end
     start: bytes | None = key
-    keys = slice_keys
+    keys = min(first_keys, slice_keys) or slice_keys
     while start is not None:
         if with_deleted:
             store.begin()

@@ -6,18 +6,23 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from raftkv.errors import Outcome, RequestError, ResourceExhausted
-from raftkv.node.requests import branch_windows, turns, write_queue
+from raftkv.errors import Outcome, PermissionDenied, RequestError, ResourceExhausted
+from raftkv.node.requests import shape_windows, turns, write_queue
 from raftkv.node.requests.turns import ReadSets
+from raftkv.pb.rpc_pb2 import Compare
 from raftkv.pb.store_pb2 import Command
 from raftkv.server.calls import door
 from raftkv.state.auth import NOBODY, THE_NODE, Caller
 from raftkv.state.auth.caller import ALWAYS_VALID
+from raftkv.state.mvcc import commands as commands_module
+from raftkv.state.mvcc import reading
 from tests.node.support import STILL, TIMEOUT_S, commands, member, settled
-from tests.state.auth.support import BOTH, switching_on, user_with
-from tests.state.machine.support import put
+from tests.state.auth.support import BOTH, READ, WRITE, switching_on, user_with
+from tests.state.lease.support import grant, revoke
+from tests.state.machine.support import Clock, put
 
 KEYS = 100
+CPU_CLOCK = Clock()
 
 
 def txn(name, keys=KEYS):
@@ -35,6 +40,27 @@ def guarded(name, guard=b"guard"):
             "failure": [{"request_range": {"key": b"s/", "range_end": b"s0"}}],
         }
     )
+
+
+def nested(name):
+    return Command(txn={"success": [{"request_put": {"key": name}}, {"request_txn": guarded(name + b"+").txn}]})
+
+
+def failing_early(name):
+    command = txn(name)
+    command.txn.compare.insert(0, Compare(key=b"guard", target="VERSION", result="GREATER"))
+    return command
+
+
+def failing_at_once(name):
+    command = txn(name)
+    command.txn.compare[0].result = Compare.LESS
+    return command
+
+
+def paging(name):
+    page = {"key": b"s/%03d" % ((int(name) + 1) % KEYS), "range_end": b"s0", "limit": 1, "keys_only": True}
+    return Command(txn={"success": [{"request_put": {"key": name}}, {"request_range": page}]})
 
 
 class Writer:
@@ -81,7 +107,8 @@ class Writer:
 
 
 def name_of(command):
-    return command.put.key or command.txn.success[0].request_put.key
+    kind = command.WhichOneof("operation")
+    return command.put.key or (command.txn.success[0].request_put.key if kind == "txn" else kind.encode())
 
 
 @pytest.fixture(autouse=True)
@@ -90,9 +117,21 @@ def small_costs(monkeypatch):
         monkeypatch.setattr(turns, name, cost)
 
 
+def take_cpu_time(monkeypatch, cost, *, succeeded):
+    """Let the txns with this outcome take the CPU time of so many keys."""
+    apply = commands_module.txn_in_steps
+
+    def timed(*arguments, **options):
+        response = yield from apply(*arguments, **options)
+        CPU_CLOCK.now_s += cost / shape_windows.COST_PER_S * (response.succeeded == succeeded)
+        return response
+
+    monkeypatch.setattr(commands_module, "txn_in_steps", timed)
+
+
 @asynccontextmanager
 async def writer_at(tmp_path, *, looks_at_once=True, user_changes=()):
-    async with member(tmp_path, config=STILL) as only:
+    async with member(tmp_path, config=STILL, cpu_clock=CPU_CLOCK) as only:
         await only.leads()
         filling = [*(put(b"s/%03d" % one) for one in range(KEYS)), *(Command(auth=one) for one in user_changes)]
         await only.node.submit(commands(*filling), len(filling), caller=THE_NODE, timeout_s=TIMEOUT_S)
@@ -127,6 +166,47 @@ async def test_only_a_permitted_write_gets_a_look_and_needs_a_turn(tmp_path, use
         assert (b"asked" not in await writer.log()) == has_look
         await writer.finish()
         assert isinstance(writer.results[b"asked"][0], RequestError) != has_look
+
+
+ALL = {"key": b"s/", "range_end": b"s0"}
+LEASED = txn(b"asked")
+LEASED.txn.success[0].request_put.lease = 7
+
+
+@pytest.mark.parametrize(
+    ("command", "kind", "has_foreign_key", "needs_turn"),
+    [
+        (Command(delete_range=ALL), WRITE, False, True),
+        (Command(delete_range=ALL), READ, False, False),
+        (Command(delete_range={**ALL, "prev_kv": True}), BOTH, False, True),
+        (Command(delete_range={**ALL, "prev_kv": True}), WRITE, False, False),
+        (Command(put={"key": b"s/large", "prev_kv": True}), BOTH, False, True),
+        (Command(put={"key": b"s/large", "prev_kv": True}), WRITE, False, False),
+        (Command(increment={"key": b"s/large"}), WRITE, False, False),
+        (revoke(7), WRITE, False, True),
+        (revoke(7), WRITE, True, False),
+        (LEASED, BOTH, False, True),
+        (LEASED, BOTH, True, False),
+    ],
+)
+async def test_a_look_refuses_what_the_state_machine_refuses(
+    tmp_path, monkeypatch, command, kind, has_foreign_key, needs_turn
+):
+    monkeypatch.setattr(turns, "UNSEEN_READS_EACH_MAX", 0)
+    changes = [*user_with("bob", (b"a", b"t", kind)), *switching_on()]
+    async with writer_at(tmp_path, user_changes=changes) as writer:
+        root = Caller("root", ALWAYS_VALID)
+        leased = [put(b"s/%03d" % one, lease=7) for one in range(KEYS)] + [put(b"z", lease=7)] * has_foreign_key
+        writer.send("root", grant(7), put(b"s/large", bytes(100_000)), *leased, caller=root)
+        await writer.finish()
+        writer.only.applier.is_held = True
+        writer.send("root", txn(b"running"), caller=root)
+
+        writer.send("other", command, caller=Caller("bob", ALWAYS_VALID))
+
+        assert (name_of(command) != (await writer.log())[-1]) == needs_turn
+        await writer.finish()
+        assert isinstance(writer.results[name_of(command)][0], PermissionDenied) != needs_turn
 
 
 async def test_a_write_counts_as_costly_until_it_had_its_look(tmp_path):
@@ -247,10 +327,16 @@ async def test_the_writes_that_wait_for_a_turn_are_bounded(tmp_path, monkeypatch
 
 
 @pytest.mark.parametrize("connections_count", [1, 40])
-async def test_txns_that_keep_avoiding_a_long_range_soon_need_no_turns(tmp_path, connections_count):
+@pytest.mark.parametrize("kind", [guarded, nested, failing_early, failing_at_once, paging])
+async def test_txns_that_keep_ending_early_soon_need_no_turns(tmp_path, monkeypatch, kind, connections_count):
+    monkeypatch.setattr(reading, "SHORT_KEYS", 8)
+    for name, cost in (("TURN_COST", 1000), ("CHEAP_COST", 20)):
+        monkeypatch.setattr(turns, name, cost)
     async with writer_at(tmp_path) as writer:
+        writer.send("first count", paging(b"99"))
+        await writer.rounds()
         for number in range(40):
-            writer.send(str(number % connections_count), guarded(b"%d" % number))
+            writer.send(str(number % connections_count), kind(b"%d" % number))
 
         rounds = await writer.rounds()
 
@@ -258,7 +344,33 @@ async def test_txns_that_keep_avoiding_a_long_range_soon_need_no_turns(tmp_path,
         assert len(rounds) <= 8
 
 
-async def test_a_burst_that_swaps_one_key_takes_turns_although_each_txn_would_succeed_now(tmp_path):
+@pytest.mark.parametrize("kind", [guarded, nested, failing_early])
+async def test_txns_take_turns_at_once_when_their_guard_has_changed(tmp_path, monkeypatch, kind):
+    monkeypatch.setattr(turns, "CHEAP_COST", 20)
+    async with writer_at(tmp_path) as writer:
+        for number in range(20):
+            writer.send("a", kind(b"early %d" % number))
+        writer.send("a", put(b"guard"))
+        await writer.rounds()
+
+        for number in range(6):
+            writer.send(str(number), kind(b"%d" % number))
+
+        assert await writer.rounds() == [1] * 6
+
+
+@pytest.mark.parametrize(("cost", "together_max"), [(1, 11), (40, 2), (KEYS, 1)])
+async def test_txns_are_charged_their_measured_cost_whatever_a_look_sees(tmp_path, monkeypatch, cost, together_max):
+    take_cpu_time(monkeypatch, cost, succeeded=True)
+    async with writer_at(tmp_path) as writer:
+        for number in range(32):
+            writer.send(str(number), guarded(b"%d" % number))
+
+        assert max(await writer.rounds()) == together_max
+
+
+async def test_a_burst_that_swaps_one_key_takes_turns_although_each_txn_would_succeed_now(tmp_path, monkeypatch):
+    take_cpu_time(monkeypatch, KEYS, succeeded=False)
     async with writer_at(tmp_path) as writer:
         writer.send("other", txn(b"running"))
         for number in range(10):
@@ -271,18 +383,17 @@ async def test_a_burst_that_swaps_one_key_takes_turns_although_each_txn_would_su
         assert (max(rounds), rounds[-5:], sum(rounds)) == (2, [1] * 5, 11)
 
 
-@pytest.mark.parametrize(
-    "change", ["other keys", "the guard fails", "a swap", "a user", "a pause", "a wrong prediction"]
-)
+@pytest.mark.parametrize("change", ["other keys", "the guard fails", "a swap", "a user", "a pause", "a costly one"])
 async def test_an_open_window_serves_only_the_txns_that_go_on_as_before(tmp_path, monkeypatch, change):
-    monkeypatch.setattr(branch_windows, "IDLE_S", 3600)
+    monkeypatch.setattr(shape_windows, "IDLE_S", 3600)
+    take_cpu_time(monkeypatch, KEYS, succeeded=False)
     async with writer_at(tmp_path) as writer:
         for number in range(20):
             writer.send("a", guarded(b"early %d" % number))
         if change == "the guard fails":
             writer.send("a", put(b"guard"))
         await writer.rounds()
-        if change == "a wrong prediction":
+        if change == "a costly one":
             writer.send("a", put(b"other guard"), guarded(b"late", b"other guard"), guarded(b"later"))
             writer.results.update({b"late": None, b"later": None})
             await writer.finish()
@@ -296,7 +407,7 @@ async def test_an_open_window_serves_only_the_txns_that_go_on_as_before(tmp_path
                 one.txn.success.add(request_put={"key": b"guard"})
             writer.send(str(number), one, caller=Caller(user="other") if change == "a user" else NOBODY)
 
-        assert (await writer.rounds())[0] == {"other keys": 6, "a wrong prediction": 2}.get(change, 1)
+        assert (await writer.rounds())[0] == {"other keys": 6, "a costly one": 2}.get(change, 1)
 
 
 @pytest.mark.parametrize("seed", range(8))

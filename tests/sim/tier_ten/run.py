@@ -25,6 +25,7 @@ from tests.sim.tier_four import run as tier_four
 from tests.sim.tier_four.clients import Clients
 from tests.sim.tier_ten.owners import PATIENT_S, STEADY_TTL_S, STEADY_USER, Owners
 from tests.sim.tier_ten.promises import Promises
+from tests.sim.tier_ten.shapes import ChangingShapes
 from tests.sim.tier_three.cluster import HEAL_S, Layout
 from tests.sim.tier_three.host import Host
 from tests.state.auth.support import user_changes
@@ -42,6 +43,8 @@ FAILOVER_S = 2.0
 LARGE_BYTES = 300_000
 EXPIRY_EVERY = 5
 """One in so many seeds lasts until all leases have ended."""
+SHAPES_EVERY, SHAPES_FROM = 8, 4
+"""Seeds with this remainder or a higher one also have txns that change their cost."""
 
 
 class Run(tier_four.Run):
@@ -75,12 +78,15 @@ class Run(tier_four.Run):
         while any(one.machine.records.cluster_version < CLUSTER_VERSION for one in cluster.programs()):  # noqa: ASYNC110
             await asyncio.sleep(TICK_S)
         await self._add_users()
-        losing = self._clients.spawn(self._keep_losing_leases())
+        tasks = [self._clients.spawn(self._keep_losing_leases())]
+        if self.seed % SHAPES_EVERY >= SHAPES_FROM:
+            tasks.append(self._clients.spawn(ChangingShapes(self._owners, cluster.hosts, rng).run()))
         if self.seed % LASTING_EVERY == LASTING_REST:
             await self._strike("lasting backlog", self._lasting_backlog)
         else:
             await self._strike("backlog", self._backlog_beside_steady_leases if is_calm else self._backlog_with_faults)
-        losing.cancel()
+        for task in tasks:
+            task.cancel()
         await self._wait_until_applied()
         if self.seed % EXPIRY_EVERY == 1:
             await self._wait_until_all_expire()

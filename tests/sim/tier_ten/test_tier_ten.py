@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from raftkv.node.requests.shape_windows import ShapeWindows
 from tests.sim.known_bugs import BUGS
-from tests.sim.tier_ten.run import CALM_EVERY, Run
+from tests.sim.tier_ten.run import CALM_EVERY, SHAPES_EVERY, SHAPES_FROM, Run
 
 pytestmark = pytest.mark.long
 
@@ -22,5 +23,23 @@ def test_confirmed_renewals_keep_their_promise_behind_a_backlog(seed: int) -> No
     assert result.reads > 0 or seed % CALM_EVERY
 
 
-def test_equal_seeds_of_tier_ten_produce_equal_runs() -> None:
-    assert Run(1, trace=[]).run() == Run(1).run()
+@pytest.mark.parametrize("seed", [1, SHAPES_FROM])
+def test_equal_seeds_of_tier_ten_produce_equal_runs(seed: int) -> None:
+    assert Run(seed, trace=[]).run() == Run(seed).run()
+
+
+def test_the_simulated_cpu_clock_opens_and_closes_windows(monkeypatch) -> None:
+    learn, changes = ShapeWindows.learn, set()
+
+    def observed(windows: ShapeWindows, shapes, cpu_s) -> None:
+        (shape,) = shapes.by_position.values()
+        was_open = windows.is_open(shapes.user, shape)
+        learn(windows, shapes, cpu_s)
+        changes.add((was_open, windows.is_open(shapes.user, shape)))
+
+    monkeypatch.setattr(ShapeWindows, "learn", observed)
+    for seed in (one for one in range(200) if one % SHAPES_EVERY >= SHAPES_FROM):
+        Run(seed).run()
+        if {(False, True), (True, False)} <= changes:
+            return
+    pytest.fail(f"only {changes}")

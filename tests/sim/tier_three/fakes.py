@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
 import secrets
 import time
@@ -34,6 +35,8 @@ from tests.sim.tier_two.loop import PROCESS
 from tests.sim.tier_two.ports import VirtualApplier, VirtualLog
 
 QUORUM_WAIT_S = 4.0
+STEP_CPU_S = 5e-6
+"""The CPU time of each step of a write, which steers the turns."""
 MAP_BYTES = 4 << 20
 LOG = WalOptions(segment_bytes=16384)
 
@@ -123,6 +126,8 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
     """Let nodes run on the virtual loop. `looked_at` is called with the process after each job of its state machine."""
     rng = random.Random(network.world.rng.getrandbits(64))
     limits = StoreLimits(map_bytes=MAP_BYTES)
+    cpu_clock = partial(next, itertools.count(0.0, STEP_CPU_S))
+    open_machine = partial(StateMachine.open, limits=limits, clock=network.time, cpu_clock=cpu_clock)
     open_record = partial(_Record, network, records)
 
     def open_monitor(self: server.Server, *_: Any) -> None:
@@ -142,7 +147,7 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
             "_open_monitor": open_monitor,
             "_open_flight_record": lambda _, data_dir: FlightRecord(run=data_dir.incarnation, clock=network.time),
         },
-        StateMachine: {"open": staticmethod(partial(StateMachine.open, limits=limits, clock=network.time))},
+        StateMachine: {"open": staticmethod(open_machine)},
         DataDir: {"open": staticmethod(partial(DataDir.open, random_bytes=rng.randbytes))},
         time: {"monotonic": network.time, "time_ns": lambda: int((1.8e9 + network.time()) * 1e9)},
         ranges: {"monotonic": network.time},

@@ -38,14 +38,16 @@ def open_machine(
     *,
     map_bytes: int = 1 << 24,
     clock: Callable[[], float] | None = None,
+    cpu_clock: Callable[[], float] | None = None,
     **limits,
 ) -> StateMachine:
-    """Open or create the state machine at `path`. Its clock stands still unless a test passes another one."""
+    """Open or create the state machine at `path`. Its clocks stand still unless a test passes others."""
     return StateMachine.open(
         path,
         create=BOOTSTRAP,
         limits=StoreLimits(map_bytes=map_bytes, **limits),
         clock=clock or Clock(),
+        cpu_clock=cpu_clock or Clock(),
     )
 
 

@@ -18,6 +18,7 @@ from tests.versions.programs import random_log
 LOCAL_CHOICES = {
     "machine.application": {"OPERATIONS_PER_STEP": [1, 500]},
     "mvcc.creation_order": {"RANGE_KEYS_MIN": [1, 64], "DELETIONS_MAX": [2, 100]},
+    "mvcc.leases": {"CHECKS_MAX": [1, 1000], "CHECKED_KEYS_MIN": [1, 8], "OUTSIDERS_MAX": [0, 64]},
     "mvcc.reading": {"SHORT_KEYS": [2, 6, 128], "COUNTED_KEYS": [2, 500], "SLICE_BYTES": [100, 1 << 20]},
     "mvcc.selection": {"FEW_KEYS": [1, 3, 32], "LONG_KEY_COST": [1, 8]},
     "mvcc.sparse_ranges": {
@@ -31,7 +32,7 @@ LOCAL_CHOICES = {
         "DELETIONS_AT_A_TIME": [1, 1000],
         "DELETIONS_TOGETHER_MIN": [1, 5, 100],
     },
-    "mvcc.work_limit": {"WORK_SLICE_KEYS": [1, 3, 7, 1000], "STEP_KEYS": [1, 1000]},
+    "mvcc.work_limit": {"WORK_SLICE_KEYS": [1, 3, 7, 1000], "STEP_KEYS": [1, 1000], "FIRST_KEYS": [1, 8]},
 }
 WEIGHTS = random_log.OTHER_WEIGHTS | random_log.KEY_WEIGHTS | {"delete_range": 30, "compaction": 4}
 MORE_SEEDS = [pytest.param(seed, marks=[pytest.mark.long, pytest.mark.before_release]) for seed in range(2, 30)]

@@ -3,19 +3,18 @@
 import math
 import random
 from contextlib import closing, suppress
+from functools import partial
 
 import pytest
 
 from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2
 from raftkv.pb.store_pb2 import Command
-from raftkv.pb.txns import Deletion, Txn
-from raftkv.state.auth.caller import ALWAYS_VALID, Caller
-from raftkv.state.machine.write_cost import Estimator, is_permitted, read_set_of
+from raftkv.pb.txns import Txn
+from raftkv.state.machine.write_cost import Estimator, read_set_of
 from raftkv.state.mvcc.validate import check_command
 from raftkv.version import LONG_KEYS
 from tests.small_limits import SIZES, small_limits
-from tests.state.auth.support import BOTH, READ, WRITE, switching_on, table_of, user_with
 from tests.state.lease.support import grant, revoke
 from tests.state.machine.support import US, apply, batch, delete, open_machine, put
 from tests.state.machine.test_small_work import raise_version
@@ -39,7 +38,6 @@ def cost(machine, command):
     read_set = read_set_of(kind, Txn(command.txn) if kind == "txn" else getattr(command, kind))
     if read_set is None:
         return 0
-    machine.inspect(lambda store: Estimator().predict(store, read_set, LIMIT))
     return machine.inspect(lambda store: Estimator().cost(store, read_set, LIMIT))
 
 
@@ -104,26 +102,71 @@ def test_deleted_keys_are_costly_until_a_scan_has_found_them(machine):
     assert cost(machine, comparing(MANY)) < 20
 
 
+def shape(machine, **txn):
+    return machine.inspect(lambda store: Estimator().shape(store, Txn(rpc_pb2.TxnRequest(**txn)), LIMIT))
+
+
+DELETION = [{"request_delete_range": MANY}]
+HOLDS, FAILS = {"key": b"missing", "target": "VERSION"}, {"key": b"k", "target": "VERSION"}
+ALL_HOLD = {**MANY, "target": "MOD", "result": "GREATER"}
+
+
 @pytest.mark.parametrize(
-    ("compare", "succeeds"),
+    ("compares", "succeeds"),
     [
-        ({"key": b"missing", "target": "VERSION"}, True),
-        ({"key": b"shrunk", "target": "VALUE", "result": "NOT_EQUAL", "value": b"other"}, True),
-        ({"key": b"shrunk", "target": "VERSION"}, None),
-        ({**LARGE, "target": "VALUE", "result": "NOT_EQUAL"}, None),
-        ({**FEW, "target": "MOD", "result": "GREATER"}, True),
-        ({"key": b"none/", "range_end": b"none0", "target": "VERSION"}, True),
-        ({**FEW, "target": "VERSION"}, None),
-        ({"key": b"many/000", "range_end": b"many/200", "target": "MOD", "result": "GREATER"}, None),
-        ({"key": b"k" * 600, "target": "VERSION"}, None),
+        ([HOLDS], True),
+        ([FAILS], False),
+        ([{"key": b"shrunk", "target": "VALUE", "result": "NOT_EQUAL", "value": b"other"}], True),
+        ([{**LARGE, "target": "VALUE", "result": "NOT_EQUAL"}], None),
+        ([{**FEW, "target": "MOD", "result": "GREATER"}], True),
+        ([{"key": b"none/", "range_end": b"none0", "target": "VERSION"}], True),
+        ([{"key": b"none/", "range_end": b"none0", "target": "VALUE"}], False),
+        ([{**MANY, "target": "VERSION"}], False),
+        ([{**MANY, "target": "MOD", "result": "LESS", "mod_revision": 50}], False),
+        ([{**MANY, "target": "MOD", "result": "LESS", "mod_revision": 390}], None),
+        ([FAILS, ALL_HOLD], False),
+        ([ALL_HOLD, FAILS], None),
+        ([HOLDS, ALL_HOLD], None),
+        ([{"key": b"k" * 600, "target": "VERSION"}], None),
     ],
 )
-def test_a_branch_is_predicted_if_that_is_quick_and_avoids_the_cost(machine, compare, succeeds):
-    txn = Txn(rpc_pb2.TxnRequest(compare=[compare], failure=[{"request_delete_range": MANY}]))
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_a_txn_has_a_shape_if_it_would_soon_end_without_its_costly_branch(machine, compares, succeeds, is_nested):
+    for costly_branch, is_avoided in (("failure", succeeds is True), ("success", succeeds is False)):
+        txn = {"compare": compares, costly_branch: DELETION}
 
-    prediction = machine.inspect(lambda store: Estimator().predict(store, txn, LIMIT))
+        found = shape(machine, success=[{"request_txn": txn}]) if is_nested else shape(machine, **txn)
 
-    assert (prediction and prediction.succeeds) == succeeds
+        assert (found is not None) == is_avoided
+
+
+def test_the_name_of_a_shape_depends_on_its_branches_but_not_on_its_keys(machine):
+    def name(guard):
+        return shape(machine, success=[{"request_txn": {"compare": [guard], "failure": [{"request_range": FEW}]}}]).name
+
+    assert name(HOLDS) == name({**HOLDS, "key": b"other"}) != name(FAILS)
+
+
+@pytest.mark.parametrize(
+    ("change", "has_shape"),
+    [
+        ({}, True),
+        ({"limit": 200}, False),
+        ({"limit": 0}, False),
+        ({"key": b"a"}, False),
+        ({"range_end": b"z"}, False),
+        ({"revision": 400}, False),
+        ({"revision": 10_000}, False),
+        ({"min_mod_revision": 1}, False),
+        ({"sort_order": "DESCEND"}, False),
+    ],
+)
+def test_a_page_has_a_shape_only_if_it_is_short_and_its_range_was_counted(machine, change, has_shape):
+    page = {**MANY, "key": b"many/017", "limit": 20}
+    assert shape(machine, success=[{"request_range": page}]) is None
+    apply(machine, Command(txn={"success": [{"request_range": {**MANY, "limit": 20}}]}))
+
+    assert (shape(machine, success=[{"request_range": page | change}]) is not None) == has_shape
 
 
 def draw_commands(requests, count):
@@ -152,7 +195,9 @@ def test_estimates_between_steps_and_during_commits_change_no_result(tmp_path, s
             apply(one, grant(1), grant(2))
 
         def look():
-            costs.update(cost(looking, command) for command in draw_commands(requests, 2))
+            for command in draw_commands(requests, 2):
+                costs.add(cost(looking, command))
+                looking.inspect(partial(Estimator().shape, read_set=Txn(command.txn), limit=LIMIT))
 
         for number in range(80):
             entry = batch(plain.applied_index + 1, *draw_commands(requests, 4))
@@ -185,28 +230,3 @@ def test_a_long_look_counts_long_keys_by_their_size(machine, key_bytes, is_cheap
     estimator.begin(is_short=False)
 
     assert (machine.inspect(lambda store: estimator.cost(store, read_set, LIMIT)) < LIMIT) == is_cheap
-
-
-def txn_of(**fields):
-    return Txn(rpc_pb2.TxnRequest(**fields))
-
-
-@pytest.mark.parametrize(
-    ("read_set", "expected"),
-    [
-        (b"write/1", True),
-        (b"read/1", False),
-        (Deletion(b"write/", b"write0", False), True),
-        (Deletion(b"write/", b"write0", True), False),
-        (Deletion(b"both/", b"both0", True), True),
-        (Deletion(b"read/", b"read0", False), False),
-        (txn_of(compare=[{"key": b"read/1"}], success=[{"request_put": {"key": b"write/1", "lease": 7}}]), True),
-        (txn_of(compare=[{"key": b"write/1"}]), False),
-        (txn_of(failure=[{"request_txn": {"success": [{"request_range": {"key": b"secret"}}]}}]), False),
-    ],
-)
-def test_a_look_needs_the_permissions_for_the_keys_of_its_write(read_set, expected):
-    grants = [(b"read/", b"read0", READ), (b"write/", b"write0", WRITE), (b"both/", b"both0", BOTH)]
-    users = table_of([*user_with("bob", *grants), *switching_on()])
-
-    assert is_permitted(users, Caller("bob", ALWAYS_VALID), read_set) == expected
