@@ -391,6 +391,24 @@ def test_a_put_on_the_loop_does_not_overtake_an_earlier_job(tmp_path: Path) -> N
     assert seen == [None]
 
 
+@pytest.mark.parametrize("is_behind_entry", [False, True])
+def test_an_ordered_job_needs_the_thread_only_behind_other_jobs(tmp_path: Path, is_behind_entry: bool) -> None:
+    machine, events = open_machine(tmp_path), []
+    applier = ApplyQueue(machine, events.append, wanted=US)
+    applier.pause()
+    if is_behind_entry:
+        applier.apply([batch(1, put(b"key", bytes(SMALL_BYTES_MAX)))])
+
+    applier.call(lambda machine: machine.revision, print, is_ordered=True)
+
+    assert (len(events), applier.backlog) == ((0, 2) if is_behind_entry else (1, 0))
+    applier.resume()
+    applier.finish()
+    while applier.work():
+        pass
+    assert [event.result for event in events if isinstance(event, JobDone)] == [1 + is_behind_entry]
+
+
 def test_a_large_put_is_applied_on_the_thread(bench: Bench) -> None:
     bench.call(lambda machine: get(machine, b"key"))
     ran_on: list[int] = []
@@ -431,7 +449,7 @@ def test_space_that_a_compaction_frees_is_reported_without_a_further_entry(tmp_p
 
 def test_a_busy_applier_removes_compacted_versions(bench: Bench) -> None:
     are_queued = threading.Event()
-    bench.applier.call(lambda machine: are_queued.wait(WAIT_S), lambda result: None, is_ordered=True)
+    bench.applier.call(lambda machine: are_queued.wait(WAIT_S), lambda result: None)
     bench.applier.apply([batch(1, *(put(b"key", b"%d" % n) for n in range(50))), batch(2, compact(40))])
     for _ in range(100):
         bench.applier.call(lambda machine: machine.swept_revision, lambda result: None)
