@@ -111,11 +111,11 @@ def _of_deletion(store: Store, deletion: rpc_pb2.DeleteRangeRequest) -> float:
 def _of_deleted_range(store: Store, key: bytes, range_end: bytes) -> float:
     """Earlier commands of the entry can add keys to the range, but only as many as their own work.
 
-    The index does not show two costs: a sparse range can list keys that are long compacted, and each key with a lease
-    needs a page that might be on the disk.
+    The listed keys of a sparse range count, even if they are compacted. Each key with a lease needs a page that might be
+    on the disk.
     """
     end = None if range_end == FROM_KEY else range_end
-    if store.disk_waits.must_stop() or store.derived.sparse_ranges.at(key, end) != (None, end):
+    if store.disk_waits.must_stop():
         return math.inf
     found = select_whole(store, key, end, store.revision, RANGE_KEYS_MAX + 1)
     return math.inf if found is None or found.has_leases else RANGE + 2 * found.looked_at

@@ -232,6 +232,13 @@ def test_the_deletion_of_a_short_range_is_small_work_only_without_leases(machine
     assert is_small(machine, delete(b"k/", b"k0")) == expected
 
 
+def test_a_short_deletion_among_many_deleted_keys_is_small_work(machine):
+    apply(machine, *(put(b"k/%d" % number) for number in range(100)), *[delete(b"k/", b"k0")] * 2, put(b"k/5/a"))
+
+    assert machine.inspect(lambda store: store.derived.sparse_ranges.at(b"k/5/", b"k/50")[0])
+    assert is_small(machine, delete(b"k/5/", b"k/50"))
+
+
 def test_the_deletion_of_an_empty_range_is_no_small_work_while_its_compacted_keys_are_listed(machine):
     apply(machine, *(put(b"k/%d" % number) for number in range(100)), *[delete(b"k/", b"k0")] * 2)
     apply(machine, *(put(b"k/%d" % number, lease=1) for number in range(100)))
