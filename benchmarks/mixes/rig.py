@@ -29,6 +29,7 @@ MIXES: Final = {
     "create-delete": "create and delete, as Kubernetes does",
     "txn-5": "a comparison and five puts",
     "register": "grant, put, revoke",
+    "watch": "watch a key, put it, and cancel",
     "random-range": "ranges with random options",
     "random-txn": "random transactions",
     "mutex": "one mutex, after 20,000 uses",

@@ -35,6 +35,7 @@ var mixes = map[string]mix{
 	"create-delete": createAndDelete,
 	"txn-5":         putFive,
 	"register":      register,
+	"watch":         watchOnce,
 	"random-range":  sometimes(listsPerPut, putListed, randomRange),
 	"random-txn":    randomTxn,
 	"mutex":         useMutex,
@@ -206,6 +207,26 @@ func putFive(ctx context.Context, c *caller) error {
 		return err
 	}
 	return expect(got.Succeeded && len(got.Responses) == len(puts), "five puts: %v", got)
+}
+
+func watchOnce(ctx context.Context, c *caller) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	key := c.newKey()
+	responses := c.client.Watch(ctx, key, clientv3.WithCreatedNotify())
+	if created := <-responses; !created.Created {
+		return fmt.Errorf("no watch on %s: %v", key, created.Err())
+	}
+	written, err := c.client.Put(ctx, key, value)
+	if err != nil {
+		return err
+	}
+	got, isOpen := <-responses
+	if !isOpen {
+		return fmt.Errorf("the watch on %s has ended: %v", key, ctx.Err())
+	}
+	isRight := len(got.Events) == 1 && got.Events[0].Kv.ModRevision == written.Header.Revision
+	return expect(isRight, "watching %s: %v", key, got)
 }
 
 func register(ctx context.Context, c *caller) error {
