@@ -3,8 +3,8 @@
 An estimate is an upper bound. A look also finds the *shape* of a txn: where it would end now. But an earlier write can
 still change that: of many that compare and swap one key, only the first succeeds. So each user has a *window* for each
 shape, which is the number of txns that may be in flight at the measured cost. It opens with the first txn whose CPU time
-fits its shape, grows with each further one, and closes with the first that costs much more. A burst therefore gets about
-as many txns into the log as have just been cheap together.
+and response fit its shape, grows with each further one, and closes with the first that costs much more. A burst therefore
+gets about as many txns into the log as have just been cheap together.
 
 Source: slow start (RFC 5681), and the validation of an unused window (RFC 7661).
 """
@@ -15,7 +15,11 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from raftkv.state.machine.write_cost import Shape
+from raftkv.pb import rpc_pb2
+from raftkv.state.machine import Answer
+from raftkv.state.machine.write_cost import BYTES_PER_KEY, Shape
+from raftkv.state.mvcc.responses import LargeResponse
+from raftkv.system.memory_budget import SMALL_BYTES
 
 WINDOW_MAX: Final = 128
 IDLE_S: Final = 1.0
@@ -58,9 +62,10 @@ class ShapeWindows:
         has_room_again: whether `admit` might now accept what it has refused. The caller resets it.
     """
 
-    def __init__(self, cheap_cost: float) -> None:
+    def __init__(self, cheap_cost: float, turn_cost: float) -> None:
         self.has_room_again = False
         self._cheap_cost = cheap_cost
+        self._turn_cost = turn_cost
         self._windows: dict[tuple[str, Hashable], _Window] = {}
         self._swept_at = 0.0
 
@@ -83,17 +88,21 @@ class ShapeWindows:
             windows.append(window)
             # The look sees a range grow before a clock does. The memory for a response depends on this.
             cost += max(window.cost, shape.seen_cost)
+        if cost > self._turn_cost:  # Its commands must be separated.
+            _leave(windows)
+            return None
         for window in windows:
             window.peak = max(window.peak, window.used)
         shapes.windows = windows
         return cost
 
-    def learn(self, shapes: Shapes, cpu_s: Sequence[float]) -> None:
-        """Take the CPU time of each command of an applied submission, whether or not it was admitted."""
+    def learn(self, shapes: Shapes, answers: Sequence[Answer], cpu_s: Sequence[float]) -> None:
+        """Take the response and the CPU time of each command of a submission, whether or not it was admitted."""
         self.cancel(shapes)
         for position, shape in shapes.by_position.items():
             name, cost = (shapes.user, shape.name), cpu_s[position] * COST_PER_S
-            if cost > SURPRISE_FACTOR * (self._cheap_cost + shape.seen_cost):
+            had_memory = _size_of(answers[position]) <= SMALL_BYTES + BYTES_PER_KEY * shape.seen_cost
+            if not had_memory or cost > SURPRISE_FACTOR * (self._cheap_cost + shape.seen_cost):
                 self._windows.pop(name, None)
                 continue
             window = self._windows.setdefault(name, _Window(cost))
@@ -114,6 +123,12 @@ class ShapeWindows:
         self._windows = {name: window for name, window in self._windows.items() if not window.is_idle}
         for window in self._windows.values():
             window.is_idle = True
+
+
+def _size_of(answer: Answer) -> int:
+    if isinstance(answer, LargeResponse):
+        return sum(map(len, answer.parts))
+    return answer.ByteSize() if isinstance(answer, rpc_pb2.TxnResponse) else 0
 
 
 def _leave(windows: Sequence[_Window]) -> None:

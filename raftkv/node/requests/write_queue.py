@@ -70,8 +70,8 @@ class Submission:
     """Whether its batch was applied, even after the caller had given up."""
     parts: Sequence[Submission] = ()
     """The submissions by which `turns` has replaced this one."""
-    on_measured: Callable[[Sequence[float]], None] | None = None
-    """Gets the CPU time that each command took to apply, in seconds, even if the caller has given up."""
+    on_applied: Callable[[Sequence[Any], Sequence[float]], None] | None = None
+    """Gets the response and the CPU time of each command before the caller does, even if the caller has given up."""
 
     @property
     def weight(self) -> int:

@@ -369,6 +369,35 @@ async def test_txns_are_charged_their_measured_cost_whatever_a_look_sees(tmp_pat
         assert max(await writer.rounds()) == together_max
 
 
+async def test_a_group_of_txns_is_separated_if_its_measured_cost_exceeds_a_turn(tmp_path, monkeypatch):
+    take_cpu_time(monkeypatch, 40, succeeded=True)
+    async with writer_at(tmp_path) as writer:
+        for number in range(20):
+            writer.send(str(number), guarded(b"early %d" % number))
+        await writer.rounds()
+
+        writer.send("*", *(guarded(b"%d" % number) for number in range(4)), connection_of=str)
+
+        assert (await writer.log())[20:] == [b"0", b"1"]
+
+
+@pytest.mark.parametrize(("value_bytes", "together"), [(1, 6), (100_000, 1), (1 << 20, 1)])
+async def test_a_response_that_has_exceeded_its_memory_closes_the_window(tmp_path, value_bytes, together):
+    async with writer_at(tmp_path) as writer:
+        writer.send("a", put(b"s/value", bytes(value_bytes)))
+        for number in range(20):
+            writer.send("a", guarded(b"early %d" % number))
+        await writer.rounds()
+        writer.send("other", txn(b"other guard"))
+        writer.send("a", guarded(b"late", b"other guard"))
+        await writer.rounds()
+
+        for number in range(6):
+            writer.send(str(number), guarded(b"%d" % number))
+
+        assert (await writer.rounds())[0] == together
+
+
 async def test_a_burst_that_swaps_one_key_takes_turns_although_each_txn_would_succeed_now(tmp_path, monkeypatch):
     take_cpu_time(monkeypatch, KEYS, succeeded=False)
     async with writer_at(tmp_path) as writer:

@@ -31,10 +31,10 @@ def test_equal_seeds_of_tier_ten_produce_equal_runs(seed: int) -> None:
 def test_the_simulated_cpu_clock_opens_and_closes_windows(monkeypatch) -> None:
     learn, changes = ShapeWindows.learn, set()
 
-    def observed(windows: ShapeWindows, shapes, cpu_s) -> None:
+    def observed(windows: ShapeWindows, shapes, *results) -> None:
         (shape,) = shapes.by_position.values()
         was_open = windows.is_open(shapes.user, shape)
-        learn(windows, shapes, cpu_s)
+        learn(windows, shapes, *results)
         changes.add((was_open, windows.is_open(shapes.user, shape)))
 
     monkeypatch.setattr(ShapeWindows, "learn", observed)
