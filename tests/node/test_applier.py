@@ -448,8 +448,9 @@ def test_space_that_a_compaction_frees_is_reported_without_a_further_entry(tmp_p
 
 
 def test_a_busy_applier_removes_compacted_versions(bench: Bench) -> None:
-    are_queued = threading.Event()
-    bench.applier.call(lambda machine: are_queued.wait(WAIT_S), lambda result: None)
+    is_busy, are_queued = threading.Event(), threading.Event()
+    bench.applier.call(lambda machine: is_busy.set() or are_queued.wait(WAIT_S), lambda result: None)
+    assert is_busy.wait(WAIT_S)
     bench.applier.apply([batch(1, *(put(b"key", b"%d" % n) for n in range(50))), batch(2, compact(40))])
     for _ in range(100):
         bench.applier.call(lambda machine: machine.swept_revision, lambda result: None)
