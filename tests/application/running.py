@@ -118,6 +118,8 @@ async def _repeat(run: Context, step: Step) -> None:
         except RequestError as error:
             rule = "maintenance causes no error" if run.setting.is_calm else "faults cause only documented errors"
             raise Violation(rule, f"{step.__name__}: {error!r}") from error
+        if asyncio.current_task().cancelling():  # The tolerated error of a cleanup has replaced the cancellation.
+            raise asyncio.CancelledError
         await asyncio.sleep(POLL_INTERVAL_S)
 
 
