@@ -11,9 +11,8 @@ from tests.server.grpc_api import Failed
 from tests.server.process import servers_in
 from tests.state.auth.signing_in import Side
 from tests.state.auth.test_certificates import with_certificate
-from tests.versions.releases import only
 
-pytestmark = [pytest.mark.long, only("559f399")]
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture
