@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Collection
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final, Literal, get_args
 
 from raftkv.client import calls
-from raftkv.client.pages import Pages
+from raftkv.client.pages import PAGE_FIRST, Pages
 from raftkv.client.scheduling.job_store import (
     NO_NOTES,
     JobStore,
@@ -29,6 +30,11 @@ from raftkv.pb import rpc_pb2
 
 JobState = Literal["waiting", "running", "delayed", "failed"]
 STATES: Final[tuple[JobState, ...]] = get_args(JobState)
+JOBS_FIRST: Final = 16
+"""Number of jobs in the first page, because their values can be large."""
+KEYS_AT_ONCE: Final = 32
+GET_COST: Final = 10
+"""A get in a transaction costs as much as this many keys of a range."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,18 +118,36 @@ class JobReader:
 
     async def counts(self) -> dict[JobState, int]:
         store = self._store
-        counted = map(self._counting, (store.delayed, store.due, store.failed, store.failed_notes))
-        delayed, due, failed, failed_notes, taken, *jobs = await self._read(
-            *counted, calls.range_request(prefix=store.taken), *store.samples(store.jobs)
+        counted = map(self._counting, (store.delayed, store.due, store.failed, store.failed_notes, store.notes))
+        first_claims, late_claim = store.samples(store.taken)
+        first_claims.limit, first_claims.keys_only = KEYS_AT_ONCE, False
+        delayed, due, failed, failed_notes, notes, *found = await self._read(
+            *counted, first_claims, late_claim, *store.samples(store.jobs)
         )
-        claims = [claim for key, claim in by_key(store.taken, taken.items).items() if is_key(key)]
-        running = sum(bool(claim.value) for claim in claims)
+        running, paused = await self._count_claims(found[:2], notes.count)
         return {
-            "waiting": max(0, await self._without_foreign(store.jobs, jobs) - len(claims)) + due.count,
+            "waiting": max(0, await self._without_foreign(store.jobs, found[2:]) - running - paused) + due.count,
             "running": running,
-            "delayed": delayed.count - due.count + len(claims) - running,
+            "delayed": delayed.count - due.count + paused,
             "failed": failed.count if failed.count == failed_notes.count else await self._count_failed(),
         }
+
+    async def _count_claims(self, samples: list[RangeResult], notes_count: int) -> tuple[int, int]:
+        """Return the numbers of running and of paused jobs. A paused job has notes, so other claims need not be read."""
+        store, first = self._store, samples[0]
+        if not first.more:
+            claims = by_key(store.taken, first.items)
+        elif shows_foreign(store.taken, samples) or notes_count * GET_COST > first.count:
+            claims = await self._read_all(store.taken, self._range(store.taken))
+        else:
+            keys = [store.taken + key for key in await self._names(store.notes)] if notes_count else []
+            paused = 0
+            for start in range(0, len(keys), KEYS_AT_ONCE):
+                found = await self._get(*keys[start : start + KEYS_AT_ONCE])
+                paused += sum(claim is not None and not claim.value for claim in found)
+            return max(0, first.count - paused), paused
+        are_running = [bool(claim.value) for key, claim in claims.items() if is_key(key)]
+        return are_running.count(True), are_running.count(False)
 
     async def _without_foreign(self, area: bytes, samples: list[RangeResult]) -> int:
         """Return the number of KEYs in an area, given the results of `JobStore.samples`."""
@@ -150,32 +174,52 @@ class JobReader:
             "delayed": (store.taken, store.delayed),
             "failed": (store.failed,),
         }
-        return [(area, Pages(self._range(area), page=16)) for area in areas[checked_state(state)]]
+        return [(area, Pages(self._range(area), page=JOBS_FIRST)) for area in areas[checked_state(state)]]
 
     async def page(self, area: bytes, pages: Pages) -> list[JobInfo] | None:
         """Return the next jobs of an area; None at its end."""
+        found = await self.page_with_notes(area, pages)
+        return None if found is None else [job for job, _ in found]
+
+    async def page_with_notes(self, area: bytes, pages: Pages) -> list[tuple[JobInfo, Notes]] | None:
         pages.revision = 0  # Each page is read at the current revision, so a compaction cannot end a long listing.
         if (request := pages.next_page()) is None:
             return None
-        store, items = self._store, by_key(area, pages.got(await self._sender.send(request, self._timeout)))
+        store, result = self._store, await self._sender.send(request, self._timeout)
+        items = by_key(area, pages.got(result))
         if area in (store.jobs, store.taken):
             items = {key: item for key, item in items.items() if is_key(key)}
         if not items:
             return []
         if area == store.delayed:
-            return [_delayed(key, item)[0] for key, item in items.items()]
+            return [_delayed(key, item) for key, item in items.items()]
         if area == store.due:
-            keys = [store.parse_due(item.key)[1] for item in items.values()]
-            due = [(key, await self._get(store.delayed + key)) for key in keys]
-            return [_delayed(key, item)[0] for key, (item,) in due if item is not None]
+            return await self._due_jobs([store.parse_due(item.key)[1] for item in items.values()])
         if area == store.failed:
             notes = await self._beside(store.failed_notes, items)
-            return [job[0] for key, item in items.items() if (job := _failed(key, item, notes.get(key)))]
+            return [job for key, item in items.items() if (job := _failed(key, item, notes.get(key)))]
         if area == store.taken:
-            found = [(key, await self._get(store.jobs + key, area + key, store.notes + key)) for key in items]
-            return [_queued(key, item, claim, notes)[0] for key, (item, claim, notes) in found if item is not None]
+            return await self._claimed_jobs(items, result.revision)
         claims, notes = await self._beside(store.taken, items), await self._beside(store.notes, items)
-        return [_queued(key, item, claims.get(key), notes.get(key))[0] for key, item in items.items()]
+        return [_queued(key, item, claims.get(key), notes.get(key)) for key, item in items.items()]
+
+    async def _due_jobs(self, keys: list[bytes]) -> list[tuple[JobInfo, Notes]]:
+        area = self._store.delayed
+        items = await self._most_of(area, keys)
+        found = [(key, items.get(key) or (await self._get(area + key))[0]) for key in keys]
+        return [_delayed(key, item) for key, item in found if item is not None]
+
+    async def _claimed_jobs(self, claims: dict[bytes, KeyValue], revision: int) -> list[tuple[JobInfo, Notes]]:
+        """Return the jobs of claims that were read at `revision`. A job that has changed since is read with its claim."""
+        store, found = self._store, []
+        items, all_notes = await self._most_of(store.jobs, claims), await self._beside(store.notes, claims)
+        for key in claims:
+            item, claim, notes = items.get(key), claims.get(key), all_notes.get(key)
+            if item is None or item.mod_revision > revision:
+                item, claim, notes = await self._get(store.jobs + key, store.taken + key, store.notes + key)
+            if item is not None:
+                found.append(_queued(key, item, claim, notes))
+        return found
 
     def _range(self, area: bytes) -> rpc_pb2.RangeRequest:
         """Read an area. Of the due times, read only those that have passed: their jobs wait for a worker."""
@@ -199,8 +243,16 @@ class JobReader:
         """Read the keys of another area that belong to a page of jobs."""
         return await self._read_all(area, calls.range_request(area + min(items), area + max(items) + b"\0"))
 
-    async def _read_all(self, area: bytes, whole: rpc_pb2.RangeRequest) -> dict[bytes, KeyValue]:
-        pages = Pages(whole)
+    async def _most_of(self, area: bytes, keys: Collection[bytes]) -> dict[bytes, KeyValue]:
+        """Read the jobs with these KEYs as one range. It ends early if a backlog lies between them."""
+        request = calls.range_request(area + min(keys), area + max(keys) + b"\0")
+        request.limit = 2 * len(keys)
+        return await self._read_all(area, request, JOBS_FIRST)
+
+    async def _read_all(
+        self, area: bytes, whole: rpc_pb2.RangeRequest, first_count: int = PAGE_FIRST
+    ) -> dict[bytes, KeyValue]:
+        pages = Pages(whole, page=first_count)
         found: dict[bytes, KeyValue] = {}
         while (request := pages.next_page()) is not None:
             found |= by_key(area, pages.got(await self._sender.send(request, self._timeout)))
