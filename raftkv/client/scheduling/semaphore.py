@@ -14,12 +14,14 @@ from raftkv.client.calls import Key
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.local_turn import Caller, running_task, this_task
 from raftkv.client.coordination.locking import AsyncLock, Lock
-from raftkv.client.coordination.loop_tasks import CLEANUP_S, EngineProvider
+from raftkv.client.coordination.loop_tasks import CLEANUP_S, EngineProvider, repeated
 from raftkv.client.coordination.signatures import sign
+from raftkv.client.operation import RANGE, Operation
 from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.values import KeyValue
 from raftkv.errors import Compacted, ConfigError
 from raftkv.pb import key_queue_requests as requests
+from raftkv.pb import rpc_pb2
 
 L = TypeVar("L", AsyncLock, Lock)
 
@@ -96,8 +98,24 @@ class SlotQueue(KeyQueue):
         return sign(since, self._slots)
 
     async def is_full(self) -> bool:
+        """Any `slots` members show it, so all keys are read only if the first ones include other data."""
+        has_enough, are_members = await repeated(self._home, self._sampling, self._timeout)
+        if not has_enough or are_members:
+            return has_enough
         _, members = await self._members(self._timeout)
         return len(members) >= self._slots
+
+    def _sampling(self) -> Operation[tuple[bool, bool]]:
+        """Ask whether the queue has at least `slots` keys, and whether its first keys are as many members."""
+
+        def result(found: rpc_pb2.RangeResponse) -> tuple[bool, bool]:
+            if found.count < self._slots:
+                return False, False
+            return True, sum(requests.is_member(self.prefix, one) for one in found.kvs) == self._slots
+
+        request = rpc_pb2.RangeRequest(key=self.prefix, range_end=requests.end_of(self.prefix), keys_only=True)
+        request.limit = min(self._slots, requests.PAGE_KEYS)
+        return Operation(RANGE, request.SerializeToString(), result)
 
     async def is_first(self, place: QueueEntry) -> bool:
         _, members = await self._members(self._timeout)

@@ -82,3 +82,12 @@ def test_waiting_for_a_slot_has_a_time_limit(kv: raftkv.Client, name: str) -> No
 def test_a_semaphore_needs_a_whole_number_of_slots(kv: raftkv.Client) -> None:
     with pytest.raises(raftkv.ConfigError, match="slots is 0; it must be a whole number greater than 0"):
         kv.semaphore("render", 0)
+
+
+@pytest.mark.parametrize("own", ["0", "z", "0/{lease:x}"])
+def test_data_below_a_semaphore_neither_fills_it_nor_hides_a_holder(kv: raftkv.Client, name: str, own: str) -> None:
+    slots = kv.semaphore(name, 2, timeout=0)
+    with kv.lease(60) as lease:
+        kv.put(f"{name}/{own.format(lease=lease.id)}", "mine", lease=lease)
+        with slots, slots, pytest.raises(raftkv.DeadlineExceeded), slots:
+            pass
