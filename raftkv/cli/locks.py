@@ -49,6 +49,7 @@ def locks_list(settings: Settings, arguments: tuple[str, ...]) -> None:
     """
     is_json = wants_json(settings)
 
+    from raftkv.cli.concurrent_reads import read_each
     from raftkv.client.coordination.lock_listing import lock_names, read_lock
     from raftkv.client.threads.forwarding import finished
 
@@ -58,7 +59,7 @@ def locks_list(settings: Settings, arguments: tuple[str, ...]) -> None:
         except PermissionDenied:
             advice = f'use "{settings.program} locks list PREFIX" with keys that you may read'
             raise Failure(f"permission denied: {advice}") from None
-        found = filter(None, (finished(read_lock(kv.sender, name)) for name in names))
+        found = filter(None, read_each(kv, read_lock, names))
         if is_json:
             for lock in found:
                 echo_json(asdict(lock))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import asdict
@@ -137,8 +137,12 @@ def queue_retry(settings: Settings, arguments: tuple[str, ...], is_all: bool) ->
     name, *ids = arguments
     if bool(ids) == is_all:
         raise bad_arguments("queue retry takes either the IDs of jobs or --all")
-    with _opened(settings, name) as jobs:
-        _change(settings, ids or [job.id for job in jobs.jobs("failed")], partial(_retry, jobs), "retried")
+
+    from raftkv.cli.queue_changes import retry_all
+
+    with client_of(settings) as kv:
+        parts = [(ids, False)] if ids else retry_all(kv, name)
+        _change(settings, parts, partial(_retry, kv.queue(name)), "retried")
 
 
 @queue.subcommand("delete", "Delete jobs of a queue.", examples=DELETE_EXAMPLES)
@@ -152,9 +156,12 @@ def queue_delete(settings: Settings, arguments: tuple[str, ...], state: JobState
     name, *ids = arguments
     if not ids and not state:
         raise bad_arguments("queue delete takes the IDs of jobs, --state or both")
-    with _opened(settings, name) as jobs:
-        chosen = ids or [job.id for job in jobs.jobs(state)]
-        _change(settings, chosen, partial(_delete, jobs, state), "deleted", is_strict=bool(ids))
+
+    from raftkv.cli.queue_changes import delete_all
+
+    with client_of(settings) as kv:
+        parts = delete_all(kv, name, state) if state and not ids else [(ids, False)]
+        _change(settings, parts, partial(_delete, kv.queue(name), state), "deleted", is_strict=bool(ids))
 
 
 @queue.subcommand("schedules", "List the schedules with their last and next run.", examples=SCHEDULES_EXAMPLES)
@@ -206,12 +213,15 @@ def _namespaces(kv: Client) -> set[bytes]:
 def _count_all(settings: Settings) -> None:
     is_json = wants_json(settings)
 
-    from raftkv.client.scheduling.queue_survey import survey
+    from raftkv.cli.concurrent_reads import read_each
+    from raftkv.client.scheduling.queue_survey import search_keys, summary_of
     from raftkv.client.threads.forwarding import finished
+    from raftkv.pb.job_keys import queues_in
 
     with client_of(settings) as kv:
         try:
-            queues = finished(survey(kv.sender))
+            names = sorted(finished(search_keys(kv.sender, lambda keys: queues_in(keys)[0])))
+            queues = [one for one in read_each(kv, summary_of, names) if any(one.counts.values())]
         except PermissionDenied:
             raise Failure(
                 "permission denied: finding all queues needs read access to all keys; name a queue, or pass --namespace"
@@ -249,23 +259,31 @@ def _delete(jobs: JobQueue, state: JobState | None, job_id: str) -> str | None:
 
 
 def _change(
-    settings: Settings, ids: Sequence[str], change: Callable[[str], str | None], verb: str, *, is_strict: bool = True
+    settings: Settings,
+    parts: Iterable[tuple[list[str], bool]],
+    change: Callable[[str], str | None],
+    verb: str,
+    *,
+    is_strict: bool = True,
 ) -> None:
-    """Apply `change` to jobs, and print their number. It returns None, or the reason why it has left a job unchanged,
-    which is an error if `is_strict`.
+    """Print the number of changed jobs. `parts` has IDs, each with whether their jobs are changed already.
+
+    The others get `change`. It returns None, or the reason why it has left a job unchanged, which is an error if
+    `is_strict`.
     """
-    is_json, changed = wants_json(settings), 0
+    is_json, changed, total = wants_json(settings), 0, 0
     with ThreadPoolExecutor(CONCURRENT_CHANGES) as threads:
-        for first in range(0, len(ids), ROWS_AT_A_TIME):
-            if first and sys.stderr.isatty():
-                click.echo(f"{first} of {len(ids)}\r", nl=False, err=True)
-            part = ids[first : first + ROWS_AT_A_TIME]
-            for job_id, refusal in zip(part, threads.map(change, part), strict=True):
+        for ids, is_done in parts:
+            if total >= ROWS_AT_A_TIME and sys.stderr.isatty():
+                click.echo(f"{verb} {changed}\r", nl=False, err=True)
+            total += len(ids)
+            refusals = [None] * len(ids) if is_done else threads.map(change, ids)
+            for job_id, refusal in zip(ids, refusals, strict=True):
                 changed += refusal is None
                 if refusal and is_strict:
                     click.echo(f'Error: job "{printable(job_id)}" {refusal}', err=True)
-    click.echo(json.dumps({verb: changed}) if is_json else f"{verb} {changed} of {len(ids)} jobs")
-    if is_strict and changed < len(ids):
+    click.echo(json.dumps({verb: changed}) if is_json else f"{verb} {changed} of {total} jobs")
+    if is_strict and changed < total:
         raise AlreadyReported
 
 

@@ -10,9 +10,11 @@ from datetime import datetime, timedelta
 import pytest
 
 from raftkv import Client, connect
+from raftkv.cli.concurrent_reads import NAMES_AT_ONCE
+from raftkv.cli.queue_changes import delete_all
 from tests.cli.conftest import Command, Outcome
 from tests.server.process import servers_in
-from tests.support import WAIT_S
+from tests.support import WAIT_S, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -155,3 +157,54 @@ def test_schedules_are_listed_with_their_last_and_next_run(call: Command, kv: Cl
     assert (schedule["name"], next_run - last_run) == ("ticks", timedelta(seconds=1))
     times = [f"{at:%Y-%m-%dT%H:%M:%SZ}" for at in (next_run, last_run)]
     assert call("schedules").out.decode().split()[-3:] == ["ended", *times]
+
+
+@pytest.mark.parametrize(("state", "delay"), [("waiting", None), ("waiting", 0.01), ("delayed", 3600)])
+def test_deleting_a_state_takes_few_transactions_and_leaves_no_key(call, kv, state, delay):
+    name = uuid.uuid4().hex
+    kv.queue(name).put_many(map(str, range(300)), delay=delay)
+    kv.queue(name).put("with an ID", id="ann", delay=delay)
+    wait_for(lambda: kv.queue(name).counts()[state] == 301)
+    revision = kv.status().revision
+
+    assert call("delete", name, "--state", state).out == b"deleted 301 of 301 jobs\n"
+    assert kv.count(prefix=name) == 0
+    assert kv.status().revision - revision < 30
+
+
+def test_a_job_that_is_claimed_after_the_listing_is_not_deleted_as_waiting(kv, monkeypatch):
+    name, begin = uuid.uuid4().hex, kv.sender.begin
+    ids = [kv.queue(name).put("mail") for _ in range(3)]
+    with connect(kv.endpoints[0]) as worker:
+        taken = []
+        monkeypatch.setattr(kv.sender, "begin", lambda *sent: taken.append(worker.queue(name).get()) or begin(*sent))
+
+        assert list(delete_all(kv, name, "waiting")) == [(ids, False)]
+        taken[0].done()
+
+
+def test_retrying_all_returns_large_jobs_and_only_one_of_two_with_the_same_id(call, kv):
+    name = uuid.uuid4().hex
+    queue = kv.queue(name)
+    for job_id, value in [("ann", "first"), ("ann", "second"), *((str(n), bytes(800_000)) for n in range(3))]:
+        queue.put(value, id=job_id)
+        queue.get(timeout=WAIT_S).fail(retry=False)
+
+    outcome = call("retry", name, "--all")
+
+    assert (outcome.code, outcome.out) == (1, b"retried 4 of 5 jobs\n")
+    assert sorted(job.id for job in queue.jobs("waiting")) == ["0", "1", "2", "ann"]
+    assert len(queue.failed()) == 1
+    kv.delete(prefix=name)
+
+
+def test_count_shows_more_queues_than_it_reads_at_once_in_order(call, kv):
+    namespace = uuid.uuid4().hex + "/"
+    names = [f"{number:02}" for number in range(2 * NAMES_AT_ONCE + 1)]
+    for count, name in enumerate(names, 1):
+        kv.queue(namespace + name).put_many(["mail"] * count)
+
+    rows = map(json.loads, call("count", "--namespace", namespace, "-w", "json").out.splitlines())
+
+    assert [(row["name"], row["waiting"]) for row in rows] == [(name, count) for count, name in enumerate(names, 1)]
+    kv.delete(prefix=namespace)
