@@ -71,6 +71,7 @@ class ShapedSocket(Socket):
         self._extra["socket"] = self
         self._hosts = process.host, peer_host
         self._waiting: deque[bytes | None] = deque()
+        self._is_reading = True
         self._unread: deque[bytes | None] = deque()
         self._waiting_bytes = self._acked_bytes = self._arrives_at = 0
         self._kernel_bytes = KERNEL_BYTES
@@ -148,8 +149,15 @@ class ShapedSocket(Socket):
         elif len(self._unread) == 1:
             self._network.call_soon(self._read)
 
+    def pause_reading(self) -> None:
+        self._is_reading = False
+
+    def resume_reading(self) -> None:
+        self._is_reading = True
+        self._network.call_soon(self._read)
+
     def _read(self) -> None:
-        while self._unread:
+        while self._unread and self._is_reading:
             super()._receive(self._unread.popleft())
 
 
