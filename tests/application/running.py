@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 
 from raftkv import Compacted, RequestError
-from tests.application import coordination, keys, read_write_locks, rights, scheduling, stale
+from tests.application import coordination, keys, read_write_locks, reports, rights, scheduling, stale
 from tests.application.context import PATIENCE_S, Context, Setting, Step
 from tests.application.drawn.area import Area
 from tests.application.drawn.calls import requests
@@ -93,6 +93,8 @@ async def _work(run: Context, disturb: Callable[[Context], Awaitable[None]]) -> 
         features.append(read_write_locks.read_write_locks)
     if FALLBACKS in run.setting.features:
         features += [keys.late_follows, coordination.crowded_semaphore]
+    if "jobs" in run.setting.features:
+        features.append(reports.reports)
     async with AsyncExitStack() as clients, asyncio.TaskGroup() as group:
         for kv in run.clients:
             await clients.enter_async_context(kv)
