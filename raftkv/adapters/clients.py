@@ -14,7 +14,7 @@ from raftkv.errors import ConfigError, NotFound
 T = TypeVar("T")
 
 CONNECT_OPTIONS: Final = (
-    *("endpoints", "namespace", "timeout", "prefer_leader"),
+    *("endpoints", "namespace", "timeout", "prefer_leader", "discover"),
     *("ca_cert", "cert", "key", "user", "password"),
 )
 

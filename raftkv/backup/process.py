@@ -19,7 +19,7 @@ from raftkv.backup.errors import BackupError
 from raftkv.backup.health import Inspector
 from raftkv.backup.merging import Merger
 from raftkv.backup.retention import RetentionKeeper
-from raftkv.backup.source import Source, ask
+from raftkv.backup.source import Source
 from raftkv.backup.standby import StandbyKeeper
 from raftkv.backup.verifying import Verifier
 from raftkv.backup.work_directory import WorkDirectory
@@ -131,7 +131,7 @@ def _report(caller: Caller, status: Status) -> None:
     """Send the status to every member, so that it outlives any one of them."""
     for endpoint in caller.endpoints:
         with suppress(RequestError):  # A member that is down needs no report, and the receiver reports other errors.
-            ask(caller, endpoint, paths.BACKUP_REPORT, status, REPORT_TIMEOUT_S)
+            caller.ask(endpoint, paths.BACKUP_REPORT, status, REPORT_TIMEOUT_S)
 
 
 class StatusWriter:

@@ -5,9 +5,7 @@ from __future__ import annotations
 import secrets
 import time
 from contextlib import suppress
-from typing import Any, Final
-
-from google.protobuf.message import Message
+from typing import Final
 
 from raftkv.backup.errors import BackupError
 from raftkv.errors import Code, PermissionDenied, RequestError
@@ -78,19 +76,24 @@ class Source:
                 time.monotonic(),
             )
             try:
-                found: ReadResponse = ask(self._caller, endpoint, paths.BACKUP_READ, request, self._timeout_s)
+                found: ReadResponse = self._caller.ask(endpoint, paths.BACKUP_READ, request, self._timeout_s)
             except RequestError as error:
                 self._caller.order.put_last(endpoint)
                 self._bytes_max = 0
                 failures.append(f"{endpoint}: {_reason_of(error)}")
                 continue
+            discovery = self._caller.discovery
             if why := _why_other(found, timeline, after, revision):
+                if discovery is not None:  # The address of a former member can have a new owner.
+                    self._caller.order.put_last(endpoint)
                 raise OtherHistory(
                     f"the cluster at {endpoint} is not backed up, because {why}. If it has lost its data, stop it and "
                     "run raftkv backup restore. A second cluster, even a copy, needs another archive. Only if it replaces "
                     "the one in the archive, or if a copy of it has written there, make this cluster the latest backup "
                     "with raftkv backup new-timeline"
                 )
+            if discovery is not None:
+                discovery.follow(timeline.cluster_id)
             if not found.is_compacted:
                 self.endpoint, self._timeout_s = endpoint, max(TIMEOUT_MIN_S, 0.95 * self._timeout_s)
                 self._gap_rounds = 0
@@ -115,18 +118,6 @@ class Source:
         """
         if took_s < self._timeout_s / 2:
             self._bytes_max = max(self._bytes_max, min(2 * size, RESPONSE_BYTES_MAX))
-
-
-def ask(caller: Caller, endpoint: str, path: str, request: Message, timeout_s: float) -> Any:
-    """Call one member, and log in first if necessary. Raises RequestError."""
-    try:
-        caller.log_in(endpoint, caller.timeouts.call_s)
-        return caller.call_at(endpoint, path, request, timeout_s)
-    except RequestError as error:
-        if not caller.drop_rejected_token(error.message):
-            raise
-    caller.log_in(endpoint, caller.timeouts.call_s)
-    return caller.call_at(endpoint, path, request, timeout_s)
 
 
 def _reason_of(error: RequestError) -> str:

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from raftkv.client.transport.login import Login
     from raftkv.lab.bench.target import Target
     from raftkv.net.caller import Caller
+    from raftkv.net.caller_discovery import CallerDiscovery
     from raftkv.net.client_tls import ClientTls
     from raftkv.net.namespace import Namespace
 
@@ -74,12 +75,27 @@ def caller_of(settings: Settings, endpoints: Sequence[str] = ()) -> Caller:
     )
 
 
+def discovering_caller_of(settings: Settings) -> Caller:
+    """Like `caller_of`. With --discover, it learns the members of the cluster that is passed to `discovery.follow`."""
+    caller = caller_of(settings)
+    if settings.discover:
+        caller.discovery = _discovery_of(settings)
+    return caller
+
+
+@cache
+def _discovery_of(settings: Settings) -> CallerDiscovery:
+    from raftkv.net.caller_discovery import CallerDiscovery
+
+    return CallerDiscovery(addresses_of(settings), lambda: caller_of(settings))
+
+
 def lasting_caller_of(settings: Settings) -> Caller:
     """Like `caller_of`, for a command that runs long enough to fail over to a mistyped endpoint."""
     from raftkv.net.caller_check import CallerCheck
 
-    caller = caller_of(settings)
-    caller.cluster = CallerCheck(caller.endpoints, lambda: caller_of(settings), _warn)
+    caller = discovering_caller_of(settings)
+    caller.cluster = CallerCheck(caller, lambda: discovering_caller_of(settings), _warn)
     return caller
 
 
@@ -120,6 +136,7 @@ def client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> Client
         tls=tls,
         login=login_of_settings(settings),
         namespace=namespace_of_settings(settings),
+        discover=settings.discover,
     )
 
 
@@ -136,6 +153,7 @@ def async_client_of(settings: Settings, names: tuple[str, str, str] = FLAGS) -> 
         tls=tls,
         login=login_of_settings(settings),
         namespace=namespace_of_settings(settings),
+        discover=settings.discover,
     )
 
 

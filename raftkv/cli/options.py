@@ -209,6 +209,10 @@ GLOBAL_OPTIONS: tuple[click.Option, ...] = (
         multiple=True,
         help="Addresses of the servers, which are tried in turn.  [default: 127.0.0.1:2379]",
     ),
+    shared_flag(
+        "--discover",
+        help="Also use the members' advertised URLs. For commands that keep running, such as watch or lock.",
+    ),
     NAMESPACE,
     shared_option(
         "-w",
@@ -275,6 +279,7 @@ class Settings:
 
     Attributes:
         endpoints: one or more addresses such as `HOST:PORT`, with or without http:// or https://.
+        discover: whether long commands follow the members to their advertised URLs.
         namespace: the prefix of all keys; empty: the whole store.
         write_out: output format, which is one of FORMATS.
         hex: whether to print the bytes of keys and values as `\xNN`.
@@ -293,6 +298,7 @@ class Settings:
     """
 
     endpoints: tuple[str, ...] = ("127.0.0.1:2379",)
+    discover: bool = False
     namespace: str = ""
     write_out: str = "simple"
     hex: bool = False

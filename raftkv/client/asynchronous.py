@@ -61,7 +61,6 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
     Attributes:
         op: creates the operations of transactions, for example `kv.op.put(...)`.
-        endpoints: endpoints of the cluster.
         sender: internal object that sends the requests.
     """
 
@@ -78,12 +77,17 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         channels: GrpcioChannels | None = None,
         prefer_leader: bool = False,
         namespace: Namespace | None = None,
+        discover: bool = False,
     ) -> None:
-        self.endpoints = endpoints
-        access = Access(endpoints, tls, login, channels, prefer_leader, namespace)
+        access = Access(endpoints, tls, login, channels, prefer_leader, namespace, discover=discover)
         self.sender: AsyncSender = AsyncSender(access, timeout, limits)
         self.op = Operations(self.sender.home.namespace)
         self._known_holders: KnownHolders = {}
+
+    @property
+    def endpoints(self) -> tuple[str, ...]:
+        """The given endpoints. With `discover=True`, those of the other members follow once the client has connected."""
+        return self.sender.access.all_endpoints
 
     async def put(
         self,
@@ -926,6 +930,7 @@ def _again(access: Access, timeout: float, limits: Limits) -> AsyncClient:
         channels=access.channels,
         prefer_leader=access.prefer_leader,
         namespace=access.namespace,
+        discover=getattr(access, "discover", False),  # A stored pickle can lack it.
     )
 
 

@@ -40,6 +40,7 @@ def connect(
     channels: Channels | None = None,
     prefer_leader: bool = True,
     namespace: str | bytes | None = None,
+    discover: bool = False,
 ) -> Client:
     """Create a client of a cluster. The client connects when it is first used.
 
@@ -78,6 +79,8 @@ def connect(
             the order of the list.
         namespace: a prefix that ends with a slash, such as "shop/". The client puts it before every key, also those of
             locks, queues and schedules, and returns keys without it. No environment variable sets it.
+        discover: also use the client URLs that the members advertise, so that the client outlives the replacement of
+            all given endpoints. Leave it off behind a load balancer, NAT or a tunnel. Not with `channels`.
 
     Raises:
         ConfigError: an endpoint, the timeout, a certificate, a key, a channel or the namespace is invalid; a user is
@@ -91,8 +94,9 @@ def connect(
         tls=access.tls,
         login=access.login,
         channels=access.channels,
-        prefer_leader=_checked_preference(prefer_leader),
+        prefer_leader=_checked_switch("prefer_leader", prefer_leader),
         namespace=namespace_of(namespace),
+        discover=_checked_discover(discover, access),
     )
 
 
@@ -109,6 +113,7 @@ def connect_async(
     channels: Channels | None = None,
     prefer_leader: bool = True,
     namespace: str | bytes | None = None,
+    discover: bool = False,
 ) -> AsyncClient:
     """Create a client for asyncio. Arguments and errors are those of `raftkv.connect`; `channels` can also be
     channels of `grpc.aio`, and `password` a coroutine function.
@@ -124,15 +129,23 @@ def connect_async(
         tls=access.tls,
         login=access.login,
         channels=access.channels,
-        prefer_leader=_checked_preference(prefer_leader),
+        prefer_leader=_checked_switch("prefer_leader", prefer_leader),
         namespace=namespace_of(namespace),
+        discover=_checked_discover(discover, access),
     )
 
 
-def _checked_preference(prefer_leader: object) -> bool:
-    if not isinstance(prefer_leader, bool):
-        raise ConfigError(f"prefer_leader is {prefer_leader!r}; allowed: True or False")
-    return prefer_leader
+def _checked_switch(name: str, value: object) -> bool:
+    if not isinstance(value, bool):
+        raise ConfigError(f"{name} is {value!r}; allowed: True or False")
+    return value
+
+
+def _checked_discover(discover: object, access: Access) -> bool:
+    is_on = _checked_switch("discover", discover)
+    if is_on and access.channels is not None:
+        raise ConfigError("discover cannot be combined with channels, which have their own addresses and TLS")
+    return is_on
 
 
 def _access(

@@ -137,7 +137,7 @@ async def save_snapshot(access: Access, target: Target, timeout_s: float, *, all
         RequestError: the server rejected the request.
         OSError: the file cannot be written.
     """
-    addresses = access.endpoints
+    addresses = access.all_endpoints
     refusals: dict[str, str] = {}
     attempts = [(address, False) for address in addresses if not allow_stale or len(addresses) > 1]
     attempts += [(address, True) for address in addresses if allow_stale]
@@ -172,7 +172,7 @@ async def save_snapshot(access: Access, target: Target, timeout_s: float, *, all
 async def _is_foreign(connection: Connection, timeout_s: float) -> bool:
     """Return whether one of several endpoints leads to another cluster than the client's, and set the `refusal`."""
     own = connection.access.cluster
-    if own.id and len(connection.access.endpoints) > 1:
+    if own.id and len(connection.access.all_endpoints) > 1:
         with suppress(CallFailed):  # The request for the snapshot reports it.
             cluster_id, _ = await connection.identify(timeout_s)
             if cluster_id not in (0, HIDDEN, own.id):

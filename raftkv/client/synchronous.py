@@ -95,7 +95,6 @@ class Client(Closing):
 
     Attributes:
         op: creates the operations of transactions, for example `kv.op.put(...)`.
-        endpoints: endpoints of the cluster.
         sender: internal object that sends the requests.
     """
 
@@ -113,13 +112,18 @@ class Client(Closing):
         channels: GrpcioChannels | None = None,
         prefer_leader: bool = False,
         namespace: Namespace | None = None,
+        discover: bool = False,
     ) -> None:
-        self.endpoints = endpoints
-        access = Access(endpoints, tls, login, channels, prefer_leader, namespace)
+        access = Access(endpoints, tls, login, channels, prefer_leader, namespace, discover=discover)
         self.sender = BlockingSender(access, timeout, limits)
         self.op = Operations(self.sender.home.namespace)
         self._known_holders: KnownHolders = {}
         self._closed = False
+
+    @property
+    def endpoints(self) -> tuple[str, ...]:
+        """The given endpoints. With `discover=True`, those of the other members follow once the client has connected."""
+        return self.sender.access.all_endpoints
 
     put = blocking(AsyncClient.put)
     get = blocking(AsyncClient.get)
@@ -387,4 +391,5 @@ def _again(access: Access, timeout: float, limits: Limits) -> Client:
         channels=access.channels,
         prefer_leader=access.prefer_leader,
         namespace=access.namespace,
+        discover=getattr(access, "discover", False),  # A stored pickle can lack it.
     )

@@ -12,6 +12,7 @@
 | `grpc_status.py` | builds the headers of a call, and determines how it ended |
 | `blocking_channel.py`, `caller.py` | call servers without an event loop: one connection, and several endpoints |
 | `same_cluster.py`, `caller_check.py` | decide whether another cluster is a restore, and keep a long command with its own |
+| `discovery.py`, `caller_discovery.py` | decide which endpoints a client learns from the members, and learn them for a long command |
 | `timelines.py` | tells a client whether history that it has seen is gone |
 | `namespace.py` | adds a client's namespace to the keys of requests, and removes it from responses |
 | `endpoints.py` | parses the endpoints that users enter |

@@ -32,7 +32,7 @@ from raftkv.errors import (
     request_error,
 )
 from raftkv.net.blocking_channel import Call, Channel, Metadata
-from raftkv.net.endpoints import EndpointOrder, hosts_of, parse_endpoint
+from raftkv.net.endpoints import SECURE, EndpointOrder, hosts_of, parse_endpoint
 from raftkv.net.grpc_status import CallEnded, End, NotConnected
 from raftkv.net.lookup import look_ahead
 from raftkv.net.redial import first_channel
@@ -41,6 +41,7 @@ from raftkv.pb.services import method_at
 
 if TYPE_CHECKING:
     from raftkv.net.caller_check import CallerCheck
+    from raftkv.net.caller_discovery import CallerDiscovery
     from raftkv.net.client_tls import ClientTls
     from raftkv.net.namespace import Namespace
 
@@ -99,6 +100,7 @@ class Caller:
         token: sent with every request, unless it is empty.
         order: records which endpoints have failed.
         cluster: checks the responses to repeatable requests; None: any cluster may answer.
+        discovery: adds the endpoints of the members; None: only the given ones are used.
     """
 
     def __init__(
@@ -127,18 +129,32 @@ class Caller:
             namespace: the prefix of all keys in the calls; None: the whole store.
             order: one to share with other callers.
         """
-        self.endpoints = tuple(endpoints)
+        self._given = tuple(endpoints)
         self.timeouts = timeouts
         self.login = login
         self.token = token
         self.order = order or EndpointOrder()
         self.cluster: CallerCheck | None = None
+        self.discovery: CallerDiscovery | None = None
         self._hosts = hosts_of(endpoints)
         self._tls = tls
         self._is_tls_default = is_tls_default
         self._log = log
         self._namespace = namespace
         self._channels: dict[str, Channel] = {}
+
+    @property
+    def endpoints(self) -> tuple[str, ...]:
+        """The given endpoints, and then the learned ones."""
+        learned = () if self.discovery is None else self.discovery.learned
+        return self._given + tuple(one if one.startswith(SECURE) else f"http://{one}" for one in learned)
+
+    def needs_proof(self, endpoint: str) -> bool:
+        """See `Discovery.needs_proof`."""
+        return self.discovery is not None and self.discovery.needs_proof(self._address_of(endpoint))
+
+    def _address_of(self, endpoint: str) -> str:
+        return parse_endpoint(endpoint, (), tls=self._is_tls_default)
 
     def __enter__(self) -> Self:
         return self
@@ -154,7 +170,8 @@ class Caller:
 
     def in_turn(self) -> list[str]:
         """Return the endpoints in the order in which the next request should try them."""
-        look_ahead(self._hosts)  # The name servers might fail together with the endpoint in use.
+        hosts = self._hosts if self.discovery is None else hosts_of(self.endpoints)
+        look_ahead(hosts)  # The name servers might fail together with the endpoint in use.
         return self.order.of(self.endpoints)
 
     def call(self, path: str, request: Message | None = None, /, **fields: Any) -> Any:
@@ -209,6 +226,17 @@ class Caller:
             if not self.drop_rejected_token(error.message):
                 raise
         return send()
+
+    def ask(self, endpoint: str, path: str, request: Message, timeout_s: float) -> Any:
+        """Like `call_at`, but log in first if necessary."""
+        try:
+            self.log_in(endpoint, self.timeouts.call_s)
+            return self.call_at(endpoint, path, request, timeout_s)
+        except RequestError as error:
+            if not self.drop_rejected_token(error.message):
+                raise
+        self.log_in(endpoint, self.timeouts.call_s)
+        return self.call_at(endpoint, path, request, timeout_s)
 
     def checked(self, endpoint: str, response: Any) -> Any:
         """Return a response, or raise Unavailable if `cluster` rejects it."""
@@ -276,7 +304,7 @@ class Caller:
             return known
         if known is not None:
             known.close()
-        address = parse_endpoint(endpoint, (), tls=self._is_tls_default)
+        address = self._address_of(endpoint)
 
         def dial(within_s: float) -> Channel:
             return Channel(
@@ -295,6 +323,12 @@ class Caller:
         except NotConnected as error:
             self.order.put_last(endpoint)
             raise NoConnection(str(error)) from None
+        if self.discovery is not None:
+            if refusal := self.discovery.refusal(address, channel, min(timeout_s, self.timeouts.dial_s)):
+                channel.close()
+                self.order.put_last(endpoint)
+                raise NoConnection(refusal)
+            self.discovery.connected()
         self._channels[endpoint] = channel
         return channel
 

@@ -10,12 +10,13 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import closing
 from typing import Final
 
 from raftkv.errors import DeadlineExceeded, Outcome, RequestError, Unavailable
 from raftkv.net.caller import Caller, ask_each
+from raftkv.net.discovery import ANY_WATCH
 from raftkv.net.endpoints import hosts_of
 from raftkv.net.lookup import was_recalled
 from raftkv.net.same_cluster import (
@@ -40,18 +41,27 @@ class CallerCheck:
     """The checks of one caller.
 
     Args:
-        endpoints: those of the caller.
+        caller: the caller, which has the endpoints.
         new_caller: returns a caller with the same settings, and without connections.
         warn: receives a line for the user.
     """
 
-    def __init__(self, endpoints: Sequence[str], new_caller: Callable[[], Caller], warn: Callable[[str], None]) -> None:
-        self._endpoints = endpoints
+    def __init__(self, caller: Caller, new_caller: Callable[[], Caller], warn: Callable[[str], None]) -> None:
+        self._caller = caller
         self._new_caller = new_caller
         self._warn = warn
         self._rule = SameCluster()
         self._refusals: dict[str, str] = {}
         self._checked_at = self._surveyed_at = -math.inf
+
+    @property
+    def _endpoints(self) -> tuple[str, ...]:
+        return self._caller.endpoints
+
+    def _adopt(self, cluster_id: int) -> None:
+        self._rule.adopt(cluster_id)
+        if self._caller.discovery is not None:
+            self._caller.discovery.follow(cluster_id)
 
     def require(self, endpoint: str, cluster_id: int) -> None:
         """Check the cluster ID in a response that has needed a leader. This can take a few seconds.
@@ -61,8 +71,9 @@ class CallerCheck:
         """
         rule = self._rule
         if not rule.id:
-            rule.adopt(cluster_id)
-        is_recalled = _was_recalled(endpoint, since=self._checked_at)
+            self._adopt(cluster_id)
+        # Like a remembered address, a learned one is no evidence of a restore.
+        is_recalled = self._caller.needs_proof(endpoint) or _was_recalled(endpoint, since=self._checked_at)
         self._checked_at = time.monotonic()
         seen = Observation(self._checked_at, endpoint, cluster_id, has_leader=True, is_recalled=is_recalled)
         is_repeated = rule.might_be_restore(cluster_id, self._endpoints)
@@ -72,7 +83,7 @@ class CallerCheck:
         refusal = f"{endpoint} is not used: {OTHER_CLUSTER.format(cluster_id, rule.id)}"
         if verdict is Verdict.FOLLOW or (is_repeated and not is_recalled and self._proves_restore(cluster_id)):
             self._warn(RESTORED.format(rule.id, cluster_id))
-            rule.adopt(cluster_id)
+            self._adopt(cluster_id)
             return
         if self._refusals.get(endpoint) != refusal:
             self._refusals[endpoint] = refusal
@@ -131,8 +142,8 @@ def _identify(caller: Caller, endpoint: str) -> tuple[int, bool]:
             continue  # etcd lacks the first method, and can require a login.
         return status.header.cluster_id, bool(status.leader)
     caller.login = None
-    with caller.stream(endpoint, paths.WATCH) as call:  # etcd names its cluster even when it denies a watch.
-        call.send(rpc_pb2.WatchRequest(create_request={"key": b"\0"}).SerializeToString())
+    with caller.stream(endpoint, paths.WATCH) as call:
+        call.send(ANY_WATCH)
         response = call.read(time.monotonic() + ANSWER_S) or b""
     return rpc_pb2.WatchResponse.FromString(response).header.cluster_id, False
 

@@ -195,7 +195,7 @@ def test_a_gap_is_accepted_only_after_a_silent_member_was_asked_again(
             raise Unavailable("no response")
         return ReadResponse(founder=1, is_compacted=True)
 
-    monkeypatch.setattr(source, "ask", ask)
+    monkeypatch.setattr(Caller, "ask", ask)
     kinds = []
     with caller_at([f"unix://{tmp_path}/compacted", f"unix://{tmp_path}/silent"]) as caller:
         members = source.Source(caller)

@@ -359,6 +359,14 @@ async def test_each_attempt_of_a_job_is_a_span_with_the_workers_calls_below_it(r
     assert "secret" not in recorded.text
 
 
+def test_reading_the_members_for_discovery_makes_no_span(recorded, node):
+    with raftkv.connect(node.replace("127.0.0.1", "localhost"), discover=True, timeout=WAIT_S) as kv:
+        kv.get("k")
+        wait_for(lambda: len(kv.endpoints) > 1)
+
+    assert recorded.names == ["get"]
+
+
 async def test_a_job_without_a_block_is_a_span_from_when_it_was_taken(recorded, kv):
     queue = kv.queue("mails")
     await settled(queue.put("v"))

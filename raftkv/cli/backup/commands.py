@@ -16,7 +16,7 @@ import click
 
 from raftkv.cli.answers import call_each
 from raftkv.cli.backup.common import confirm, key_file_option, steps_shown, work_dir_option
-from raftkv.cli.clients import caller_of
+from raftkv.cli.clients import caller_of, discovering_caller_of
 from raftkv.cli.exits import AlreadyReported, Failure, bad_arguments
 from raftkv.cli.lazy import Lazy, LazyGroup, takes
 from raftkv.cli.options import Duration, Settings, flag, wants_json
@@ -93,7 +93,7 @@ def run(
 
     The process also restores the archive to a standby database all the time, compares it with the cluster, and deletes
     what is older than the archive's retention. It continues by itself after a failure of the cluster or of the archive, and reports its
-    problems to the members, for `raftkv doctor`. Give it the endpoints of all members.
+    problems to the members, for `raftkv doctor`. Give it the endpoints of all members, or --discover.
     """
     if not INTERVAL_MIN_S <= interval <= INTERVAL_MAX_S:
         raise bad_arguments(f"--interval: {interval:g}s; allowed: 50ms to 1h")
@@ -136,7 +136,7 @@ def run(
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})  # `raftkv.embedded.backup` holds it back until now.
     with suppress(KeyboardInterrupt):
         reuse_large_blocks()
-        process.run(archive, partial(caller_of, settings), Path(work_dir), options, board)
+        process.run(archive, partial(discovering_caller_of, settings), Path(work_dir), options, board)
     logging.getLogger("raftkv.backup").info("stopped")
 
 

@@ -225,14 +225,13 @@ def take_over(
 def _check_gone(settings: Settings) -> None:
     """Raise Failure unless every member of the old cluster is unreachable or has no quorum."""
     from raftkv.backup.ownership import sign_of_life
-    from raftkv.backup.source import ask
     from raftkv.net.caller import ask_all
     from raftkv.pb import paths
     from raftkv.pb.backup_pb2 import ReadRequest
 
     def read(endpoint: str) -> object:
         with caller_of(replace(settings, command_timeout=OLD_CLUSTER_S), [endpoint]) as caller:
-            return ask(caller, endpoint, paths.BACKUP_READ, ReadRequest(), OLD_CLUSTER_S)
+            return caller.ask(endpoint, paths.BACKUP_READ, ReadRequest(), OLD_CLUSTER_S)
 
     await_names(settings, share=1)  # A slow name server must not make a running cluster look dead.
     for endpoint, answer in zip(settings.endpoints, ask_all(settings.endpoints, read), strict=True):

@@ -28,9 +28,11 @@ from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.login import is_over
 from raftkv.client.transport.operation_queue import InFlightCall
 from raftkv.client.transport.outcomes import unreadable
+from raftkv.client.transport.own_cluster import IDENTIFY
 from raftkv.client.transport.session import Session
 from raftkv.errors import Code, ConfigError
 from raftkv.net.blocking_channel import Call, Channel
+from raftkv.net.discovery import refusal_at_learned
 from raftkv.net.grpc_status import CallEnded, End, NotConnected
 from raftkv.pb import paths, store_pb2
 
@@ -160,7 +162,7 @@ class DirectLine:
             self._beside = connection, connection.token
             self._channel = self._access.dial_blocking(connection.address, OPEN_S)
             _call_soon(connection, self._look, self._channel, connection)
-            self._require_own_cluster(metadata)
+            self._require_own_cluster(connection.address, metadata)
             self._stream = self._with_room().begin(paths.BATCHES, metadata=metadata)
             self._stream.read(time.monotonic() + OPEN_S)
         channel = self._with_room()
@@ -168,10 +170,14 @@ class DirectLine:
             opened = OPEN_SESSION.parse(channel.ask(OPEN_SESSION.path, b"", metadata=metadata, timeout_s=OPEN_S))
             self._session = Session(opened.session, opened.ttl_ms / 1000)
 
-    def _require_own_cluster(self, metadata: tuple[tuple[str, str], ...]) -> None:
+    def _require_own_cluster(self, address: str, metadata: tuple[tuple[str, str], ...]) -> None:
         """The engine's connection might be older than the present owner of its address."""
         own = self._access.cluster
-        if own.id:
+        if self._access.needs_proof(address):
+            status = IDENTIFY.parse(self._with_room().ask(IDENTIFY.path, b"", timeout_s=OPEN_S))
+            if refusal := refusal_at_learned(status.header.cluster_id, own.id):
+                raise NotConnected(refusal)
+        elif own.id:
             answer = self._with_room().ask(own.question.path, b"", metadata=metadata, timeout_s=OPEN_S)
             if not own.matches(own.question.parse(answer).header.cluster_id):
                 raise NotConnected("it belongs to another cluster")

@@ -26,7 +26,7 @@ class Access:
     """The checked arguments of `connect`. Every channel of a client is opened here, so none can miss the namespace.
 
     Attributes:
-        endpoints: as `parse_endpoints` returns them, or the names of `channels`.
+        endpoints: the given ones, as `parse_endpoints` returns them, or the names of `channels`.
     """
 
     endpoints: tuple[str, ...]
@@ -36,11 +36,20 @@ class Access:
     prefer_leader: bool = False
     namespace: Namespace | None = None
     cluster: OwnCluster = field(default_factory=OwnCluster, compare=False, repr=False)
+    discover: bool = False
+
+    @property
+    def all_endpoints(self) -> tuple[str, ...]:
+        """The given endpoints, and then those that the client has learned."""
+        return self.endpoints + self.cluster.discovery.learned
+
+    def needs_proof(self, address: str) -> bool:
+        return self.cluster.discovery.needs_proof(address)
 
     @property
     def names(self) -> list[str]:
         """The host names that the client looks up. grpcio has its own resolver."""
-        hosts = (target_of(endpoint).host for endpoint in self.endpoints)
+        hosts = (target_of(endpoint).host for endpoint in self.all_endpoints)
         return list(filter(can_move, hosts)) if self.channels is None else []
 
     async def dial(self, address: str, rotation: int = 0) -> GrpcChannel:

@@ -48,6 +48,7 @@ class Endpoint:
     """An address, and the results of the attempts to connect to it. The pools of a client share this object.
 
     Attributes:
+        is_only: whether the client has no other endpoint.
         turn: held during an attempt.
         refusal: why the last attempt failed; empty if it succeeded.
         rotation: which address of a host name is tried first. Each dial without an answer advances it, because the
@@ -59,7 +60,7 @@ class Endpoint:
         self.turn = asyncio.Lock()
         self.refusal = ""
         self.rotation = 0
-        self._is_only = is_only
+        self.is_only = is_only
         self._pause_s = 0.0
         self._paused_until = -math.inf
         self._connect_s = 0.0
@@ -81,9 +82,9 @@ class Endpoint:
             limit_s: the result of `limit_s`.
             stall_s: an earlier time for the second dial to the only endpoint, unless it is known to be slow.
         """
-        interval_s = REDIAL_S if self._is_only else REDIAL_SEVERAL_S
+        interval_s = REDIAL_S if self.is_only else REDIAL_SEVERAL_S
         left_s = limit_s
-        if self._is_only and self._grown_s() < stall_s < min(interval_s, limit_s):
+        if self.is_only and self._grown_s() < stall_s < min(interval_s, limit_s):
             yield stall_s
             left_s -= stall_s
         elif limit_s <= interval_s * (1 + JITTER):

@@ -13,6 +13,7 @@ from typing import Final
 
 from raftkv.client.operation import STATUS, Kind
 from raftkv.errors import ConfigError
+from raftkv.net.discovery import Discovery
 from raftkv.net.endpoints import parse_endpoint, target_of, without_login
 from raftkv.net.lookup import answers
 from raftkv.net.same_cluster import HIDDEN, OTHER_CLUSTER, RESTORED, SameCluster
@@ -38,6 +39,7 @@ class OwnCluster:
     Attributes:
         rule: judges the servers of other clusters.
         history: how far the client has seen the history of this cluster, and of those before it.
+        discovery: the endpoints of its members that the client has learned.
         question: the call that asks a server for its cluster. Unlike `STATUS`, `IDENTIFY` waits for no login or disk.
             It is `MEMBERS` if the user may not read the status, which newer versions of etcd show only to root.
         is_hidden: whether the only servers that answer are `HIDDEN`. They are used, so that callers see their errors.
@@ -46,6 +48,7 @@ class OwnCluster:
     def __init__(self) -> None:
         self.rule = SameCluster()
         self.history = SeenHistory(_warn_of_loss)
+        self.discovery = Discovery()
         self.question = STATUS
         self.is_hidden = False
         self._reported: dict[str, int] = {}

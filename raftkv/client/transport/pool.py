@@ -80,17 +80,19 @@ class Pool:
         current: the connection in use; None before the first one, and after it has broken.
         draining: the previous connection while there is no current one, if it had open streams when it was left.
         is_reachable: whether there is a connection, or no attempt has failed since the last one.
+        has_connected: set whenever one of the client's pools begins to use a connection.
         leases: the leases that the connection has renewed. Some might have ended.
         on_change: called when `usable` might have another result.
         on_replaced: called with a doubted connection when another one has answered, and with whether it was silent.
     """
 
     def __init__(self, access: Access, limits: Limits, parent: Pool | None = None) -> None:
-        self.addresses = access.endpoints
-        self.may_move = access.prefer_leader and len(self.addresses) > 1
+        self.addresses = access.all_endpoints
+        self.may_move = access.prefer_leader and (len(self.addresses) > 1 or access.discover)
         self.current: Connection | None = None
         self.draining: Connection | None = None
         self.is_reachable = False
+        self.has_connected: asyncio.Event = parent.has_connected if parent else asyncio.Event()
         self.leases: WeakSet[Expiring] = WeakSet()
         self.silence = Silence(limits.stall_s, len(self.addresses))
         self.on_change: Callable[[], None] = lambda: None
@@ -115,13 +117,14 @@ class Pool:
         self._ending: set[asyncio.Task[Any]] = set()
         self._is_closed = False
         self._next_lookup: asyncio.TimerHandle | None = None
-        if parent is None and access.names:
+        if parent is None and (access.names or access.discover):
             self._look_ahead()
 
     @property
     def trouble(self) -> str:
         """The reason why there is no connection, if known."""
-        return cannot_connect(self.addresses, {address: one.refusal for address, one in self._endpoints.items()})
+        refusals = {address: one.refusal for address, one in self._endpoints.items()}
+        return cannot_connect(self.addresses, refusals) + self._check.hint
 
     @property
     def has_leases(self) -> bool:
@@ -133,6 +136,19 @@ class Pool:
         child = Pool(self._access, self._limits, self)
         self._children.add(child)
         return child
+
+    def update_addresses(self) -> None:
+        """Let this pool and those from `another` use the endpoints that the client has learned. No connection ends."""
+        addresses = self._access.all_endpoints
+        for removed in self._endpoints.keys() - addresses:
+            del self._endpoints[removed]
+        for address in addresses:
+            self._endpoints.setdefault(address, Endpoint(address)).is_only = len(addresses) == 1
+        for pool in (self, *self._children):
+            pool.addresses = addresses
+            pool.silence.count_endpoints(len(addresses))
+            pool._next = 0 if pool.current is None else pool._place_of(pool.current.address, 1)
+        look_ahead(self._access.names)
 
     def usable(self) -> Connection | None:
         """Return the connection for new calls. After None, ask again at the next change."""
@@ -149,7 +165,7 @@ class Pool:
         parent = self._parent
         if parent is not None and not (self._is_connected or parent._is_connected) and parent.has_leases:
             # Watches notice a broken connection first, but only a late renewal loses anything.
-            self._next = self.addresses.index((await parent.connection()).address)
+            self._next = self._place_of((await parent.connection()).address)
         while (connection := self.usable()) is None:
             self._require_open()
             self._changed.clear()
@@ -190,7 +206,7 @@ class Pool:
             connection.end_batches()  # Refused batches would be repeated without a pause.
         if connection is not self.current:
             return
-        if self._doubted_at < math.inf:
+        if self._doubted_at < math.inf and connection.address in self._endpoints:
             self._endpoints[connection.address].failed()
         if connection.is_ready:
             self._doubted_at = math.inf
@@ -249,6 +265,10 @@ class Pool:
 
     def _in_use(self) -> list[Connection]:
         return [one for pool in (self, *self._children) for one in (pool.current, pool.draining) if one is not None]
+
+    def _place_of(self, address: str, offset: int = 0) -> int:
+        """Return the index of an address or its successor; 0 if its member was removed."""
+        return (self.addresses.index(address) + offset) % len(self.addresses) if address in self.addresses else 0
 
     def _require_open(self) -> None:
         if self._is_closed:
@@ -392,7 +412,8 @@ class Pool:
         self.current, self.is_reachable = connection, True
         connection.keep(is_kept=True)
         self._check.connected()
-        self._next = (self.addresses.index(connection.address) + 1) % len(self.addresses)
+        self.has_connected.set()
+        self._next = self._place_of(connection.address, 1)
         self._end_search()
 
     def _end_search(self) -> None:

@@ -53,6 +53,9 @@ class Silence:
         """The shorter of the last two response times. Unlike one slow response, it counts for any length of time."""
         self._last_s = 0.0
 
+    def count_endpoints(self, endpoint_count: int) -> None:
+        self._endpoint_count = endpoint_count
+
     def upload_bytes(self, sizes: Iterable[int]) -> int:
         """Return the `size` for `leave_at`, given the sizes of all unanswered requests on the connection."""
         return sum(size for size in sizes if size >= LARGE_BYTES or self._endpoint_count == 1)
