@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from contextlib import suppress
 
 import raftkv
 import raftkv.aio
 from benchmarks.interfaces.either_client import Client, done, entered
 from benchmarks.interfaces.trial import PYTHON, TTL_S, Neighbour, Rows, Trial
+from raftkv.client.coordination.signatures import sign
 from raftkv.client.threads.forwarding import finished
 
 rows = Rows(*PYTHON)
@@ -55,6 +57,13 @@ async def register(t: Trial, kv: Client) -> None:
             pass
 
 
+@rows.add("Registration.update", like=Neighbour("put"))
+async def update_registration(t: Trial, kv: Client) -> None:
+    async with entered(kv.register(t.fill()[0], t.value)) as registration:
+        for value in t.calls():
+            await done(registration.update(value))
+
+
 @rows.add("Client.lock", "Lock.acquire", "Lock.require", "Lock.release")
 async def lock(t: Trial, kv: Client) -> None:
     t.crowd(names=t.new_keys())
@@ -64,6 +73,24 @@ async def lock(t: Trial, kv: Client) -> None:
         await done(held.acquire())
         held.require()
         await done(held.release())
+
+
+@rows.add("Client.lock", like=Neighbour("lock", 2))
+async def shared_lock(t: Trial, kv: Client) -> None:
+    name = t.crowd(sign(time.time(), is_shared=True))
+    for _ in t.calls():
+        async with entered(kv.lock(name, shared=True)):
+            pass
+
+
+@rows.add("Client.lock")
+async def first_shared_lock(t: Trial, kv: Client) -> None:
+    """The client has not seen the other readers before."""
+    for _ in t.rounds():
+        name = t.crowd(sign(time.time(), is_shared=True))
+        with t.timed():
+            async with entered(kv.lock(name, shared=True)):
+                pass
 
 
 @rows.add("Lock.acquire")
@@ -134,8 +161,11 @@ async def observe(t: Trial, kv: Client) -> None:
 
 @rows.add("Client.every", "Schedule.close", "Schedule.is_closed")
 async def schedule(t: Trial, kv: Client) -> None:
+    """Create a schedule, wait for its first write, and close it."""
     for name in t.calls():
-        hourly = kv.every("1h", lambda _: None, name=name)
+        async with entered(kv.watch(prefix=name)) as writes:
+            hourly = kv.every("1h", lambda _: None, name=name)
+            await done(writes.next())
         await done(hourly.close())
         assert hourly.is_closed()
 

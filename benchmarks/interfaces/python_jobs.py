@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
+from typing import Any
 
 import raftkv
-from benchmarks.interfaces.either_client import Client, done, entered, listed
+from benchmarks.interfaces.either_client import Client, connect_like, done, entered, listed, waiting
 from benchmarks.interfaces.stored_jobs import ids_in, queue_of
 from benchmarks.interfaces.trial import PYTHON, TTL_S, Neighbour, Rows, Trial
+
+DELAY_COUNT = 15
 
 rows = Rows(*PYTHON)
 
@@ -64,6 +69,51 @@ async def run_job_beside_running(t: Trial, kv: Client) -> None:
         await done(queue.put(t.value))
         async with entered(await done(queue.get())):
             pass
+
+
+@rows.add("Client.queues", "JobQueues.get", "JobQueues.stop", like=Neighbour("run-jobs"))
+async def run_last_of_three(t: Trial, kv: Client) -> None:
+    for name in t.passes(lambda: queue_of(t)):
+        queues = kv.queues(kv.queue(t.key()), kv.queue(t.key()), kv.queue(name))
+        for _ in range(t.size):
+            await done((await done(queues.get())).done())
+        queues.stop()
+
+
+async def _wake(t: Trial, kv: Client, name: str, get: Callable[[], Any]) -> None:
+    """Time from another client's `put` until an idle worker has the job."""
+    async with entered(connect_like(kv, t.node.endpoint)) as producer:
+        for _ in range(DELAY_COUNT):
+            result = await waiting(kv, get)
+            with t.timed():
+                await done(producer.queue(name).put(t.value))
+                job = await done(result())
+            await done(job.done())
+
+
+@rows.add("JobQueue.get")
+async def wake_worker(t: Trial, kv: Client) -> None:
+    name = queue_of(t, "delayed")
+    await _wake(t, kv, name, kv.queue(name).get)
+
+
+@rows.add("JobQueues.get", like=Neighbour("wake-worker", 1.5, is_delay=True))
+async def wake_worker_of_three(t: Trial, kv: Client) -> None:
+    """The job arrives in the last queue."""
+    names = [queue_of(t, "delayed") for _ in range(3)]
+    await _wake(t, kv, names[-1], kv.queues(*map(kv.queue, names)).get)
+
+
+@rows.add("JobQueue.wait")
+async def wait_for_job(t: Trial, kv: Client) -> None:
+    """Wait for a job, and finish it."""
+    queue = kv.queue(queue_of(t))
+    for _ in t.rounds():
+        job = await done(queue.get())
+        with t.timed():
+            result = await waiting(kv, partial(queue.wait, job.id, timeout=TTL_S))
+            await done(job.done())
+            await done(result())
 
 
 @rows.add("JobQueue.get", like=Neighbour("count-unfinished"))

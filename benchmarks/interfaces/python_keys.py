@@ -7,20 +7,26 @@ from contextlib import suppress
 
 import raftkv
 import raftkv.aio
-from benchmarks.interfaces.either_client import Client, done, entered, listed
+from benchmarks.interfaces.either_client import Client, connect_like, done, entered, listed
 from benchmarks.interfaces.trial import PYTHON, TTL_S, Neighbour, Rows, Trial
 from raftkv.lab.cluster.ports import hold_ports, port_of
 
 rows = Rows(*PYTHON)
 
 
-@rows.add("connect", "Client.close")
+@rows.add("Client.close")
 async def connect(t: Trial, kv: Client) -> None:
-    module = raftkv if isinstance(kv, raftkv.Client) else raftkv.aio
     for key in t.calls():
-        other = module.connect(t.node.endpoint)
+        other = connect_like(kv, t.node.endpoint)
         await done(other.get(key))
         await done(other.close())
+
+
+@rows.add(like=Neighbour("connect"))
+async def connect_discovering(t: Trial, kv: Client) -> None:
+    for key in t.calls():
+        async with entered(connect_like(kv, t.node.endpoint, discover=True)) as other:
+            await done(other.get(key))
 
 
 @rows.add("Client.put")
@@ -134,6 +140,13 @@ async def delete_prefix(t: Trial, kv: Client) -> None:
 async def txn(t: Trial, kv: Client) -> None:
     for key in t.calls(t.fill()):
         swap = kv.txn().when(kv[key].version == 1).then(kv.op.put(key, t.value)).otherwise(kv.op.get(key))
+        assert (await done(swap.commit())).succeeded
+
+
+@rows.add("Operations.put", like=Neighbour("txn"))
+async def txn_ttl(t: Trial, kv: Client) -> None:
+    for key in t.calls(t.fill(ttl=TTL_S)):
+        swap = kv.txn().when(kv[key].version == 1).then(kv.op.put(key, t.value, ttl=TTL_S))
         assert (await done(swap.commit())).succeeded
 
 

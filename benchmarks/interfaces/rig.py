@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import random
+import statistics
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Final
@@ -15,6 +16,7 @@ from benchmarks.harness.systems import running
 from benchmarks.interfaces import commands, json_routes, python_coordination, python_jobs, python_keys
 from benchmarks.interfaces.trial import TTL_S, Cost, Node, Options, Row, Trial
 from raftkv.client.threads.forwarding import finished
+from raftkv.pb.job_keys import SCHEDULE_PREFIXES
 
 ROWS: Final = [
     row for module in (python_keys, python_coordination, python_jobs, commands, json_routes) for row in module.rows
@@ -34,15 +36,16 @@ def node_of(size: int) -> Iterator[Node]:
 
 
 def measure(row: Row, node: Node, seed: int) -> Cost:
-    """Return the cost of a row's cheapest round, and remove its keys, leases and history."""
+    """Return the cost of a row's cheapest round with the median of the wall times, and remove its keys and history."""
     options = Options.drawn(random.Random(f"{seed} {row.neighbour.feature if row.neighbour else row.feature}"))
     trial = Trial(node, options, random.Random(f"{seed} {row.feature} {row.interface}"))
     gc.collect()
     _run(row, trial)
-    node.kv.delete(prefix=trial.prefix)
+    for prefix in trial.prefix, *SCHEDULE_PREFIXES:
+        node.kv.delete(prefix=prefix)
     node.kv.compact(node.kv.put("standing/0", bytes(100)).revision, physical=True)
     cheapest = min(trial.costs, key=lambda cost: cost.cpu_us)
-    return cheapest._replace(wall_us=min(cost.wall_us for cost in trial.costs))
+    return cheapest._replace(wall_us=statistics.median(cost.wall_us for cost in trial.costs))
 
 
 def _run(row: Row, trial: Trial) -> None:

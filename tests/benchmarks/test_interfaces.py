@@ -2,14 +2,67 @@
 
 import inspect
 import re
+from importlib import import_module
 
 import click
 import pytest
 
+import raftkv
+import raftkv.aio
 from benchmarks.interfaces.__main__ import chosen_rows
 from benchmarks.interfaces.marks import Measured, marks_of
 from benchmarks.interfaces.rig import ROWS
 from benchmarks.interfaces.trial import INTERFACES, Cost, Neighbour, Row
+from raftkv.cli.main import SECTIONS, cli
+from raftkv.server.gateway.routes import routes
+from tests.docs.page import ROOT
+
+WITHOUT_ROW = {
+    "connect",  # Every trial calls it, and the row of this name times it.
+    "member",  # It starts a node, which `benchmarks.first_write` times.
+    "Writable.write",  # The caller implements it.
+}
+
+
+def covered(interface):
+    return {name for row in ROWS if row.interface == interface for name in row.covers}
+
+
+def public_calls(module, hidden_members):
+    """Yield the functions of a module, and the methods of its classes under the names of their blocking twins."""
+    for name in module.__all__:
+        found = getattr(module, name)
+        if inspect.isfunction(found):
+            yield name
+        elif inspect.isclass(found) and found is not raftkv.TxnBuilder:  # It is the base class of `Txn`.
+            twin = "LeaseLostEvent" if name == "AsyncLost" else name.removeprefix("Async")
+            methods = {method for method, _ in inspect.getmembers(found, inspect.isfunction) if method[0] != "_"}
+            if (module is raftkv.aio) or not name.startswith("Async"):
+                yield from (f"{twin}.{method}" for method in methods - hidden_members(found))
+
+
+@pytest.mark.parametrize(("interface", "module"), [("blocking", raftkv), ("asyncio", raftkv.aio)])
+def test_every_public_call_has_a_row(interface, module, monkeypatch):
+    monkeypatch.syspath_prepend(ROOT / "docs/site")
+
+    calls = set(public_calls(module, import_module("public_api").hidden_members))
+
+    assert {"Client.put", "Job.done"} <= calls
+    assert calls - WITHOUT_ROW - covered(interface) == set(), "add a row to benchmarks/interfaces/python_*.py"
+
+
+def test_every_command_for_keys_or_jobs_has_a_row():
+    commands = {"compaction"}
+    for name in SECTIONS["Commands to use the store"].split():
+        command = cli.get_command(click.Context(cli), name)
+        is_group = isinstance(command, click.Group)
+        commands |= {f"{name} {one}" for one in command.list_commands(click.Context(command))} if is_group else {name}
+
+    assert covered("command") == commands
+
+
+def test_every_method_with_a_json_route_has_a_row():
+    assert {routes()[f"/v3{route}"].path for route in covered("json")} == {one.path for one in routes().values()}
 
 
 def measured(feature, interface, small_us, large_us, *, starts=0, wall_us=1, like=None):
