@@ -18,7 +18,7 @@ def a_wait_ends_when_its_job_is_postponed(plant: Planter) -> None:
     plant(JobEnd, "_unfinished", hasty)
 
 
-@bug(0, tier=7)
+@bug(0, tier=7, seed=15)
 def a_worker_stays_with_a_later_queue_that_has_a_backlog(plant: Planter) -> None:
     first_waiting = QueueOrder._first_waiting
 
