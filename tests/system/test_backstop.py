@@ -100,6 +100,18 @@ def test_memory_that_is_about_to_return_costs_no_further_connection() -> None:
     assert [client.is_closed for client in member.clients] == [True, False]
 
 
+def test_closed_connections_whose_memory_is_used_again_hide_no_growth() -> None:
+    clients = [Client("ann", 2) for _ in range(200)]
+    member = Member(*clients[:78])
+
+    for client in clients[78:]:  # In one turn of the event loop, no connection ends.
+        member.clients.append(client)
+        member.backstop.add(client, 2 * MIB)
+        for closed in member.clients:
+            closed.held_mib *= not closed.is_closed
+        assert PROGRAM_MIB + sum(one.held_mib for one in member.clients) < CRITICAL_MIB + 16
+
+
 @pytest.mark.parametrize("own_mib", [160, 185])
 def test_the_members_own_memory_costs_quiet_clients_nothing(own_mib: int) -> None:
     member = Member(*(Client("ann", passed_mib=100) for _ in range(1000)))
