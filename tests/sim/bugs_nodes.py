@@ -216,8 +216,8 @@ def confirmed_read_does_not_wait_for_its_entries(plant: Planter) -> None:
 def answer_goes_to_whoever_waits_longest(plant: Planter) -> None:
     original = Proposals.resolve
 
-    def resolve(self: Proposals, sequence: int, answers: Any) -> None:
-        original(self, min(self._in_flight, default=sequence), answers)
+    def resolve(self: Proposals, sequence: int, *results: Any) -> Any:
+        return original(self, min(self._in_flight, default=sequence), *results)
 
     plant(Proposals, "resolve", resolve)
 
