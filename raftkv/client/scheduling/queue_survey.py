@@ -24,13 +24,6 @@ class QueueSummary:
     oldest_waiting_s: float | None
 
 
-async def survey(sender: Requester) -> list[QueueSummary]:
-    """Return the queues that have jobs, by name."""
-    names = await search_keys(sender, lambda keys: queues_in(keys)[0])
-    summaries = [await summary_of(sender, name) for name in sorted(names)]
-    return [summary for summary in summaries if any(summary.counts.values())]
-
-
 async def summary_of(sender: Requester, name: bytes) -> QueueSummary:
     """Describe one queue, which may be empty."""
     store = JobStore(name)
