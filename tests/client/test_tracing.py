@@ -359,6 +359,19 @@ async def test_each_attempt_of_a_job_is_a_span_with_the_workers_calls_below_it(r
     assert "secret" not in recorded.text
 
 
+async def test_a_job_from_several_queues_is_a_span_of_its_own_queue(recorded, kv):
+    urgent, normal = kv.queue("urgent"), kv.queue("normal")
+    await settled(normal.put("v"))
+    await settled(urgent.put("v"))
+    queues = kv.queues(urgent, normal)
+
+    for _ in range(2):
+        async with block(await settled(queues.get(timeout=WAIT_S))):
+            pass
+
+    assert recorded.names == ["queue.put", "queue.put", "process urgent", "job.done", "process normal", "job.done"]
+
+
 def test_reading_the_members_for_discovery_makes_no_span(recorded, node):
     with raftkv.connect(node.replace("127.0.0.1", "localhost"), discover=True, timeout=WAIT_S) as kv:
         kv.get("k")

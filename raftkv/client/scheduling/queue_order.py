@@ -109,8 +109,7 @@ class QueueOrder(JobSource):
 
     async def _first_free(self, is_loop: bool) -> int:
         """Wait until a queue has a free job, and return its place."""
-        engine = self.sender.home.usable()
-        waits = [engine.spawn(taker.on_loop().until_free(taker.worker, is_loop=is_loop)) for taker in self._takers]
+        waits = [asyncio.create_task(one.on_loop().until_free(one.worker, is_loop=is_loop)) for one in self._takers]
         try:
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -118,8 +117,7 @@ class QueueOrder(JobSource):
             for wait in waits:
                 wait.add_done_callback(take_error)
         for place in ended:
-            if not waits[place].cancelled():  # Otherwise, the client is closed, which the next request reports.
-                waits[place].result()
+            waits[place].result()
         return ended[0]
 
     @contextlib.asynccontextmanager

@@ -161,13 +161,14 @@ def test_stop_ends_the_loops_of_all_threads_but_no_get_and_no_single_queue(kv, n
     next(urgent).done()
 
 
-async def test_closing_the_client_ends_the_idle_calls(endpoint, names):
+async def test_closing_the_client_ends_the_idle_calls(endpoint, names, caplog):
     async with raftkv.aio.connect(endpoint) as kv:
         members = [kv.queue(name) for name in names]
         tasks = [await begun(kv.queues(*members).get(), members[0]) for _ in range(2)]
 
     errors = await asyncio.wait_for(asyncio.gather(*tasks, return_exceptions=True), WAIT_S)
     assert list(map(type, errors)) == [raftkv.Cancelled] * 2
+    assert [record.getMessage() for record in caplog.records if record.name == "asyncio"] == []
 
 
 def test_queues_rejects_anything_but_different_queues_of_its_client(kv, endpoint, names):
