@@ -387,6 +387,19 @@ def test_a_comparison_hides_neither_a_change_nor_its_limit(kv, browser, visit, o
     browser.see("#key .value", shown)
 
 
+def test_a_large_folder_shows_its_age_and_still_follows_new_keys(kv, browser, visit):
+    for part in range(20):
+        kv.put_many({f"vast/{part}/{number}": "" for number in range(1600)})
+    visit("folder=vast/")
+    browser.see("#count", "32,000 keys")
+    browser.see("#keys h2", "Read .* ago")
+
+    kv.put("vast/new", "")
+
+    browser.see("#keys li", "new")
+    kv.delete(prefix="vast/")
+
+
 def test_all_versions_can_be_reached(kv, browser, visit):
     for number in range(30):
         kv.put("thirty", str(number))

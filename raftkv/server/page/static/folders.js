@@ -12,12 +12,13 @@ import { exactText, fromBase64, toBase64, visible, visibleName } from "./text.js
 
 const SLASH = 0x2f;
 const ROWS = 100;
+const KEYS_A_MS = 5; // The node visits every key below the folder, so the pause between two reads grows with their number.
 const entries = document.querySelector("#keys ul");
 
 let prefix = new Uint8Array(); // Not read from its field, which cannot hold every key.
 let listing = null;
 
-new Part(entries.parentElement, () => read(listing, [], ""), { isCurrent, isEager: true });
+new Part(entries.parentElement, () => read(listing, [], ""), { isCurrent, isEager: true, pauseMsMin: () => listing.count / KEYS_A_MS });
 
 byId("prefix").addEventListener("input", (event) => {
   prefix = new TextEncoder().encode(event.target.value);
@@ -65,7 +66,7 @@ function enter(folder) {
 
 function list() {
   const { folder, search, revision } = place();
-  listing = { question: { name: folder, text: search, revision }, folder: folderOf(fromBase64(folder)), rows: [], after: "", wanted: 0, readAt: null };
+  listing = { question: { name: folder, text: search, revision }, folder: folderOf(fromBase64(folder)), rows: [], after: "", wanted: 0, count: 0, readAt: null };
   entries.replaceChildren();
   drawPath(listing.folder);
   return more();
@@ -107,6 +108,7 @@ async function read(asked, rows, after) {
     } while (found.after && rows.length < asked.wanted);
     draw(asked, rows, found.after);
     asked.readAt = request.revision;
+    asked.count = found.count;
     const matching = question.text ? `${count(rows.length)}${found.after ? " or more" : ""} of ` : "";
     say(byId("count"), found.count ? matching + counted(found.count, "key") : "no keys");
   } catch (error) {

@@ -16,7 +16,7 @@ export const storeRevision = () => revision;
 
 /** Read the parts that are due, and mark the old ones. `why` is the reason that the cluster cannot answer, or empty. */
 export function refreshParts(why, reported) {
-  if (outage && !why) for (const part of parts) part.dueAt = part.isSeen || part.isEager ? 0 : now();
+  if (outage && !why) for (const part of parts) Object.assign(part, { endedAt: part.isSeen || part.isEager ? 0 : now(), lastMs: 0, pauseMs: 0 });
   outage = why;
   revision = reported;
   for (const part of parts) part.refresh();
@@ -25,10 +25,10 @@ export function refreshParts(why, reported) {
 export class Part {
   /**
    * `read()` requests and draws the content of `box` while that is in view, unless `isCurrent()` knows that nothing has changed.
-   * If `isEager`, it also does so out of view at the start, and after an outage.
+   * If `isEager`, it also does so out of view at the start, and after an outage. `pauseMsMin()` can lengthen the pause between two reads.
    */
-  constructor(box, read, { isCurrent = () => false, againMs = 2000, unseenAgainMs = Infinity, isEager = false } = {}) {
-    Object.assign(this, { box, read, isCurrent, againMs, unseenAgainMs, isEager, isSeen: false, dueAt: 0, readAt: 0, lastMs: 0, pauseMs: 0, request: null, error: "" });
+  constructor(box, read, { isCurrent = () => false, pauseMsMin = () => 0, againMs = 2000, unseenAgainMs = Infinity, isEager = false } = {}) {
+    Object.assign(this, { box, read, isCurrent, pauseMsMin, againMs, unseenAgainMs, isEager, isSeen: false, endedAt: 0, readAt: 0, lastMs: 0, pauseMs: 0, request: null, error: "" });
     this.note = box.closest("section").querySelector("h2").appendChild(element("small", { class: "freshness" }));
     new IntersectionObserver((entries) => {
       this.isSeen = entries.at(-1).isIntersecting;
@@ -45,7 +45,11 @@ export class Part {
   }
 
   isDue() {
-    return !this.dueAt || now() >= this.dueAt + (this.isSeen ? 0 : this.unseenAgainMs);
+    return !this.endedAt || now() >= this.endedAt + this.pause() + (this.isSeen ? 0 : this.unseenAgainMs);
+  }
+
+  pause() {
+    return Math.min(PAUSE_MS_MAX, Math.max(this.pauseMs, this.pauseMsMin()));
   }
 
   async readNow() {
@@ -55,8 +59,8 @@ export class Part {
     if (request !== this.request) return;
     // One slow answer has probably waited for a leader. Only two in a row show that the part is large.
     const tookMs = error ? 0 : now() - request.at;
-    const pauseMs = Math.min(PAUSE_MS_MAX, Math.max(this.againMs, PAUSE_FACTOR * Math.min(tookMs, this.lastMs)));
-    Object.assign(this, { request: null, error, lastMs: tookMs, pauseMs, dueAt: now() + pauseMs });
+    const pauseMs = Math.max(this.againMs, PAUSE_FACTOR * Math.min(tookMs, this.lastMs));
+    Object.assign(this, { request: null, error, lastMs: tookMs, pauseMs, endedAt: now() });
     if (!error) this.readAt = now();
     this.mark();
   }
@@ -65,7 +69,7 @@ export class Part {
     const isLate = this.request && now() - this.request.at > SILENCE_MS;
     const why = outage || this.error || (isLate ? "no answer yet" : "");
     const ageMs = now() - this.readAt;
-    const showsAge = Math.max(ageMs, this.pauseMs + this.lastMs) > this.againMs + SILENCE_MS; // With long pauses, it would come and go.
+    const showsAge = Math.max(ageMs, this.pause() + this.lastMs) > this.againMs + SILENCE_MS; // With long pauses, it would come and go.
     const age = this.readAt && showsAge ? `Read ${duration(ageMs / 1000)} ago.` : "";
     const trouble = why && why !== "loading" ? `Not up to date: ${why}` : "";
     this.box.classList.toggle("old", Boolean(why));
