@@ -12,7 +12,7 @@ import { exactText, fromBase64, toBase64, visible, visibleName } from "./text.js
 
 const SLASH = 0x2f;
 const ROWS = 100;
-const KEYS_A_MS = 5; // The node visits every key below the folder, so the pause between two reads grows with their number.
+const KEYS_A_MS = 5; // The node counts or searches all keys below the folder, so the pause between two reads grows with their number.
 const entries = document.querySelector("#keys ul");
 
 let prefix = new Uint8Array(); // Not read from its field, which cannot hold every key.

@@ -16,7 +16,7 @@ export const storeRevision = () => revision;
 
 /** Read the parts that are due, and mark the old ones. `why` is the reason that the cluster cannot answer, or empty. */
 export function refreshParts(why, reported) {
-  if (outage && !why) for (const part of parts) Object.assign(part, { endedAt: part.isSeen || part.isEager ? 0 : now(), lastMs: 0, pauseMs: 0 });
+  if (outage && !why) for (const part of parts) Object.assign(part, { endedAt: part.isSeen || part.isEager ? 0 : now(), lastMs: 0, earlierMs: 0, pauseMs: 0 });
   outage = why;
   revision = reported;
   for (const part of parts) part.refresh();
@@ -28,7 +28,7 @@ export class Part {
    * If `isEager`, it also does so out of view at the start, and after an outage. `pauseMsMin()` can lengthen the pause between two reads.
    */
   constructor(box, read, { isCurrent = () => false, pauseMsMin = () => 0, againMs = 2000, unseenAgainMs = Infinity, isEager = false } = {}) {
-    Object.assign(this, { box, read, isCurrent, pauseMsMin, againMs, unseenAgainMs, isEager, isSeen: false, endedAt: 0, readAt: 0, lastMs: 0, pauseMs: 0, request: null, error: "" });
+    Object.assign(this, { box, read, isCurrent, pauseMsMin, againMs, unseenAgainMs, isEager, isSeen: false, endedAt: 0, readAt: 0, lastMs: 0, earlierMs: 0, pauseMs: 0, request: null, error: "" });
     this.note = box.closest("section").querySelector("h2").appendChild(element("small", { class: "freshness" }));
     new IntersectionObserver((entries) => {
       this.isSeen = entries.at(-1).isIntersecting;
@@ -38,7 +38,7 @@ export class Part {
 
   refresh() {
     if (!outage && !this.request && !document.hidden) {
-      if (this.isCurrent()) Object.assign(this, { readAt: now(), error: "" });
+      if (this.isCurrent()) Object.assign(this, { readAt: now(), endedAt: this.endedAt || now(), error: "" });
       else if (this.isDue()) this.readNow();
     }
     this.mark();
@@ -57,10 +57,11 @@ export class Part {
     this.request = request;
     const error = await this.read().then(() => "", ({ message }) => message);
     if (request !== this.request) return;
-    // One slow answer has probably waited for a leader. Only two in a row show that the part is large.
+    // One slow answer has probably waited for a leader. Two of three show that the part is large:
+    // the answer between them can be fast, because the node remembers its last search for a while.
     const tookMs = error ? 0 : now() - request.at;
-    const pauseMs = Math.max(this.againMs, PAUSE_FACTOR * Math.min(tookMs, this.lastMs));
-    Object.assign(this, { request: null, error, lastMs: tookMs, pauseMs, endedAt: now() });
+    const pauseMs = Math.max(this.againMs, PAUSE_FACTOR * Math.min(tookMs, Math.max(this.lastMs, this.earlierMs)));
+    Object.assign(this, { request: null, error, lastMs: tookMs, earlierMs: this.lastMs, pauseMs, endedAt: now() });
     if (!error) this.readAt = now();
     this.mark();
   }
