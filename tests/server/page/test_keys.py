@@ -297,6 +297,25 @@ def test_failed_jobs_keep_their_places_until_the_pointer_leaves(kv, browser, vis
     kv.delete(prefix="still/")
 
 
+def test_a_resting_pointer_does_not_collect_removed_keys(kv, browser, visit):
+    kv.put_many({f"churn/0-{number:02}": "" for number in range(100)})
+    visit("folder=churn/")
+    browser.see("#count", "100 keys")
+    browser.see("#contact", "served by")
+    browser.point(*browser.middle_of("#keys li"))
+
+    for turn in (1, 2):
+        kv.delete(prefix="churn/")
+        kv.put_many({f"churn/{turn}-{number:02}": "" for number in range(100)})
+        browser.see("#keys li", f"{turn}-99")
+
+    gone = browser.texts("#keys li.gone")
+    assert gone[:50] == [f"0-{number:02}" for number in range(50)]
+    assert len(gone) < 100
+    browser.point(0, 0)
+    kv.delete(prefix="churn/")
+
+
 def test_retrying_all_leaves_a_job_that_fails_during_the_question(kv, browser, visit):
     kv.put_many({f"asked/failed/{number:016x}-00000000": "" for number in range(2)})
     visit("")
@@ -398,6 +417,26 @@ def test_a_large_folder_shows_its_age_and_still_follows_new_keys(kv, browser, vi
 
     browser.see("#keys li", "new")
     kv.delete(prefix="vast/")
+
+
+@pytest.mark.parametrize(
+    ("answers_ms", "is_paused"), [([0, 0, 500], False), ([500, 500], True), ([500, 0, 500], True), ([500, 0, 0], False)]
+)
+def test_only_repeated_slow_answers_lengthen_the_pause_of_a_table(browser, visit, answers_ms, is_paused):
+    script = """
+        const [answersMs] = arguments;
+        return import("/page/parts.js").then(async ({ Part }) => {
+            const part = new Part(document.getElementById("backup"), null, { isCurrent: () => true });
+            for (const ms of answersMs) {
+                part.read = async () => ms && new Promise((answered) => setTimeout(answered, ms));
+                await part.readNow();
+            }
+            return part.pause();
+        })"""
+    visit("")
+    browser.see("#contact", "served by")
+
+    assert (browser.run(script, answers_ms) > 9000) is is_paused
 
 
 def test_all_versions_can_be_reached(kv, browser, visit):

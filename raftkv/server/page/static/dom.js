@@ -41,7 +41,9 @@ export function keep(parent, items, keyOf, make, update = () => {}) {
   });
 }
 
-/** As `keep`, for rows with buttons. While the pointer is over them, none moves: new ones go last, and removed ones are struck out. */
+const STILL_BELOW = 50; // More rows than a window shows. Without a limit, a resting pointer would collect removed rows for ever.
+
+/** As `keep`, for rows with buttons. While the pointer is over them, none near it moves: new ones go last, and removed ones are struck out. */
 export function keepStill(parent, items, keyOf, make, update = () => {}) {
   const revive = (child, item) => {
     setGone(child, false);
@@ -50,7 +52,10 @@ export function keepStill(parent, items, keyOf, make, update = () => {}) {
   parent.onmouseleave = null;
   if (!parent.matches(":hover")) return keep(parent, items, keyOf, make, revive);
   const current = new Map(items.map((item) => [String(keyOf(item)), item]));
-  const keys = new Set([...[...parent.children].map((child) => child.dataset.key), ...current.keys()]);
+  const rows = [...parent.children];
+  const lastStill = rows.findIndex((row) => row.matches(":hover")) + STILL_BELOW;
+  const still = rows.filter((row, at) => at <= lastStill || current.has(row.dataset.key));
+  const keys = new Set([...still.map((row) => row.dataset.key), ...current.keys()]);
   keep(parent, [...keys], String, (key) => make(current.get(key)), (child, key) => (current.has(key) ? revive(child, current.get(key)) : setGone(child, true)));
   parent.onmouseleave = () => parent.children.length && keep(parent, items, keyOf, make, revive);
 }
