@@ -10,7 +10,10 @@ from raftkv.client import Client, JobInfo, calls
 from raftkv.client.bulk import CHUNK_BYTES, CHUNK_ROWS, CHUNKS_IN_FLIGHT
 from raftkv.client.scheduling.job_listing import JobReader, JobState
 from raftkv.client.scheduling.job_store import JobStore, Notes
+from raftkv.client.sending import Sent
 from raftkv.client.threads.forwarding import finished
+from raftkv.client.values import TxnResult
+from raftkv.errors import REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS, RequestError
 from raftkv.pb.rpc_pb2 import TxnRequest
 
 
@@ -53,10 +56,20 @@ def retry_all(kv: Client, name: str) -> Iterator[tuple[list[str], bool]]:
 def _send(kv: Client, parts: Iterator[_Part]) -> Iterator[tuple[list[str], bool]]:
     async def have_succeeded(window: list[_Part]) -> list[bool]:
         sent = [kv.sender.begin(calls.txn(part.request), kv.sender.timeout) for part in window]
-        return [(await result).succeeded for result in sent]
+        return [await _has_succeeded(result) for result in sent]
 
     while window := list(islice(parts, CHUNKS_IN_FLIGHT)):
         yield from zip((part.ids for part in window), finished(have_succeeded(window)), strict=True)
+
+
+async def _has_succeeded(result: Sent[TxnResult]) -> bool:
+    """A server with lower limits than the default ones still accepts the jobs one by one."""
+    try:
+        return (await result).succeeded
+    except RequestError as error:
+        if error.message.startswith((TOO_MANY_OPERATIONS, REQUEST_TOO_LARGE)):
+            return False
+        raise
 
 
 def _parts(
@@ -74,6 +87,9 @@ def _parts(
 
 
 def _listed(reader: JobReader, state: JobState) -> Iterator[tuple[JobInfo, Notes]]:
+    """Leave out the jobs that come after the first page was read. Otherwise, a busy producer could keep this going."""
+    revision = 0
     for area, pages in reader.areas(state):
         while (found := finished(reader.page_with_notes(area, pages))) is not None:
-            yield from ((job, notes) for job, notes in found if job.state == state)
+            revision = revision or pages.revision
+            yield from ((job, notes) for job, notes in found if job.state == state and job.create_revision <= revision)

@@ -6,10 +6,12 @@ import time
 import uuid
 from collections.abc import Iterator
 from datetime import datetime, timedelta
+from functools import partial
 
 import pytest
 
 from raftkv import Client, connect
+from raftkv.cli import queue_changes
 from raftkv.cli.concurrent_reads import NAMES_AT_ONCE
 from raftkv.cli.queue_changes import delete_all
 from tests.cli.conftest import Command, Outcome
@@ -181,6 +183,33 @@ def test_a_job_that_is_claimed_after_the_listing_is_not_deleted_as_waiting(kv, m
 
         assert list(delete_all(kv, name, "waiting")) == [(ids, False)]
         taken[0].done()
+
+
+def test_jobs_that_are_added_during_a_deletion_stay(kv, monkeypatch):
+    monkeypatch.setattr(queue_changes, "CHUNKS_IN_FLIGHT", 1)
+    name = uuid.uuid4().hex
+    queue = kv.queue(name)
+    queue.put_many(["old"] * 400)
+    parts = delete_all(kv, name, "waiting")
+    next(parts)
+
+    queue.put("new")
+
+    assert all(is_done for _, is_done in parts)
+    assert [job.text for job in queue.jobs()] == ["new"]
+
+
+@pytest.mark.parametrize("limit", [("--max-txn-ops", "16"), ("--max-request-bytes", "65536")])
+def test_all_jobs_are_changed_on_a_server_with_lower_limits(raftkv, tmp_path, limit):
+    with servers_in(tmp_path) as servers, connect(servers.start(*limit).ready().endpoint) as kv:
+        for _ in range(6):
+            kv.queue("mails").put(bytes(20_000))
+            kv.queue("mails").get(timeout=WAIT_S).fail(retry=False)
+        call = partial(raftkv, "--endpoints", kv.endpoints[0], "queue")
+
+        assert call("retry", "mails", "--all").out == b"retried 6 of 6 jobs\n"
+        assert call("delete", "mails", "--state", "waiting").out == b"deleted 6 of 6 jobs\n"
+        assert kv.count(prefix="mails/") == 0
 
 
 def test_retrying_all_returns_large_jobs_and_only_one_of_two_with_the_same_id(call, kv):
