@@ -114,7 +114,7 @@ class Client(Closing):
         namespace: Namespace | None = None,
         discover: bool = False,
     ) -> None:
-        access = Access(endpoints, tls, login, channels, prefer_leader, namespace, discover=discover)
+        access = Access(tuple(endpoints), tls, login, channels, prefer_leader, namespace, discover=discover)
         self.sender = BlockingSender(access, timeout, limits)
         self.op = Operations(self.sender.home.namespace)
         self._known_holders: KnownHolders = {}

@@ -497,6 +497,13 @@ def test_a_client_without_a_file_for_its_event_loop_raises_an_error() -> None:
     assert done.stdout == "the client cannot start: [Errno 24] Too many open files\n" * 2, done.stderr
 
 
+def test_a_bug_in_the_start_of_the_engine_reaches_the_caller(monkeypatch):
+    monkeypatch.setattr("raftkv.client.threads.runner.Engine", lambda *_: 1 / 0)
+
+    with raftkv.connect("127.0.0.1:1") as kv, pytest.raises(ZeroDivisionError):
+        kv.increment("k")
+
+
 def test_a_call_is_not_repeated_forever_if_no_thread_can_start(monkeypatch: pytest.MonkeyPatch) -> None:
     starts = itertools.count(1)
 

@@ -121,7 +121,7 @@ class LoopStart:
         self.loop: ClientLoop | None = None
         self.engine: Engine | None = None
         self.stop: asyncio.Event | None = None
-        self.error: OSError | None = None
+        self.error: Exception | None = None
         self.is_given_up = False
 
     def tell(self, loop: ClientLoop, engine: Engine, stop: asyncio.Event) -> None:
@@ -132,7 +132,7 @@ class LoopStart:
             stop.set()
         self.is_there.release()
 
-    def fail(self, error: OSError) -> None:
+    def fail(self, error: Exception) -> None:
         """Tell the waiting thread that the event loop cannot start."""
         self.error = error
         self.is_there.release()

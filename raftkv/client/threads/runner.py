@@ -437,7 +437,11 @@ class Runner:
     async def _serve(self, loop: ClientLoop, beginning: LoopStart) -> None:
         stop = asyncio.Event()
         line = self._line
-        engine = Engine(self._access, self._limits, lambda: line.is_busy)
+        try:
+            engine = Engine(self._access, self._limits, lambda: line.is_busy)
+        except Exception as error:  # The caller raises it, instead of waiting for ever.
+            beginning.fail(error)
+            return
         beginning.tell(loop, engine, stop)
         await stop.wait()
         if not beginning.is_given_up:
