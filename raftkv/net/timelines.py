@@ -78,6 +78,7 @@ class SeenHistory:
             self.note(branches[-1].timeline, header.revision)
 
     def report_loss(self, timeline: int, founder: int, why: str) -> None:
+        """`founder` is that of today's store. It tells apart the clusters that were created with the same flags."""
         if (timeline, founder) not in self._reported:
             self._reported.add((timeline, founder))
             self._on_loss(why)
@@ -110,7 +111,7 @@ class WatchTimeline:
         else:
             self._timeline, self._founder = present or timeline, named.founder or self._founder
             return ""
-        history.report_loss(timeline, self._founder, why)
+        history.report_loss(timeline, named.founder, why)
         return why
 
 
