@@ -68,6 +68,7 @@ class Cluster:
     """
 
     endpoints = ("n1",)
+    discovery = None
     order = EndpointOrder()
     timeouts = Timeouts(call_s=1, dial_s=1)
 
@@ -101,13 +102,10 @@ class Cluster:
     def in_turn(self):
         return self.endpoints
 
-    def log_in(self, *_):
-        pass
-
     def call(self, path):
-        return self.call_at("n1", path, ReadRequest(after=len(self._entries)), 1)
+        return self.ask("n1", path, ReadRequest(after=len(self._entries)), 1)
 
-    def call_at(self, _endpoint, _path, request, _timeout_s):
+    def ask(self, _endpoint, _path, request, _timeout_s):
         now, last = self._clocks.now + self._clocks.errors["member"], len(self._entries)
         is_compacted = request.after < self.compacted
         return ReadResponse(

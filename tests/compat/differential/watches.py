@@ -226,6 +226,7 @@ class BothWatch:
 def _header_cleared(response: rpc_pb2.WatchResponse) -> rpc_pb2.WatchResponse:
     for name in ("cluster_id", "member_id", "raft_term"):
         response.header.ClearField(name)
+    response.header.DiscardUnknownFields()  # raftkv adds its timelines, which etcd's clients ignore.
     return response
 
 
