@@ -10,12 +10,15 @@ from typing import Final
 
 from raftkv.client.operation import STATUS, Kind
 from raftkv.client.transport.connection import Connection
+from raftkv.client.transport.interface import HEALTH_CHECK
 from raftkv.client.transport.outcomes import CallFailed
 from raftkv.client.transport.pool import Pool
 from raftkv.pb import rpc_pb2
 
 STEP_S: Final = 1.0
 """Time limit for each connection and request."""
+HEALTH: Final = Kind(name="health", path=HEALTH_CHECK, parse=bytes, reads=True, otherwise=STATUS)
+"""Its time shows the distance of a member. A status also waits for the state machine."""
 
 
 @contextmanager

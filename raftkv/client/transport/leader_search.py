@@ -18,7 +18,7 @@ from contextlib import suppress
 from typing import Final
 
 from raftkv.client.operation import STATUS
-from raftkv.client.transport.candidates import STEP_S, open_batches, status_of, time_of, trying
+from raftkv.client.transport.candidates import HEALTH, STEP_S, open_batches, status_of, time_of, trying
 from raftkv.client.transport.connection import Connection
 from raftkv.client.transport.outcomes import CallFailed
 from raftkv.client.transport.pool import Pool
@@ -97,5 +97,5 @@ async def _leads(connection: Connection, cluster_id: int) -> bool:
 async def _is_as_near(leader: Connection, current: Connection) -> bool:
     fastest_s = {leader: math.inf, current: math.inf}
     for connection in [leader, current] * SAMPLES:
-        fastest_s[connection] = min(fastest_s[connection], await time_of(connection, STATUS))
+        fastest_s[connection] = min(fastest_s[connection], await time_of(connection, HEALTH))
     return fastest_s[leader] <= NEAR_RATIO * fastest_s[current] + NEAR_S

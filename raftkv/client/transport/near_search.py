@@ -22,10 +22,9 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 from weakref import WeakSet
 
-from raftkv.client.operation import MEMBERS, STATUS, Kind
-from raftkv.client.transport.candidates import STEP_S, open_batches, status_of, time_of, trying
+from raftkv.client.operation import MEMBERS, STATUS
+from raftkv.client.transport.candidates import HEALTH, STEP_S, open_batches, status_of, time_of, trying
 from raftkv.client.transport.connection import Connection
-from raftkv.client.transport.interface import HEALTH_CHECK
 from raftkv.client.transport.outcomes import CallFailed
 from raftkv.client.transport.own_cluster import LINEARIZABLE
 from raftkv.client.transport.pool import Pool
@@ -50,7 +49,6 @@ CALL_TURNS: Final = 8
 SAME_ZONE_S: Final = 0.0005
 """Among members whose times differ by less, the order of the endpoints decides. This keeps clients spread."""
 
-_HEALTH: Final = Kind(name="health", path=HEALTH_CHECK, parse=bytes, reads=True, otherwise=STATUS)
 _NOT_SERVING: Final = b"\x08\x02"
 """An encoded `HealthCheckResponse`. Its module could clash with the program's own copy of health.proto."""
 
@@ -166,7 +164,7 @@ async def _distance_s(connection: Connection) -> float | None:
 async def _distance_by_checks_s(connection: Connection) -> float | None:
     times_s, own_times_s = [], []
     for _ in range(SAMPLES):
-        times_s.append(await time_of(connection, _HEALTH))
+        times_s.append(await time_of(connection, HEALTH))
         if times_s[-1] < FAR_S:
             return None
         own_times_s.append(await _own_time_s())
@@ -187,13 +185,13 @@ async def _own_time_s() -> float:
 async def _times_if_serving(connection: Connection, cluster_id: int) -> ResponseTimes | None:
     with suppress(CallFailed):
         status = await status_of(connection, cluster_id)
-        if status is not None and await connection.call_unary(_HEALTH, b"", STEP_S) != _NOT_SERVING:
+        if status is not None and await connection.call_unary(HEALTH, b"", STEP_S) != _NOT_SERVING:
             await open_batches(connection)
             return await _response_times(connection)
     return None
 
 
 async def _response_times(connection: Connection) -> ResponseTimes:
-    health_s = min([await time_of(connection, _HEALTH) for _ in range(SAMPLES)])
+    health_s = min([await time_of(connection, HEALTH) for _ in range(SAMPLES)])
     read_s = min([await time_of(connection, MEMBERS, LINEARIZABLE) for _ in range(SAMPLES)])
     return ResponseTimes(health_s, read_s)
