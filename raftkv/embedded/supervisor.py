@@ -66,7 +66,7 @@ BACKUP_START_S: Final = 5.0
 LOG_LINES_SHOWN: Final = 12
 KILLED_STARTS_MAX: Final = 3
 """A member that is killed during its start is started again this many times. A lack of memory would kill each one."""
-_NOT_FOR_MEMBERS: Final = ("RAFTKV_", "ETCD_", "ETCDCTL_", "NOTIFY_SOCKET", "WATCHDOG_", "LISTEN_", "PYTHONOPTIMIZE")
+_NOT_FOR_MEMBERS: Final = ("NOTIFY_SOCKET", "WATCHDOG_", "LISTEN_", "PYTHONOPTIMIZE")
 """Prefixes of variables that a member does not inherit: they configure other programs, or turn off assertions."""
 
 
@@ -457,7 +457,10 @@ class Supervisor:
 
 def _environment() -> dict[str, str]:
     """Return the environment variables for the member, so that it imports the same raftkv as this process."""
-    kept = {name: value for name, value in os.environ.items() if not name.startswith(_NOT_FOR_MEMBERS)}
+    from raftkv.system.process import environment_without_settings
+
+    inherited = environment_without_settings()
+    kept = {name: value for name, value in inherited.items() if not name.startswith(_NOT_FOR_MEMBERS)}
     package = str(Path(__file__).parents[2])
     if package not in site.getsitepackages():
         kept["PYTHONPATH"] = os.pathsep.join(filter(None, (kept.get("PYTHONPATH"), package)))

@@ -16,6 +16,8 @@ _PROC = Path("/proc")
 _POLL_S = 0.01
 LOCAL_CLUSTER_VARIABLE = "LAB_CLUSTER_TOKEN"
 """The environment variable that contains a local cluster's token in each of its processes."""
+_SETTINGS = ("RAFTKV_", "ETCD_", "ETCDCTL_", "ALLOW_NONE_AUTHENTICATION")
+"""Prefixes of the variables that configure a node or a command. The last one is from Bitnami's image of etcd."""
 
 
 class ProcessState(Enum):
@@ -56,6 +58,11 @@ class ProcessRef:
         except ProcessLookupError:
             return False
         return True
+
+
+def environment_without_settings() -> dict[str, str]:
+    """Return the environment for a node that gets its settings from this process, and not from those of another store."""
+    return {name: value for name, value in os.environ.items() if not name.startswith(_SETTINGS)}
 
 
 def spawn(

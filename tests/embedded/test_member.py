@@ -208,6 +208,16 @@ def test_a_program_without_a_python_interpreter_is_refused(
         raftkv.member(home)
 
 
+@pytest.mark.long
+def test_a_member_ignores_the_variables_of_another_store(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Containers often share one environment file. `raftkv serve` refuses to start with either variable."""
+    monkeypatch.setenv("ALLOW_NONE_AUTHENTICATION", "no")
+    monkeypatch.setenv("ETCD_ROOT_PASSWORD", "secret")
+
+    with raftkv.member(home, linger=0) as kv:
+        assert kv.count() == 0
+
+
 def test_the_environment_can_replace_the_member(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAFTKV_NO_MEMBER", "1")
     monkeypatch.setenv("RAFTKV_ENDPOINTS", endpoint := f"unix://{home}.sock")

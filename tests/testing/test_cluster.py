@@ -103,3 +103,12 @@ with raftkv.testing.cluster(1):
     assert last.startswith(
         "ModuleNotFoundError: raftkv.testing starts real nodes, which need the server extra: pip install"
     )
+
+
+@pytest.mark.long
+def test_a_test_cluster_ignores_the_variables_of_another_store(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ALLOW_NONE_AUTHENTICATION", "no")
+    monkeypatch.setenv("ETCD_ROOT_PASSWORD", "secret")
+
+    with raftkv.testing.cluster(1) as cluster, cluster.connect() as kv:
+        assert kv.count() == 0

@@ -17,7 +17,7 @@ from raftkv.lab.cluster.ports import HOLDING_WORKS, hold_again, port_of
 from raftkv.lab.cluster.state import TOKEN_VARIABLE, ClusterState, NodeState
 from raftkv.lab.errors import LabError
 from raftkv.system import logs
-from raftkv.system.process import ProcessRef, exit_status, spawn
+from raftkv.system.process import ProcessRef, environment_without_settings, exit_status, spawn
 
 NODE_LISTENS = re.compile("listening for clients|ready to serve client requests")
 """The log line of a node whose ports are open, even without a quorum. etcd logs only the second."""
@@ -143,13 +143,11 @@ class Launcher:
         return [word for pair in [*flags.items(), *through_proxy] for word in pair]
 
     def _spawn(self, command: Sequence[str], name: str, token: str, *, stdin: int | None = None) -> ProcessRef:
-        # Remove environment variables such as ETCD_NAME, because they would change the settings of the nodes.
-        kept = {key: value for key, value in os.environ.items() if not key.startswith(("RAFTKV_", "ETCD_", "ETCDCTL_"))}
         try:
             return spawn(
                 command,
                 log=self.log_path(name),
-                environment=kept | {TOKEN_VARIABLE: token},
+                environment=environment_without_settings() | {TOKEN_VARIABLE: token},
                 inherit=[holder.fileno() for holder in self._holders],
                 stdin=stdin,
             )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import sys
 import tempfile
@@ -22,7 +21,7 @@ from raftkv.lab.errors import LabError
 from raftkv.net.caller import Caller, Timeouts
 from raftkv.pb import paths
 from raftkv.system.logs import tail
-from raftkv.system.process import ProcessRef, end_all, exit_status, spawn, wait_until
+from raftkv.system.process import ProcessRef, end_all, environment_without_settings, exit_status, spawn, wait_until
 
 RAFTKV: Final = (sys.executable, "-m", "raftkv")
 _TIMEOUTS: Final = Timeouts(call_s=5.0, dial_s=0.1)
@@ -42,7 +41,7 @@ class SecondSite:
         self.directory = Path(tempfile.mkdtemp(prefix="second-site-", dir=cluster.directory))
         self.archive = archive or str(self.directory / "archive")
         self._members = list(cluster.endpoints.values())
-        kept = {key: value for key, value in os.environ.items() if not key.startswith(("RAFTKV_", "ETCD_", "ETCDCTL_"))}
+        kept = environment_without_settings()
         self._environment = kept | {TOKEN_VARIABLE: cluster.state.token}  # The cluster's reaper ends these processes.
         self._certificates, self._tls = cluster.certificates, cluster.tls
         self._holders = hold_ports(2)
