@@ -30,6 +30,8 @@ WAIT_S: Final = 3.0
 """Maximum time for which a call waits while this member has a leader. Another member would answer sooner."""
 ELECTION_WAIT_S: Final = 6.0
 """The same without a leader. A member that has voters refuses all requests earlier, if it cannot reach a quorum."""
+LEADER_POLL_S: Final = 0.5
+"""`WAIT_S` begins at most so long after a leader is known."""
 RETRY_S: Final = 0.1
 
 
@@ -86,8 +88,9 @@ class BlankMember:
         end = now() + min(timeout_s, ELECTION_WAIT_S)
         while self.is_blank:
             has_leader = self._node.raft.leader != NO_NODE
+            wait_s = WAIT_S if has_leader else LEADER_POLL_S
             try:
-                await self._node.read(lambda _: None, timeout_s=min(WAIT_S, timeout_s / 2, end - now()))
+                await self._node.read(lambda _: None, timeout_s=min(wait_s, timeout_s / 2, end - now()))
             except DeadlineExceeded:
                 if self.is_blank and (has_leader or now() + RETRY_S >= end):
                     raise Unavailable(NOT_CAUGHT_UP, outcome=Outcome.NOT_APPLIED) from None

@@ -17,6 +17,7 @@ REGRESSIONS = {
     296: "only one follower still receives from the leader",
     326: "the leader is 100 ms away",
     353: "a distant member starts with a long election timeout",
+    22: "a blank member with a slow disk gets a renewal before it knows the leader",
     382: "only the leader has a long election timeout",
     758: "a replaced leader does not learn of its successor, while a renewal waits",
     1118: "the power fails while a member stores a snapshot",
