@@ -83,9 +83,10 @@ def run_with_fault(script: str, state: Path, fault: str) -> tuple[int, str]:
 
 @pytest.mark.rotated
 @pytest.mark.parametrize(
-    "call", [("pwrite64", 1), ("pwrite64", 9), ("pwrite64", 2), ("pwrite64", 16), ("fdatasync", 1), ("fdatasync", 5)]
+    "call", [("pwrite64", 2), ("pwrite64", 10), ("pwrite64", 3), ("pwrite64", 17), ("fdatasync", 1), ("fdatasync", 5)]
 )
 def test_a_kill_at_any_disk_call_loses_no_commit(tmp_path: Path, call: tuple[str, int]) -> None:
+    """The first pwrite64 creates the index in memory."""
     state = tmp_path / "state"
     open_machine(state).close()
 
