@@ -93,7 +93,7 @@ def refuse_weaker_port(config: ServerConfig, join: str) -> None:
     if missing:
         raise ConfigError(
             f"--join: {config.listen_client_urls[0]} would serve the data with less protection than {join}; add "
-            f"{', '.join(missing)}, or choose the port with --listen-client-urls"
+            f"{', '.join(missing)}, or choose one address with --listen-client-urls"
         )
 
 

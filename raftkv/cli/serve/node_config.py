@@ -88,7 +88,9 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
         peer_dial=dict(_peer_dial(item) for item in flags["peer_dial"]),
     )
     check_tls(config)
-    if flags["join"] and "listen_client_urls" not in given:
+    # The container image and the systemd file set this URL, so it proves no choice.
+    is_chosen = "listen_client_urls" in given and flags["listen_client_urls"] != "http://0.0.0.0:2379"
+    if flags["join"] and not is_chosen:
         joining.refuse_weaker_port(config, flags["join"])
     return config
 

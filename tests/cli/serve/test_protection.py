@@ -133,6 +133,7 @@ def files(tmp_path: Path) -> dict[str, str]:
     [
         ("--join=https://{host}:1", "--cert-file, --key-file"),
         ("--join={host}:1 {trusting}", "--cert-file, --key-file"),
+        ("--join=https://{host}:1 --listen-client-urls=http://0.0.0.0:2379", "--cert-file, --key-file"),
         ("--join=https://{host}:1 {mutual}", "--cert-file, --key-file, --trusted-ca-file"),
         ("--join=https://{host}:1 {mutual} {pair}", "--trusted-ca-file"),
         ("--join=https://{host}:1 {mutual} --auto-tls", "--trusted-ca-file"),
@@ -149,6 +150,7 @@ def test_after_a_join_with_tls_a_weaker_default_port_is_refused(
     ("line", "url"),
     [
         ("--join=http://10.0.0.1:1", "http://0.0.0.0:2379"),
+        ("--join=http://10.0.0.1:1 --listen-client-urls=http://0.0.0.0:2379", "http://0.0.0.0:2379"),
         ("--join=https://10.0.0.1:1 {trusting} {pair}", "https://0.0.0.0:2379"),
         ("--join=https://127.0.0.1:1 {pair} {ca}", "https://127.0.0.1:2379"),
         ("--join=https://10.0.0.1:1 {mutual} --listen-client-urls=http://127.0.0.1:5", "http://127.0.0.1:5"),
