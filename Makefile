@@ -8,7 +8,7 @@ DEMO_STAMP := $(VENV)/.installed-demo
 WORKERS ?= 3
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled demo test test-long test-release test-all keep-times hunt coverage sim mutants fuzz check format bench figures series nemesis nemesis-production reach year proto lock reference docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
+.PHONY: help setup compiled demo test test-long test-release test-all keep-times hunt coverage sim mutants fuzz check format bench figures nemesis nemesis-production reach year proto lock reference docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*?## ' $(MAKEFILE_LIST) | awk -F':.*?## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -80,13 +80,8 @@ BENCH ?= $(if $(ARGS),throughput,local) $(if $(shell command -v etcd),--against 
 bench: $(STAMP) ## Run `raftkv bench` on a new local cluster, also on etcd if it is installed; BENCH="local --workload e" passes flags, and BENCH="growth --keys 10000,100000" runs another benchmark
 	$(BIN)/python -m benchmarks.$(BENCH) $(ARGS)
 
-figures: compiled ## Measure the figures of the manual and write them into it, within an hour (needs root, etcd); ARGS=--help
+figures: compiled ## Measure all tables of the manual and write them into it, within 90 minutes (needs root, etcd); ARGS=--help
 	@$(BIN)/python -m benchmarks.figures $(ARGS)
-
-# The comparison also runs if a part of the figures has failed.
-series: compiled ## Measure a release once, for the manual and for the comparison with the last one; resumes (needs root, etcd)
-	@$(BIN)/python -m benchmarks.figures --series; figures=$$?; \
-	$(BIN)/python -m benchmarks.compare --series && exit $$figures
 
 ATHERIS := .raftkv/atheris
 fuzz: $(STAMP) ## Fuzz each family of parsers of network input: TIME_S=600 TARGETS="http2 json" (downloads atheris)

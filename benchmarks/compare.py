@@ -1,7 +1,6 @@
 """Compare this build with the last release, and name each figure that is worse or undecided.
 
-Both get today's benchmarks, in pairs of runs. The release runs with its own client. With --series, the pairs are
-those that `make figures ARGS=--series` has saved, and only the missing ones are measured.
+Both get today's benchmarks, in pairs of runs. The release runs with its own client.
 """
 
 from __future__ import annotations
@@ -18,8 +17,7 @@ import click
 
 from benchmarks.failover.faults import FAULTS
 from benchmarks.figures import parts as manual
-from benchmarks.figures.parts import OTHER_HICCUPS, REPEATS, ZONES, NoResult, check_host, each, run
-from benchmarks.figures.series import SIDES, Series, current_series, sides_in_turn, without_other_systems
+from benchmarks.figures.parts import ZONES, NoResult, check_host, each, run
 from benchmarks.figures.tables import FLEET, FLEET_TIMES, STEADY, Json, spread
 from benchmarks.harness.release import LAST_RELEASE, release_environment
 from benchmarks.harness.runner import Result, benchmark, option
@@ -30,6 +28,7 @@ from benchmarks.mixes.report import FIGURES
 from benchmarks.soak.report import TITLES
 from benchmarks.work.profiled_node import TOTALS
 
+SIDES: Final = ("raftkv", "release")
 PAIRS_MAX: Final = 15
 RUN_S_MAX: Final = 2.0 * max(part.seconds for part in manual.PARTS.values()) + 100
 RATE: Final = "per second"
@@ -52,8 +51,6 @@ JOBS: Final = {
 }
 
 Samples = Iterator[tuple[str, float | None]]
-Source = Series | Mapping[str, str]
-"""A series, or the release's environment for new runs."""
 
 
 def _hiccups(result: Json) -> Samples:
@@ -116,8 +113,6 @@ class Part:
     Attributes:
         pairs: of runs before the first verdict, in the full and in the short comparison.
         has_columns: one run measures both sides.
-        shared: the parts of the manual that replace it in a series.
-        rest: the arguments for what those leave out.
     """
 
     read: Callable[[Json], Samples]
@@ -126,20 +121,9 @@ class Part:
     short: str
     pairs: tuple[int, int] = (5, 3)
     has_columns: bool = False
-    shared: tuple[str, ...] = ()
-    rest: str = ""
 
     def command(self, *, is_short: bool) -> str:
         return f"benchmarks.{self.common} {self.short if is_short else self.full}".strip()
-
-    def series_commands(self, number: int) -> list[str]:
-        """Return the commands of a pair in a series. Those beyond the manual's runs need no other system."""
-        commands = [manual.PARTS[name].command(is_quick=False) for name in self.shared]
-        if number > REPEATS:
-            commands = list(map(without_other_systems, commands))
-        if self.rest:
-            commands.append(f"benchmarks.{self.common} {self.rest}")
-        return commands or [self.command(is_short=False)]
 
 
 PARTS: Final = {
@@ -150,7 +134,6 @@ PARTS: Final = {
         "--scenario=failover --clients=200 --history=50000",
         pairs=(3, 3),
         has_columns=True,
-        shared=("fleet", "fleet-faults"),
     ),
     "hiccups": Part(
         _hiccups,
@@ -159,15 +142,12 @@ PARTS: Final = {
         each("--row", "pause-leader pause-two disk-follower disk-all gap-all restart"),
         pairs=(2, 1),
         has_columns=True,
-        shared=("hiccups",),
-        rest=OTHER_HICCUPS,
     ),
     "outages": Part(
         _outages,
         "failover --brief --load=idle --rounds=1 " + each("--fault", "kill sigstop cut-peers"),
         each("--fault", "sigterm disk-stall"),
         "",
-        shared=("outages",),
     ),
     "work": Part(
         _work, "work", "--requests=10", "--requests=10 " + each("--kind", "get compare-and-put"), pairs=(3, 3)
@@ -178,16 +158,14 @@ PARTS: Final = {
         "",
         "--callers=64 " + each("--mix", "half random-range random-txn"),
         has_columns=True,
-        shared=("mixes",),
     ),
-    "steady": Part(_steady, "ordinary.steady --repeats=1", "--seconds=3", "--seconds=2", shared=("steady",)),
-    "zones": Part(_steady, f"{ZONES}=20", "--seconds=3", "--seconds=2", shared=("zones",)),
+    "steady": Part(_steady, "ordinary.steady --repeats=1", "--seconds=3", "--seconds=2"),
+    "zones": Part(_steady, f"{ZONES}=20", "--seconds=3", "--seconds=2"),
     "workers": Part(
         _workers,
         "ordinary.workers --repeats=1",
         "--seconds=1.5",
         "--seconds=1 " + each("--call", "get put lock"),
-        shared=("workers",),
     ),
     "jobs": Part(
         _jobs,
@@ -200,7 +178,6 @@ PARTS: Final = {
         "soak --operation=put",
         manual.SUSTAINED,
         "--minutes=0.2 --every=2 --compact-every=3 --keys=20000",
-        shared=("sustained",),
     ),
 }
 
@@ -242,18 +219,17 @@ def _by_side(result: Json) -> dict[str, Json]:
     return {side: result | {"cells": [cell for cell in result["cells"] if cell["system"] == side]} for side in SIDES}
 
 
-def _run_pair(name: str, number: int, source: Source, *, is_short: bool) -> tuple[Json, list[str]]:
-    """Return each side's value by title, and the failures. A check that the release fails is none."""
+def _run_pair(name: str, number: int, release: Mapping[str, str], *, is_short: bool) -> tuple[Json, list[str]]:
+    """Return each side's value by title, and the failures. A check that the release fails is none.
+
+    The order of the sides alternates, so that a drift of the host favours neither.
+    """
     part, failures = PARTS[name], []
     values: dict[str, dict[str, float | None]] = defaultdict(dict)
-    commands = part.series_commands(number) if isinstance(source, Series) else [part.command(is_short=is_short)]
-    for command, side in product(commands, SIDES[:1] if part.has_columns else sides_in_turn(number)):
+    for side in SIDES[:1] if part.has_columns else SIDES[:: 1 if number % 2 else -1]:
         label = f"{name}, run {number} of {side}"
         try:
-            if isinstance(source, Series):
-                result = source.run(command, number, RUN_S_MAX, is_pair=not part.has_columns, side=side)
-            else:
-                result = run(command, RUN_S_MAX, source if side == "release" else None)
+            result = run(part.command(is_short=is_short), RUN_S_MAX, release if side == "release" else None)
         except NoResult as error:
             failures.append(f"{label}: {error}")
             continue
@@ -268,12 +244,14 @@ def _run_pair(name: str, number: int, source: Source, *, is_short: bool) -> tupl
     return values, failures
 
 
-def measure(name: str, source: Source, runs: int | None, *, is_short: bool) -> tuple[list[Figure], list[str]]:
+def measure(
+    name: str, release: Mapping[str, str], runs: int | None, *, is_short: bool
+) -> tuple[list[Figure], list[str]]:
     """Return the figures of a part, and its failures. Without `runs`, the full comparison repeats undecided parts."""
     figures: dict[str, Figure] = {}
     failures, least = [], runs or PARTS[name].pairs[is_short]
     for number in range(1, (least if runs or is_short else PAIRS_MAX) + 1):
-        values, failed = _run_pair(name, number, source, is_short=is_short)
+        values, failed = _run_pair(name, number, release, is_short=is_short)
         failures += failed
         for title, sides in values.items():
             figure = figures.setdefault(title, Figure(title))
@@ -308,29 +286,26 @@ def report(figures: Sequence[Figure], failures: Sequence[str]) -> Result:
 @click.argument("names", nargs=-1, type=click.Choice(list(PARTS)))
 @option("--short", "is_short", is_flag=True, help="Use fewer rows and three short pairs. Much stays undecided.")
 @option("--runs", type=click.IntRange(1), help=f"Pairs of runs of each part.  [default: as needed, up to {PAIRS_MAX}]")
-@option("--series", "is_series", is_flag=True, help="Resume the runs that are shared with `figures --series`.")
-def main(names: Sequence[str], is_short: bool, runs: int | None, is_series: bool) -> Result:
+def main(names: Sequence[str], is_short: bool, runs: int | None) -> Result:
     """Compare this build with the last release, in all parts or in the named ones. The host should be quiet.
 
     Each figure gets the ratio of its costs, with an interval. It is worse if the interval lies above 1, the same if the
     interval ends below 1.2, and otherwise undecided. A worse figure makes the exit status 1. Chance does this to one or
-    two figures in a hundred, so repeat its part, without --series.
+    two figures in a hundred, so repeat its part.
 
     \b
     python -m benchmarks.compare
     python -m benchmarks.compare --short
     python -m benchmarks.compare workers steady --runs 20
     """  # noqa: D301 - click reads the \b
-    if is_short and is_series:
-        raise click.UsageError("a series has the full sizes: use either --short or --series")
     names = list(dict.fromkeys(names or PARTS))
-    check_host([name for name in names if is_series or name != "workers"])  # Only the manual needs Redis.
+    check_host([name for name in names if name != "workers"])  # Only the manual needs Redis.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.default_int_handler)
     began, figures, failures = time.monotonic(), [], []
-    with current_series() if is_series else release_environment() as source:
+    with release_environment() as release:
         for name in names:
-            found, failed = measure(name, source, runs, is_short=is_short)
+            found, failed = measure(name, release, runs, is_short=is_short)
             note("\n".join([f"=== {name}, after {time.monotonic() - began:.0f} s", *report(found, failed).lines]))
             figures += found
             failures += failed

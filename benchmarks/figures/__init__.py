@@ -3,7 +3,6 @@
     parts.py  runs benchmarks ──► a JSON file for each ──► tables.py  makes Markdown and charts ──► pages.py
 
 Each run of a part makes a whole table. The page gets the median and the range of each cell.
-With --series, the runs come from series.py, which shares them with `benchmarks.compare`.
 
 A page marks the place of a table with the lines `<!-- figures: NAME -->` and `<!-- end -->`.
 """

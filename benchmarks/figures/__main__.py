@@ -3,28 +3,15 @@
 from __future__ import annotations
 
 import json
-import math
 import signal
 import time
 from collections.abc import Sequence
-from contextlib import nullcontext
 from pathlib import Path
 
 import click
 
 from benchmarks.figures import pages
-from benchmarks.figures.parts import (
-    DEFAULT_PARTS,
-    PAIRED_PARTS,
-    PARTS,
-    REPEATS,
-    STOP_S,
-    NoResult,
-    check_host,
-    order_of_runs,
-    run,
-)
-from benchmarks.figures.series import Series, current_series
+from benchmarks.figures.parts import LIMIT_MINUTES, PARTS, STOP_S, NoResult, check_host, order_of_runs, run
 from benchmarks.figures.tables import Json
 from benchmarks.harness.runner import RESULTS, option, setting_of
 from benchmarks.harness.systems import note
@@ -34,7 +21,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def measure(
-    names: Sequence[str], results: Path, limit_s: float, repeats: int, *, is_quick: bool, series: Series | None = None
+    names: Sequence[str], results: Path, limit_s: float, repeats: int | None, *, is_quick: bool
 ) -> dict[str, str]:
     """Run the parts, and save their runs. Returns the reason for each part that has failed."""
     began, failures = time.monotonic(), {}
@@ -47,13 +34,10 @@ def measure(
         command, used_s = part.command(is_quick=is_quick), time.monotonic() - began
         left_s = sum(PARTS[later].seconds for later, _ in order[position:])
         ahead = "" if is_quick else f", about {left_s} s to go"
-        note(f"=== {name} {number}/{repeats}, after {used_s:.0f} s{ahead}: python -m {command}")
+        note(f"=== {name} {number}/{repeats or part.repeats}, after {used_s:.0f} s{ahead}: python -m {command}")
         run_s = min(2 * part.seconds + 60, limit_s - used_s - STOP_S)
         try:
-            if series is None:
-                result = run(command, run_s)
-            else:
-                result = series.run(command, number, run_s, is_pair=name in PAIRED_PARTS)
+            result = run(command, run_s)
         except NoResult as error:
             failures[name] = str(error)
             note(f"=== {name} has failed: {error}")
@@ -70,21 +54,12 @@ def measure(
 @click.argument("names", nargs=-1, type=click.Choice(list(PARTS)), metavar="[PART]...")
 @option("--quick", "is_quick", is_flag=True, help="Try tiny sizes, and write copies of the pages beside the results.")
 @option("--render", "only_renders", is_flag=True, help="Measure nothing, and write the pages from the saved results.")
-@option("--series", "is_series", is_flag=True, help="Resume the runs that are shared with `compare --series`.")
-@option("--minutes", type=FiniteRange(1), help="Limit after which parts fail.  [default: 60 for the default parts]")
-@option("--repeats", type=click.IntRange(1), help=f"Runs of each part.  [default: {REPEATS}, or 1 with --quick]")
-def main(
-    names: Sequence[str],
-    is_quick: bool,
-    only_renders: bool,
-    is_series: bool,
-    minutes: float | None,
-    repeats: int | None,
-) -> None:
-    """Measure the figures of the manual, or only some parts, and write them into README.md and docs/.
+@option("--minutes", type=FiniteRange(1), default=LIMIT_MINUTES, help="Limit after which parts fail.")
+@option("--repeats", type=click.IntRange(1), help="Runs of each part.  [default: 1 to 5, or 1 with --quick]")
+def main(names: Sequence[str], is_quick: bool, only_renders: bool, minutes: float, repeats: int | None) -> None:
+    """Measure all tables of the manual, or only some parts, and write them into README.md and docs/.
 
-    The parts `sustained`, `lasting`, `fleet`, `fleet-faults`, `zone-outage` and `zone-latency` run only if named, or with
-    --series. The host should be quiet. After a failed part, the others still run, and the exit status is 1.
+    The host should be quiet. After a failed part, the others still run, and the exit status is 1.
     """
     if names and only_renders:
         raise click.UsageError("--render writes all saved results: name no part")
@@ -92,21 +67,15 @@ def main(
         signal.signal(number, signal.default_int_handler)
     results = RESULTS / ("figures-quick" if is_quick else "figures")
     results.mkdir(parents=True, exist_ok=True)
-    repeats = repeats or (1 if is_quick else REPEATS)
-    minutes = minutes or (math.inf if is_series or names else 60)
-    names = names or (list(PARTS) if is_series or only_renders else DEFAULT_PARTS)
-    failures = {}
-    if not only_renders:
-        with current_series() if is_series else nullcontext() as series:
-            failures = measure(names, results, 60 * minutes, repeats, is_quick=is_quick, series=series)
+    repeats = repeats or (1 if is_quick else None)
+    names = names or list(PARTS)
+    failures = {} if only_renders else measure(names, results, 60 * minutes, repeats, is_quick=is_quick)
     if saved := pages.saved_results(results):
         for page in pages.write(saved, ROOT, results if is_quick else ROOT, names):
             note(f"wrote {page}")
     if failures:
         reasons = "".join(f"\n  {name}: {reason}" for name, reason in failures.items())
-        if is_series:
-            reasons += "\nA series keeps a failed check until the code changes, or you delete its saved round."
-        again = " ".join(["--quick"] * is_quick + ["--series"] * is_series + list(failures))
+        again = " ".join(["--quick"] * is_quick + list(failures))
         raise click.ClickException(f"parts have failed:{reasons}\nTo repeat them: make figures ARGS='{again}'")
     if not saved:
         raise click.ClickException(f"there are no results in {results}: run `make figures` first")

@@ -44,7 +44,6 @@ BLOCKS: Final = {
     "hiccups": Block(("hiccups",), tables.hiccups),
     "lasting": Block(("lasting",), tables.lasting),
     "zone-outage": Block(("zone-outage",), lambda results: zones.outage_rows(results["zone-outage"])),
-    "zone-latency": Block(("zone-latency",), lambda results: zones.latency_rows(results["zone-latency"])),
     "latency": Block(DISTANCES, tables.latency),
     "cpu-time": Block(DISTANCES, tables.cpu_time, shows_commands=False),
     "workers": Block(("workers",), tables.workers),
@@ -54,6 +53,10 @@ BLOCKS: Final = {
     "keys": Block(("keys",), tables.keys),
     "jobs": Block(("jobs",), tables.jobs),
     "fires": Block(("fires",), tables.fires),
+    "service": Block(("service",), tables.service),
+    "backlog": Block(("backlog",), tables.backlog),
+    "memory": Block(("memory",), tables.memory),
+    "history": Block(("history", "sizing"), tables.history),
 }
 
 

@@ -20,7 +20,7 @@ from benchmarks.failover import minority
 from benchmarks.hiccups import rows as hiccups
 from tests.rigs.distant_zones import missing_for_zones
 
-REPEATS: Final = 5
+LIMIT_MINUTES: Final = 90
 STOP_S: Final = 15.0
 """Time for an interrupted benchmark to stop its nodes, and to unmount their disks."""
 
@@ -32,12 +32,14 @@ class Part:
     Attributes:
         seconds: its usual duration on two cores.
         common: the benchmark's name, and the arguments of both sizes.
+        repeats: a long part runs once, so that all fit into `LIMIT_MINUTES`.
     """
 
     seconds: int
     common: str
     full: str
     quick: str
+    repeats: int = 3
 
     def command(self, *, is_quick: bool) -> str:
         return f"benchmarks.{self.common} {self.quick if is_quick else self.full}".strip()
@@ -54,18 +56,34 @@ SUSTAINED: Final = "--minutes=8 --every=3 --compact-every=6"
 """The second half must be flat. On two slow cores, the file and the index take over two minutes to level off."""
 _FAULTS: Final = each("--fault", "kill sigstop sigterm disk-stall cut-peers")
 _LASTING: Final = "narrow-link hanging-disk"
-_SHOWN_HICCUPS: Final = "pause-leader pause-two disk-follower disk-leader disk-all gap-all move-leader restart"
-_HICCUPS: Final = each("--row", _SHOWN_HICCUPS)
-OTHER_HICCUPS: Final = " ".join(f"--row={name}" for name in hiccups.ROWS if name not in _SHOWN_HICCUPS.split())
+_HICCUPS: Final = each("--row", "pause-leader pause-two disk-follower disk-leader disk-all gap-all move-leader restart")
 _FLEET_FAULTS: Final = each("--scenario", "history password rolling all-killed idle")
-_ACROSS_ZONES: Final = f"zones {each('--column', 'raftkv etcd')} {each('--layout', 'distant five')}"
+_BOTH: Final = each("--column", "raftkv etcd")
 _SMALL_FLEET: Final = "--clients=10 --history=1000"
+BACKLOGS: Final = {
+    "comparisons": "16 transactions compare the `mod_revision` of the prefix",
+    "sorted-ranges": "16 of the Python client read its first key in the order of the values",
+    "value-comparisons": "30 compare a value of 1.4 MB 128 times",
+    "large-puts": "60 puts of 1.4 MB",
+    "steady": "12 callers keep comparing the prefix",
+}
+MEMORY_LOADS: Final = {
+    "large-range": "a range of all data",
+    "unread-watches": "1,200 watchers that do not read",
+    "unread-gets": "1,000 gets that are not read",
+    "large-puts": "900 puts of 1.4 MB at once",
+    "stalled-uploads": "600 stalled JSON uploads of 2 MB",
+    "refused-watches": "450 watches of 1 MB keys without a login",
+    "streams-without-login": "50,000 idle streams without a login",
+    "all-at-once": "these and 13 further loads at once",
+}
+_TINY_HISTORY: Final = "--keys=100 --versions=200"
 
 PARTS: Final = {
-    "fleet": Part(180, f"fleet {each('--column', 'raftkv release etcd')} --scenario=failover", "", _SMALL_FLEET),
+    "fleet": Part(110, f"fleet {_BOTH} --scenario=failover", "", _SMALL_FLEET),
+    "mixes": Part(70, f"mixes {_BOTH} --rounds=1", "--seconds=1", "--seconds=0.05", repeats=5),
     "outages": Part(55, f"failover --against=etcd --brief --load=idle {_FAULTS} --rounds=1", "", ""),
-    "hiccups": Part(150, f"hiccups {each('--column', 'raftkv release etcd')}", _HICCUPS, "--row=move-leader"),
-    "mixes": Part(95, f"mixes {each('--column', 'raftkv release etcd')} --rounds=1", "--seconds=1", "--seconds=0.05"),
+    "hiccups": Part(100, f"hiccups {_BOTH}", _HICCUPS, "--row=move-leader", repeats=1),
     "steady": Part(
         25, f"ordinary.steady --rates={LATENCY_RATE},1000 --against=etcd --repeats=1", "--seconds=3", "--seconds=0.5"
     ),
@@ -76,6 +94,7 @@ PARTS: Final = {
         "soak --against=etcd --operation=put --trial=flood",
         f"{SUSTAINED} --flood-seconds=7 --wait-seconds=15",
         "--minutes=0.04 --every=0.5 --compact-every=1 --flood-seconds=1 --wait-seconds=1 --keys=1000",
+        repeats=1,
     ),
     "workers": Part(20, "ordinary.workers --against=redis --repeats=1", "--seconds=1", "--seconds=0.1"),
     "lasting": Part(
@@ -83,15 +102,15 @@ PARTS: Final = {
         "failover --against=etcd --rate=500",
         each("--lasting", _LASTING),
         "--lasting=hanging-disk --at=follower --seconds=6.5",
+        repeats=1,
     ),
-    "fleet-faults": Part(
-        650, f"fleet {each('--column', 'raftkv release etcd')}", _FLEET_FAULTS, f"--scenario=idle {_SMALL_FLEET}"
-    ),
+    "fleet-faults": Part(480, f"fleet {_BOTH}", _FLEET_FAULTS, f"--scenario=idle {_SMALL_FLEET}", repeats=1),
     "zone-outage": Part(
-        180, f"{_ACROSS_ZONES} --trial=outage --layout=tie-breaker --layout=names", "", "--seconds=0.5"
-    ),
-    "zone-latency": Part(
-        520, f"{_ACROSS_ZONES} --trial=latency --parallel=2", "", "--event=kill --seconds=0.5 --settle-seconds=0"
+        180,
+        f"zones {_BOTH} --trial=outage {each('--layout', 'distant five tie-breaker names')}",
+        "",
+        "--seconds=0.5",
+        repeats=1,
     ),
     "throughput": Part(
         45,
@@ -101,14 +120,34 @@ PARTS: Final = {
     ),
     "jobs": Part(20, "job_queue --finished=0 --backlog=0 --repeats=1", "--seconds=2", "--seconds=0.2"),
     "fires": Part(15, "disaster fires --with-backup --seconds=1 --count=1", "--rate=2000", "--rate=100"),
-    "keys": Part(85, "growth --against=etcd --seconds=1", "--keys=300000", "--keys=1000"),
+    "keys": Part(85, "growth --against=etcd --seconds=1", "--keys=300000", "--keys=1000", repeats=1),
+    "service": Part(390, "service --against=etcd --repeats=1", "", "--fault=wrapper-killed --ttl=5", repeats=1),
+    "backlog": Part(
+        170,
+        f"backlog {_BOTH} --repeats=1",
+        each("--load", " ".join(BACKLOGS)),
+        "--keys=1000 --txns=2 --load=comparisons",
+        repeats=1,
+    ),
+    "memory": Part(
+        300,
+        f"memory {_BOTH}",
+        f"--values=50 {each('--load', ' '.join(MEMORY_LOADS))}",
+        "--values=10 --load=large-range",
+        repeats=1,
+    ),
+    "history": Part(
+        250,
+        "growth --against=etcd --value-bytes=256 --seconds=1",
+        "--keys=10000 --versions=2700000",
+        _TINY_HISTORY,
+        repeats=1,
+    ),
+    "sizing": Part(
+        200, "growth --sizing --value-bytes=256", "--keys=1000000 --versions=4000000", _TINY_HISTORY, repeats=1
+    ),
 }
 """The most important ones come first, in case the time runs out."""
-_ON_REQUEST: Final = ("sustained", "lasting", "fleet", "fleet-faults", "zone-outage", "zone-latency")
-DEFAULT_PARTS: Final = [name for name in PARTS if name not in _ON_REQUEST]
-"""These fit into an hour."""
-PAIRED_PARTS: Final = ("outages", "steady", "zones", "sustained", "workers")
-"""In a series, the last release also runs these. The fleet, hiccups and mixes have a column for it instead."""
 DISTANCES: Final = ("steady", "near-zones", "zones")
 """These share their tables. They take turns, so that a drift of the host does not look like an effect of distance."""
 
@@ -118,14 +157,17 @@ _PROGRAMS: Final = {
     "outages": "strace",
     "fleet": "etcdctl",
     "fleet-faults": "etcdctl",
+    "service": "etcdctl",
+    "backlog": "etcdctl",
 }
 
 
-def order_of_runs(names: Sequence[str], repeats: int) -> list[tuple[str, int]]:
-    """Return each run's part and number, which counts from 1."""
+def order_of_runs(names: Sequence[str], repeats: int | None) -> list[tuple[str, int]]:
+    """Return each run's part and number, which counts from 1. Without `repeats`, each part has its own."""
     distances = tuple(name for name in DISTANCES if name in names)
     groups = dict.fromkeys(distances if name in distances else (name,) for name in names)
-    return [(name, number) for group in groups for number in range(1, repeats + 1) for name in group]
+    counts = {group: repeats or PARTS[group[0]].repeats for group in groups}
+    return [(name, number) for group, count in counts.items() for number in range(1, count + 1) for name in group]
 
 
 def check_host(names: Sequence[str]) -> None:
@@ -135,7 +177,7 @@ def check_host(names: Sequence[str]) -> None:
         missing.update(filter(None, map(minority.lacks, _LASTING.split())))
     if "hiccups" in names and (lacking := hiccups.lacks()):
         missing.add(lacking)
-    if {"zone-outage", "zone-latency"} & {*names} and (lacking := missing_for_zones()):
+    if "zone-outage" in names and (lacking := missing_for_zones()):
         missing.add(lacking)
     if missing:
         raise click.ClickException(f"these parts need {', '.join(sorted(missing))}: see benchmarks/README.md")

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from benchmarks.failover.faults import FAULTS
 from benchmarks.failover.minority_cluster import LASTING_FAULTS
-from benchmarks.figures.parts import LATENCY_RATE
+from benchmarks.figures.parts import BACKLOGS, LATENCY_RATE, MEMORY_LOADS
 from benchmarks.harness import plots
 from benchmarks.hiccups.rows import ROWS
 from benchmarks.mixes.report import mean_ratio
@@ -22,7 +22,7 @@ from benchmarks.mixes.rig import MIXES
 from benchmarks.soak import report
 
 Json = Mapping[str, Any]
-Cell = str | float | tuple[float, ...] | None
+Cell = str | float | tuple[float | None, ...] | None
 Rows = Iterator[Sequence[Cell]]
 
 SYSTEMS: Final = ("raftkv", "etcd")
@@ -53,6 +53,35 @@ _SUSTAINED: Final = (
     *("per_s", "node_cpu_us", "device_bytes", "private_mib", "elections", "refused", "errors", "flood_per_s"),
     *("flood_refused", "flood_unsent", "flood_errors", "flood_quiet_errors", "flood_lost_leases", "normal_s"),
 )
+_SERVICE_FAULTS: Final = {
+    "switchover": "SIGTERM to the wrapper",
+    "server-killed": "gunicorn's master is killed",
+    "wrapper-killed": "the wrapper is killed",
+    "wrapper-stopped": "the wrapper is stopped",
+    "host-dead": "the host dies",
+    "host-cut": "the host is cut off",
+    "store-killed": "the store returns after 15 s",
+}
+_BACKLOG: Final = {
+    "lost_leases": "lost leases, of six",
+    "longest_put_s": "longest put, s",
+    "dead_lease_delay_s": "delay of the dead holder's lease, s",
+    "load_s": "whole load, s",
+}
+_MEMORY: Final = {
+    "peak_mib": "peak, MiB",
+    "ended_members": "ended members",
+    "lost_locks": "lost locks",
+    "refused": "refused calls",
+}
+_HISTORY: Final = {
+    ("start after a kill", "wall_s"): "start after kill -9, s",
+    ("start at the worst moment", "wall_s"): "the same with a stale cache, s",
+    ("first start, without a cache", "wall_s"): "the same without a cache, s",
+    ("after the writes", "private_mib"): "private memory after the writes, MiB",
+    ("after a start", "private_mib"): "private memory after a start, MiB",
+    ("after a start", "disk_mib"): "files, MiB",
+}
 
 
 def _number(value: float, like: float) -> str:
@@ -271,3 +300,40 @@ def fires(results: Json) -> Rows:
     yield "", "raftkv"
     for name, title in (("lost_s", "seconds of writes lost"), ("announced_s", "seconds announced as uncertain")):
         yield title, results["fires"][name]["max"]
+
+
+def service(results: Json) -> Rows:
+    def seconds(one: Json) -> tuple[Cell, Cell]:
+        none = f"{one['none_s']:.1f}+" if one["instances"] == 0 else one["none_s"]
+        two = f"{one['two_s']:.1f}+" if one["instances"] > 1 else one["two_s"]
+        return none, two
+
+    rounds = results["service"]["rounds"]
+    yield "fault", "`raftkv lock --service`: none", "two", "`etcdctl lock`: none", "two"
+    for kind in rounds["raftkv"]:
+        for ours, theirs in zip(*(rounds[one][kind] for one in SYSTEMS), strict=True):
+            yield _SERVICE_FAULTS[kind], *seconds(ours), *seconds(theirs)
+
+
+def backlog(results: Json) -> Rows:
+    yield "raftkv / etcd", *_BACKLOG.values()
+    for load, runs in results["backlog"]["runs"].items():
+        for ours, theirs in zip(*(runs[one] for one in SYSTEMS), strict=True):
+            yield BACKLOGS[load], *((ours[name], theirs[name]) for name in _BACKLOG)
+
+
+def memory(results: Json) -> Rows:
+    """A system has no figures for the loads after one from which it has not recovered."""
+    yield "raftkv / etcd", *_MEMORY.values()
+    for load, runs in results["memory"]["runs"].items():
+        yield MEMORY_LOADS[load], *(tuple(runs.get(one, {}).get(name) for one in SYSTEMS) for name in _MEMORY)
+
+
+def history(results: Json) -> Rows:
+    (result,) = results.values()
+    found, shape = result["history"], result["shape"]
+    yield "one node", *SYSTEMS
+    for (step, name), title in _HISTORY.items():
+        if step in found["raftkv"]:
+            figures = (found.get(one, {}).get(step, {}).get(name) for one in SYSTEMS)
+            yield f"{shape['versions']:,} versions of {shape['keys']:,} keys: {title}", *figures

@@ -1,4 +1,4 @@
-"""The rows of the benchmark's tables, which the manual shows too, and its checks."""
+"""The rows of the benchmark's tables, and its checks."""
 
 from __future__ import annotations
 

@@ -2,7 +2,6 @@
 
 import importlib
 import json
-import math
 import re
 
 import pytest
@@ -33,8 +32,8 @@ def test_the_manual_has_one_place_for_each_table_and_shows_each_part():
     assert {part for block in pages.BLOCKS.values() for part in block.parts} == set(parts.PARTS)
 
 
-@pytest.mark.parametrize(("words", "limit_s"), [("", 3600), ("sustained", math.inf), ("sustained --minutes=2", 120)])
-def test_only_the_default_parts_have_a_default_time_limit(tmp_path, monkeypatch, words, limit_s):
+@pytest.mark.parametrize(("words", "limit_s"), [("", 5400), ("sustained --minutes=2", 120)])
+def test_measuring_has_a_time_limit(tmp_path, monkeypatch, words, limit_s):
     limits_s = []
     monkeypatch.setattr(figures, "RESULTS", tmp_path)
     monkeypatch.setattr(figures, "measure", lambda _names, _results, given_s, *_, **__: limits_s.append(given_s))
@@ -45,10 +44,12 @@ def test_only_the_default_parts_have_a_default_time_limit(tmp_path, monkeypatch,
     assert limits_s == [limit_s]
 
 
-@pytest.mark.long
-def test_five_runs_of_the_default_parts_are_planned_within_an_hour():
-    assert parts.REPEATS >= 5
-    assert parts.REPEATS * sum(parts.PARTS[name].seconds for name in parts.DEFAULT_PARTS) < 3600
+def test_all_parts_are_planned_within_90_minutes():
+    assert sum(parts.PARTS[name].seconds for name, _ in parts.order_of_runs(list(parts.PARTS), None)) < 5400
+
+
+def test_the_page_of_the_benchmarks_has_no_table_that_is_written_by_hand():
+    assert "|---" not in pages.MARKED.sub("", (figures.ROOT / "docs/benchmarks.md").read_text())
 
 
 @pytest.mark.long
@@ -143,6 +144,31 @@ def test_only_the_parts_that_share_a_table_take_turns():
     order = parts.order_of_runs(["jobs", "steady", "zones"], 2)
 
     assert order == [("jobs", 1), ("jobs", 2), ("steady", 1), ("zones", 1), ("steady", 2), ("zones", 2)]
+
+
+def test_each_part_has_its_own_number_of_runs_by_default():
+    order = parts.order_of_runs(["jobs", "sustained"], None)
+
+    assert order == [("jobs", 1), ("jobs", 2), ("jobs", 3), ("sustained", 1)]
+
+
+def test_the_table_of_a_service_marks_the_times_that_were_still_growing(tmp_path):
+    rounds = {
+        "raftkv": {"host-cut": [{"none_s": 2.5, "two_s": 0, "instances": 1}]},
+        "etcd": {"host-cut": [{"none_s": 0, "two_s": 10.7, "instances": 2}]},
+    }
+
+    _, page = written(tmp_path, {"service": [ABOUT | {"rounds": rounds}]})
+
+    assert "| the host is cut off | 2.50 | 0 | 0 | 10.7+ |" in page
+
+
+def test_the_table_of_memory_has_a_gap_for_a_system_that_has_not_recovered(tmp_path):
+    run = {"peak_mib": 120, "ended_members": 0, "lost_locks": 1, "refused": 7}
+
+    _, page = written(tmp_path, {"memory": [ABOUT | {"runs": {"large-range": {"raftkv": run}}}]})
+
+    assert "| a range of all data | 120 / - | 0 / - | 1 / - | 7 / - |" in page
 
 
 def blocks(root):
