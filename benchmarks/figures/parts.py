@@ -132,7 +132,7 @@ PARTS: Final = {
     "memory": Part(
         300,
         f"memory {_BOTH}",
-        f"--values=50 {each('--load', ' '.join(MEMORY_LOADS))}",
+        f"--values=30 {each('--load', ' '.join(MEMORY_LOADS))}",
         "--values=10 --load=large-range",
         repeats=1,
     ),
