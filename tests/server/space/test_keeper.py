@@ -47,7 +47,7 @@ def test_a_deletion_in_a_nearly_full_store_stays_in_the_history_until_writes_nee
         assert kv.get("0/0", revision=revision).value == PERCENT
         for number in range(25):
             kv.put(f"new/{number}", PERCENT)
-        assert compacted(kv) > revision
+        wait_for(lambda: compacted(kv) > revision, "a compaction")
 
 
 def test_history_stays_until_its_removal_frees_space_and_then_only_the_oldest_goes():
