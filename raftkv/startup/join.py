@@ -32,6 +32,7 @@ from raftkv.errors import (
 from raftkv.net.addresses import (
     DEFAULT_CLIENT_URL,
     DEFAULT_PEER_URL,
+    has_wildcard,
     host_of,
     is_loopback,
     is_plain,
@@ -82,18 +83,23 @@ def listen_defaults(flags: dict[str, Any]) -> dict[str, str]:
     return defaults
 
 
-def refuse_weaker_port(config: ServerConfig, join: str) -> None:
-    """Raise a ConfigError if the default client port would ask for less than the port at which this node joins."""
+def refuse_weaker_port(config: ServerConfig, join: str, *, is_given: bool) -> None:
+    """Raise a ConfigError if a client port that nobody chose would ask for less than the port at which this node joins.
+
+    `is_given` says that the user set the URLs. A plain wildcard address proves no choice, because images set it.
+    """
     tls = _tls(config)
-    if not any(map(is_tls, _endpoints(join, tls=tls is not None))):
+    open_urls = [url for url in config.listen_client_urls if is_plain(url) and has_wildcard(url)]
+    if (is_given and not open_urls) or not any(map(is_tls, _endpoints(join, tls=tls is not None))):
         return
     missing = [] if config.tls.has_pair or config.tls.auto_tls else ["--cert-file", "--key-file"]
     if tls is not None and tls.has_certificate and not config.tls.wants_client_certificates:
         missing.append("--trusted-ca-file")
-    if missing:
+    if missing or open_urls:
+        remedy = f"add {', '.join(missing)}" if missing else "use https://"
         raise ConfigError(
-            f"--join: {config.listen_client_urls[0]} would serve the data with less protection than {join}; add "
-            f"{', '.join(missing)}, or choose one address with --listen-client-urls"
+            f"--join: {(open_urls or config.listen_client_urls)[0]} would serve the data with less protection than "
+            f"{join}; {remedy}, or choose one address with --listen-client-urls"
         )
 
 

@@ -88,10 +88,8 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
         peer_dial=dict(_peer_dial(item) for item in flags["peer_dial"]),
     )
     check_tls(config)
-    # The container image and the systemd file set this URL, so it proves no choice.
-    is_chosen = "listen_client_urls" in given and flags["listen_client_urls"] != "http://0.0.0.0:2379"
-    if flags["join"] and not is_chosen:
-        joining.refuse_weaker_port(config, flags["join"])
+    if flags["join"]:
+        joining.refuse_weaker_port(config, flags["join"], is_given="listen_client_urls" in given)
     return config
 
 

@@ -134,6 +134,8 @@ def files(tmp_path: Path) -> dict[str, str]:
         ("--join=https://{host}:1", "--cert-file, --key-file"),
         ("--join={host}:1 {trusting}", "--cert-file, --key-file"),
         ("--join=https://{host}:1 --listen-client-urls=http://0.0.0.0:2379", "--cert-file, --key-file"),
+        ("--join=https://{host}:1 --listen-client-urls=http://[::]:2379", "--cert-file, --key-file"),
+        ("--join=https://{host}:1 --listen-client-urls=http://127.0.0.1:5,http://0.0.0.0:6", "--cert-file, --key-file"),
         ("--join=https://{host}:1 {mutual}", "--cert-file, --key-file, --trusted-ca-file"),
         ("--join=https://{host}:1 {mutual} {pair}", "--trusted-ca-file"),
         ("--join=https://{host}:1 {mutual} --auto-tls", "--trusted-ca-file"),
@@ -146,12 +148,21 @@ def test_after_a_join_with_tls_a_weaker_default_port_is_refused(
         configured(line.format(host=host, **files))
 
 
+def test_after_a_join_with_tls_a_plain_wildcard_beside_a_tls_port_is_refused(files: dict[str, str]) -> None:
+    line = "--join=https://10.0.0.1:1 {pair} --listen-client-urls=https://0.0.0.0:5,http://{host}:6"
+
+    with pytest.raises(ConfigError, match=r"^--join: http://0\.0\.0\.0:6 would serve .*; use https://, or choose"):
+        configured(line.format(host="0.0.0.0", **files))
+    assert len(configured(line.format(host="127.0.0.1", **files)).listen_client_urls) == 2
+
+
 @pytest.mark.parametrize(
     ("line", "url"),
     [
         ("--join=http://10.0.0.1:1", "http://0.0.0.0:2379"),
         ("--join=http://10.0.0.1:1 --listen-client-urls=http://0.0.0.0:2379", "http://0.0.0.0:2379"),
         ("--join=https://10.0.0.1:1 {trusting} {pair}", "https://0.0.0.0:2379"),
+        ("--join=https://10.0.0.1:1 {pair} --listen-client-urls=https://[::]:5", "https://[::]:5"),
         ("--join=https://127.0.0.1:1 {pair} {ca}", "https://127.0.0.1:2379"),
         ("--join=https://10.0.0.1:1 {mutual} --listen-client-urls=http://127.0.0.1:5", "http://127.0.0.1:5"),
     ],
