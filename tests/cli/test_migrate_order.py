@@ -16,6 +16,7 @@ from raftkv import Client, connect
 from raftkv.cli.migrate.run import skip_revisions
 from raftkv.cli.options import Settings
 from raftkv.client.coordination import lease_calls
+from raftkv.client.scheduling import held_jobs
 from raftkv.errors import Compacted
 from tests.cli.conftest import PATIENCE_S, Command, running_etcd
 from tests.cli.etcdctl.test_check_and_mirror import mirroring
@@ -255,6 +256,37 @@ def test_a_running_holder_keeps_its_lock_and_passes_it_on(
             assert (lock.is_held, kv.txn().when(lock.fence).commit().succeeded) == (True, True)
             lock.release()
             assert [item.name for item in there.range(prefix="lock/")] == ["lock/1"]
+
+
+@pytest.mark.parametrize("ending", ["block", "fail", "give up", "postpone", "none"])
+def test_a_job_that_runs_during_the_move_returns_to_the_queue_while_its_worker_lives(
+    tmp_path_factory: pytest.TempPathFactory,
+    monkeypatch: pytest.MonkeyPatch,
+    raftkv: Command,
+    node: Serving,
+    there: Client,
+    ending: str,
+) -> None:
+    if ending != "none":  # A short job has no guard that would notice the move.
+        monkeypatch.setattr(held_jobs, "_work_for", lambda _: None)
+    with servers_in(tmp_path_factory.mktemp("source")) as servers:
+        source = servers.start().ready()
+        with connect([source.endpoint, node.endpoint], prefer_leader=False, timeout=PATIENCE_S) as kv:
+            queue = kv.queue("mails", ttl=600)
+            queue.put("a")
+            job = queue.get(timeout=PATIENCE_S)
+            assert raftkv("--endpoints", node.endpoint, "migrate", source.endpoint, "--once").code == 0
+
+            source.process.kill()
+            if ending == "block":
+                with job:
+                    pass
+            elif ending == "postpone":
+                job.postpone(600)
+            elif ending != "none":
+                job.fail("refused", retry=ending == "fail")
+
+            assert there.queue("mails").get(timeout=PATIENCE_S).id == job.id
 
 
 def test_short_leases_and_idle_sessions_arrive(source: Any, node: Serving, here: Client, there: Client) -> None:

@@ -39,8 +39,9 @@ from raftkv.errors import (
     Outcome,
     RequestError,
     ResourceExhausted,
+    SessionExpired,
 )
-from raftkv.pb import key_queue_requests, rpc_pb2
+from raftkv.pb import rpc_pb2
 
 T = TypeVar("T")
 
@@ -84,17 +85,20 @@ class QueueRequests:
     def reader(self) -> JobReader:
         return JobReader(_Patiently(self), self.store, None)
 
-    async def until_changed(self, key: bytes, mod_revision: int) -> None:
-        """Wait until a key is written or deleted. Read it first, so that the server need not search its history."""
+    async def until_changed(self, key: bytes, mod_revision: int) -> bool:
+        """Wait until a key is written or deleted. Read it first, so that the server need not search its history.
+
+        Returns whether a read has found it with another revision, as after a migration.
+        """
         request = rpc_pb2.RangeRequest(key=key, keys_only=True)
         while True:
             found = await self.send(lambda: calls.range_page(request))
             if found.first is None or found.first.mod_revision != mod_revision:
-                return
+                return found.first is not None
             with contextlib.suppress(Compacted):
                 async with watch_from(self.home, found.revision + 1, key=key) as events:
                     await events.next()
-                    return
+                    return False
 
     async def claim(self, bids: list[Bid]) -> list[Claim]:
         """Send bids, and return the claims of those that have succeeded."""
@@ -142,7 +146,7 @@ class QueueRequests:
 
     async def confirm(self, claims: list[Claim]) -> None:
         """Find out which of these claims still have their jobs, without a write."""
-        if (await self.transact(self.store.are_claimed(claim.job for claim in claims))).succeeded:
+        if await self.succeeds(self.store.are_claimed(claim.job for claim in claims)):
             for claim in claims:
                 claim.confirmed_at = time.monotonic()
         elif len(claims) > 1:
@@ -154,13 +158,15 @@ class QueueRequests:
         """Move a delayed job to the waiting jobs, unless another worker has done so."""
         await self.transact(self.store.promote([(due_ns, key, await self.get(self.store.delayed + key))]))
 
-    async def pause(self, job: StoredJob, notes: Notes, claim: QueueEntry, seconds: int) -> None:
-        """Attach a claim to a lease that expires after the pause."""
+    async def succeeds(self, request: rpc_pb2.TxnRequest) -> bool:
+        return (await self.transact(request)).succeeded
+
+    async def pause(self, job: StoredJob, notes: Notes, claim: QueueEntry, seconds: int) -> bool:
+        """Attach a claim to a lease that expires after the pause. Returns False if the claim has changed."""
         while True:
             lease = await retried_while_busy(lambda: self._expiry.take(seconds, timeout=FOR_EVER_S))
             try:
-                await self.transact(self.store.pause(job, notes, claim, lease))
-                return
+                return await self.succeeds(self.store.pause(job, notes, claim, lease))
             except NotFound as error:
                 if not self._expiry.forget(error):
                     raise
@@ -368,7 +374,7 @@ class Claim:
         """Wait until the claim is gone. At the time limit, end the attempt as failed."""
         try:
             async with asyncio.timeout(self.time_left_s):
-                await self._requests.until_changed(self.entry.key, self.entry.revision)
+                is_moved = await self._requests.until_changed(self.entry.key, self.entry.revision)
         except TimeoutError:
             while self.is_ending and not self.is_ended:  # noqa: ASYNC110 - another thread finishes the job
                 await asyncio.sleep(PAUSE_S)
@@ -376,6 +382,8 @@ class Claim:
                 await self.time_out()
         else:
             self.mark_deleted()
+            if is_moved:
+                await self.unclaim()
 
     async def time_out(self) -> None:
         """End the attempt because of its time limit."""
@@ -392,24 +400,24 @@ class Claim:
         job, requests = self.job, self._requests
         notes = _with_failure(job, error)
         if self.is_last or not retry:
-            await self._or_release(requests.set_aside(job, notes))
+            await self._or_unclaim(requests.set_aside(job, notes))
             return
         if pause_s is None:
             pause_s = self.bid.rules.pause_after(job.attempts_used)
         keeps_place = self.bid.rules.attempts <= ATTEMPTS_MAX
         paused = replace(notes, due_ns=time.time_ns() + int(pause_s * 1e9))
         if keeps_place and not pause_s:
-            await self._or_release(requests.transact(requests.store.release(job, notes)))
+            await self._or_unclaim(requests.succeeds(requests.store.release(job, notes)))
         elif keeps_place and pause_s in SHORT_PAUSES_S:
-            await self._or_release(requests.pause(job, paused, self.entry, int(pause_s)))
+            await self._or_unclaim(requests.pause(job, paused, self.entry, int(pause_s)))
         else:
-            await self._or_release(requests.transact(requests.store.postpone(job, paused)))
+            await self._or_unclaim(requests.succeeds(requests.store.postpone(job, paused)))
 
     async def postpone(self, due_ns: int) -> None:
         """Move the job to the delayed jobs, as if this attempt had not begun."""
         job, requests = self.job, self._requests
         notes = replace(job.ended(), earlier=job.notes.earlier - 1, due_ns=due_ns)
-        await self._or_release(requests.transact(requests.store.postpone(job, notes)))
+        await self._or_unclaim(requests.succeeds(requests.store.postpone(job, notes)))
 
     async def give_back(self) -> None:
         """Return a job that has not failed. This does not use up an attempt."""
@@ -417,22 +425,31 @@ class Claim:
         if job.is_foreign:
             with contextlib.suppress(NotFound):  # The key's lease has ended meanwhile.
                 await requests.transact(requests.store.put_back(job, self.bid.job.item.lease))
-            await requests.transact(requests.store.unclaim(job))
+            await self.unclaim()
             return
         if not self.is_delivered:
             notes = replace(notes, earlier=notes.earlier - 1)
         else:
             notes = replace(notes, excused=notes.excused + 1)
-        await self._or_release(requests.transact(requests.store.release(job, notes)))
+        await self._or_unclaim(requests.succeeds(requests.store.release(job, notes)))
 
-    async def _or_release(self, write: Awaitable[object]) -> None:
-        """Await a write. If it is refused, for example as too large, delete the claim so that the job is free."""
+    async def unclaim(self) -> None:
+        """Delete the claim if it still exists. A migration changes its revisions, so that no other request matches it,
+        and the worker's lease would keep the job from all workers.
+        """
+        await self._requests.transact(self._requests.store.unclaim(self.job, self.bid.token))
+
+    async def _or_unclaim(self, write: Awaitable[bool]) -> None:
+        """Await a write. If it has no effect, or is refused as too large, delete the claim so that the job is free."""
         try:
-            await write
+            is_written = await write
+        except SessionExpired:  # The cluster was replaced while the write was under way.
+            is_written = False
         except (ResourceExhausted, InvalidArgument):
-            entry = self.entry
-            await self._requests.transact(key_queue_requests.leave(entry.key, entry.revision, lease=entry.lease))
+            await self.unclaim()
             raise
+        if not is_written:
+            await self.unclaim()
 
     def _tell_if_over(self) -> None:
         if self.is_over:

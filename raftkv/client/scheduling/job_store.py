@@ -397,13 +397,12 @@ class JobStore:
     def release(self, job: StoredJob, notes: Notes) -> TxnRequest:
         """Delete the claim on a job, unless another worker has claimed the job since."""
         writes = [_delete(self.taken + job.key), _put(self.notes + job.key, bytes(notes))]
-        if_deleted = RequestOp(request_txn=self.unclaim(job))
-        return TxnRequest(compare=[_unchanged(job.item)], success=writes, failure=[if_deleted])
+        return TxnRequest(compare=[_unchanged(job.item)], success=writes)
 
-    def unclaim(self, job: StoredJob) -> TxnRequest:
-        """Delete nothing but the claim on a job, if it has not changed."""
-        is_held = Compare(key=self.taken + job.key, target=Compare.MOD, mod_revision=job.item.mod_revision)
-        return TxnRequest(compare=[is_held], success=[_delete(self.taken + job.key)])
+    def unclaim(self, job: StoredJob, token: bytes) -> TxnRequest:
+        """Delete nothing but the claim on a job, if it has this token."""
+        is_ours = Compare(key=self.taken + job.key, target=Compare.VALUE, value=token)
+        return TxnRequest(compare=[is_ours], success=[_delete(self.taken + job.key)])
 
     def put_back(self, job: StoredJob, lease: int) -> TxnRequest:
         """Undo the store's claim of a foreign key, which has detached it from its `lease`. The key's version stays above

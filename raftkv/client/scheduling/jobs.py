@@ -218,7 +218,8 @@ class TakenJob:
             except RequestError as failure:
                 if is_outage(failure):
                     log.warning("%r has succeeded, but the store's confirmation was lost: %s", self, failure)
-                    claim.is_ending = claim.is_ended = claim.is_settled = True
+                    claim.is_ending = claim.is_ended = True
+                    claim.leave(claim.unclaim)
                     return False
                 error = failure
             except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
