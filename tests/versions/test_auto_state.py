@@ -69,10 +69,10 @@ def test_a_released_cluster_keeps_its_id_with_auto_and_fills_an_empty_disk(insta
         kv.put("k", "v")
         cluster_id = kv.status().cluster_id
 
-    for name, state, is_noted in (("n1", "new", True), ("n1", "", False)):
-        installation.nodes[name].stop()
-        installation.start(today, name, state).wait_for(READY)
-        assert (NOTE in installation.run("doctor")) == is_noted
+    for state, noted in (("new", "n1, n2, n3"), ("", "n2, n3")):
+        installation.nodes["n1"].stop()
+        installation.start(today, "n1", state).wait_for(READY)
+        assert f"the flags of {noted} {NOTE}" in installation.run("doctor")
     installation.nodes["n2"].stop()
     shutil.rmtree(tmp_path / "n2")
     installation.start(today, "n2")
