@@ -16,7 +16,7 @@ from raftkv.client.scheduling.job_store import JobStore
 from raftkv.client.scheduling.worker import Worker
 from raftkv.client.sending import Sender
 from raftkv.durations import Duration
-from raftkv.errors import DeadlineExceeded, Outcome, Unserved
+from raftkv.errors import TOO_MANY_REQUESTS, DeadlineExceeded, Outcome, ResourceExhausted, Unserved
 
 LAST_LOOK_S: Final = 1.0
 """Time limit of the read that ends a wait in vain. Only its response shows that there is no outage."""
@@ -118,9 +118,11 @@ def last_look_s(sender: Sender, wait_s: float | None) -> float:
 
 @contextmanager
 def reading_of(store: JobStore) -> Iterator[None]:
-    """Raise `Unserved` if a read times out, so that the program can tell this from a wait in vain."""
+    """Raise `Unserved` if a read times out or finds the node busy. The program can tell this from a wait in vain."""
     try:
         yield
-    except DeadlineExceeded as error:
+    except (DeadlineExceeded, ResourceExhausted) as error:
+        if isinstance(error, ResourceExhausted) and not error.message.startswith(TOO_MANY_REQUESTS):
+            raise
         kind = type(error) if isinstance(error, Unserved) else Unserved
         raise kind(f"cannot read {store.label!r}: {error.message}", outcome=Outcome.NOT_APPLIED) from None

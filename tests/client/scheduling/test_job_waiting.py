@@ -9,6 +9,8 @@ import pytest
 import raftkv
 import raftkv.aio
 import raftkv.testing
+from raftkv.client.scheduling.job_listing import JobReader
+from raftkv.errors import ANSWER_TOO_LARGE, TOO_MANY_REQUESTS
 from tests.support import WAIT_S
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("patient_leaving")]
@@ -36,6 +38,23 @@ async def assert_waits(queue, task):
     for _ in range(5):  # Each is a round trip, as are the steps of the waiter.
         await queue.count()
     assert not task.done()
+
+
+@pytest.mark.parametrize(
+    ("refusal", "raised"), [(TOO_MANY_REQUESTS, raftkv.Unserved), (ANSWER_TOO_LARGE, raftkv.ResourceExhausted)]
+)
+def test_a_wait_that_ends_at_a_busy_node_is_unserved(kv, name, monkeypatch, refusal, raised):
+    async def refuse(*_):
+        raise raftkv.ResourceExhausted(refusal)
+
+    queue = kv.queue(name)
+    job_id = queue.put(12, delay="1h")
+    monkeypatch.setattr(JobReader, "_read", refuse)
+
+    with pytest.raises(raised):
+        queue.get(timeout=0.05)
+    with pytest.raises(raised):
+        queue.wait(job_id, timeout=0)
 
 
 def test_the_result_of_a_job_can_be_read_after_the_wait_and_expires(kv, name):
