@@ -1,10 +1,12 @@
 """One round with faults of name servers, logs and certificates, and a control. `tests.nemesis.survivors` runs more."""
 
+import itertools
 import random
+from unittest.mock import patch
 
 import pytest
 
-from tests.nemesis.surroundings import NAME_FAULTS, named_site
+from tests.nemesis.surroundings import DOMAIN, named_endpoints, named_site
 from tests.nemesis.survivors import TTL_S, Fire, play
 from tests.rigs.resolver import with_resolver
 from tests.sim.checkers import Violation
@@ -26,7 +28,17 @@ def test_writes_and_locks_outlast_the_leader_and_its_surroundings(resolver, tmp_
 @pytest.mark.before_release
 @with_resolver()
 def test_the_nemesis_notices_clients_that_cannot_find_the_survivors(resolver, tmp_path):
-    NAME_FAULTS["erased"] = lambda resolver: resolver.set("nxdomain")
+    known = itertools.cycle(("n1", "n2", "n3"))
 
-    with named_site(resolver, tmp_path) as site, pytest.raises(Violation, match=r"no lock is lost|writes continue"):
-        play(site, resolver, Fire("kill-leader", "erased"), random.Random(1))
+    def with_one_known_name(site, resolver, suffix):
+        endpoints = named_endpoints(site, resolver, suffix)
+        for name in {*site.cluster.names} - {next(known)}:
+            del resolver.records[f"{name}{suffix}.{DOMAIN}"]
+        return endpoints
+
+    with (
+        patch("tests.nemesis.survivors.named_endpoints", with_one_known_name),
+        named_site(resolver, tmp_path) as site,
+        pytest.raises(Violation, match=r"no lock is lost|writes continue"),
+    ):
+        play(site, resolver, Fire("kill-leader"), random.Random(1))
