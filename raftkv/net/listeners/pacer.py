@@ -23,6 +23,9 @@ INFLATED_BYTE_S: Final = 2e-8
 class TimePerIteration:
     """Runs steps in the order of their arrival, for about `TURN_S` in each turn of the event loop.
 
+    Large steps wait behind the others, so that a renewal does not wait for thousands of new streams. One of them runs
+    in every turn.
+
     Attributes:
         is_behind: whether a new step would have to wait for a later turn.
     """
@@ -30,14 +33,15 @@ class TimePerIteration:
     def __init__(self) -> None:
         self._waiting: deque[Callable[[], object]] = deque()
         """Each connection has at most two steps here, and one for each stream, which bounds this queue."""
+        self._large: deque[Callable[[], object]] = deque()
         self._spent_s = 0.0
         self._is_scheduled = False
         self.is_behind = False
 
-    def run(self, step: Callable[[], object]) -> None:
+    def run(self, step: Callable[[], object], *, is_large: bool = False) -> None:
         """Run `step` at once if this turn has time left, and otherwise after the steps that already wait."""
         if self.is_behind:
-            self._waiting.append(step)
+            (self._large if is_large else self._waiting).append(step)
         else:
             self._run_timed(step)
 
@@ -86,4 +90,8 @@ class TimePerIteration:
         self._spent_s = 0.0
         while self._waiting and self._spent_s < TURN_S:
             self._run_timed(self._waiting.popleft())
+        while self._large:
+            self._run_timed(self._large.popleft())
+            if self._spent_s >= TURN_S:
+                break
         self.is_behind = self._spent_s >= TURN_S

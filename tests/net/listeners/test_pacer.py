@@ -135,6 +135,31 @@ async def test_new_streams_and_logins_are_spread_over_turns_but_puts_are_not(tur
     assert max(turns.events.values()) == most
 
 
+async def test_a_single_call_does_not_wait_for_connections_that_open_many_streams():
+    pacer, started = TimePerIteration(), []
+    *heavy, light = connections(6, pacer, started.append)
+    pacer.charge(TURN_S)
+
+    for protocol in heavy:
+        protocol.data_received(b"".join(request(WATCH, number) for number in range(1, 200, 2)))
+    light.data_received(request(PUT, 1))
+
+    await eventually(lambda: len(started) == 501)
+    assert started.index("put") <= 100
+
+
+async def test_a_large_step_runs_although_small_ones_use_up_every_turn():
+    pacer, done = TimePerIteration(), []
+    pacer.charge(TURN_S)
+
+    for _ in range(9):
+        pacer.run(lambda: (done.append("small"), pacer.charge(TURN_S)))
+    pacer.run(lambda: done.append("large"), is_large=True)
+    await pacer.wait()
+
+    assert done[:3] == ["small", "large", "small"]
+
+
 async def test_a_delayed_connection_keeps_the_order_of_its_requests_and_reads_no_more():
     pacer, started = TimePerIteration(), []
     ((protocol, wire),) = connections(1, pacer, started.append).items()
