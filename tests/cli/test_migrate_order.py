@@ -16,8 +16,7 @@ from raftkv import Client, connect
 from raftkv.cli.migrate.run import skip_revisions
 from raftkv.cli.options import Settings
 from raftkv.client.coordination import lease_calls
-from raftkv.client.scheduling import held_jobs
-from raftkv.errors import Compacted
+from raftkv.errors import Compacted, LeaseLost
 from tests.cli.conftest import PATIENCE_S, Command, running_etcd
 from tests.cli.etcdctl.test_check_and_mirror import mirroring
 from tests.cli.test_migrate import migrating
@@ -258,17 +257,10 @@ def test_a_running_holder_keeps_its_lock_and_passes_it_on(
             assert [item.name for item in there.range(prefix="lock/")] == ["lock/1"]
 
 
-@pytest.mark.parametrize("ending", ["block", "fail", "give up", "postpone", "none"])
-def test_a_job_that_runs_during_the_move_returns_to_the_queue_while_its_worker_lives(
-    tmp_path_factory: pytest.TempPathFactory,
-    monkeypatch: pytest.MonkeyPatch,
-    raftkv: Command,
-    node: Serving,
-    there: Client,
-    ending: str,
+@pytest.mark.parametrize("ending", ["block", "done", "fail", "give up", "postpone"])
+def test_a_job_that_runs_during_the_move_returns_to_the_queue_when_it_ends(
+    tmp_path_factory: pytest.TempPathFactory, raftkv: Command, node: Serving, there: Client, ending: str
 ) -> None:
-    if ending != "none":  # A short job has no guard that would notice the move.
-        monkeypatch.setattr(held_jobs, "_work_for", lambda _: None)
     with servers_in(tmp_path_factory.mktemp("source")) as servers:
         source = servers.start().ready()
         with connect([source.endpoint, node.endpoint], prefer_leader=False, timeout=PATIENCE_S) as kv:
@@ -278,12 +270,18 @@ def test_a_job_that_runs_during_the_move_returns_to_the_queue_while_its_worker_l
             assert raftkv("--endpoints", node.endpoint, "migrate", source.endpoint, "--once").code == 0
 
             source.process.kill()
-            if ending == "block":
+            if ending == "done":
+                assert job.lost.wait(PATIENCE_S)
+                kv.put("later", "")
+                assert [one.state for one in there.queue("mails").jobs()] == ["running"]
+                with pytest.raises(LeaseLost):
+                    job.done()
+            elif ending == "block":
                 with job:
                     pass
             elif ending == "postpone":
                 job.postpone(600)
-            elif ending != "none":
+            else:
                 job.fail("refused", retry=ending == "fail")
 
             assert there.queue("mails").get(timeout=PATIENCE_S).id == job.id

@@ -85,20 +85,17 @@ class QueueRequests:
     def reader(self) -> JobReader:
         return JobReader(_Patiently(self), self.store, None)
 
-    async def until_changed(self, key: bytes, mod_revision: int) -> bool:
-        """Wait until a key is written or deleted. Read it first, so that the server need not search its history.
-
-        Returns whether a read has found it with another revision, as after a migration.
-        """
+    async def until_changed(self, key: bytes, mod_revision: int) -> None:
+        """Wait until a key is written or deleted. Read it first, so that the server need not search its history."""
         request = rpc_pb2.RangeRequest(key=key, keys_only=True)
         while True:
             found = await self.send(lambda: calls.range_page(request))
             if found.first is None or found.first.mod_revision != mod_revision:
-                return found.first is not None
+                return
             with contextlib.suppress(Compacted):
                 async with watch_from(self.home, found.revision + 1, key=key) as events:
                     await events.next()
-                    return False
+                    return
 
     async def claim(self, bids: list[Bid]) -> list[Claim]:
         """Send bids, and return the claims of those that have succeeded."""
@@ -374,7 +371,7 @@ class Claim:
         """Wait until the claim is gone. At the time limit, end the attempt as failed."""
         try:
             async with asyncio.timeout(self.time_left_s):
-                is_moved = await self._requests.until_changed(self.entry.key, self.entry.revision)
+                await self._requests.until_changed(self.entry.key, self.entry.revision)
         except TimeoutError:
             while self.is_ending and not self.is_ended:  # noqa: ASYNC110 - another thread finishes the job
                 await asyncio.sleep(PAUSE_S)
@@ -382,8 +379,6 @@ class Claim:
                 await self.time_out()
         else:
             self.mark_deleted()
-            if is_moved:
-                await self.unclaim()
 
     async def time_out(self) -> None:
         """End the attempt because of its time limit."""

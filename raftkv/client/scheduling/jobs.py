@@ -128,6 +128,7 @@ class TakenJob:
             claim.is_ending = claim.is_ended
         if not is_done:
             claim.mark_deleted()
+            await self._sender.run(lambda _: to_its_end(self._sender.home, claim.unclaim, patience_s=0))
             raise LeaseLost(f"{self!r} no longer belongs to this worker: nothing was written")
         self._worker.finished_at.append(time.monotonic())
 
