@@ -86,20 +86,19 @@ def listen_defaults(flags: dict[str, Any]) -> dict[str, str]:
 def refuse_weaker_port(config: ServerConfig, join: str, *, is_given: bool) -> None:
     """Raise a ConfigError if a client port that nobody chose would ask for less than the port at which this node joins.
 
-    `is_given` says that the user set the URLs. A plain wildcard address proves no choice, because images set it.
+    `is_given` says that the user set the URLs. A wildcard without any TLS proves no choice, because images set it.
     """
-    tls = _tls(config)
-    open_urls = [url for url in config.listen_client_urls if is_plain(url) and has_wildcard(url)]
-    if (is_given and not open_urls) or not any(map(is_tls, _endpoints(join, tls=tls is not None))):
+    tls, urls = _tls(config), config.listen_client_urls
+    is_chosen = is_given and (any(map(is_tls, urls)) or not any(map(has_wildcard, urls)))
+    if is_chosen or not any(map(is_tls, _endpoints(join, tls=tls is not None))):
         return
     missing = [] if config.tls.has_pair or config.tls.auto_tls else ["--cert-file", "--key-file"]
     if tls is not None and tls.has_certificate and not config.tls.wants_client_certificates:
         missing.append("--trusted-ca-file")
-    if missing or open_urls:
-        remedy = f"add {', '.join(missing)}" if missing else "use https://"
+    if missing:
         raise ConfigError(
-            f"--join: {(open_urls or config.listen_client_urls)[0]} would serve the data with less protection than "
-            f"{join}; {remedy}, or choose one address with --listen-client-urls"
+            f"--join: {','.join(urls)} would serve the data with less protection than {join}; add "
+            f"{', '.join(missing)}, or choose one address with --listen-client-urls"
         )
 
 

@@ -148,12 +148,10 @@ def test_after_a_join_with_tls_a_weaker_default_port_is_refused(
         configured(line.format(host=host, **files))
 
 
-def test_after_a_join_with_tls_a_plain_wildcard_beside_a_tls_port_is_refused(files: dict[str, str]) -> None:
-    line = "--join=https://10.0.0.1:1 {pair} --listen-client-urls=https://0.0.0.0:5,http://{host}:6"
+def test_a_join_accepts_a_plain_wildcard_that_is_listed_beside_a_tls_port(files: dict[str, str]) -> None:
+    line = "--join=https://10.0.0.1:1 {pair} --listen-client-urls=https://0.0.0.0:5,http://0.0.0.0:6"
 
-    with pytest.raises(ConfigError, match=r"^--join: http://0\.0\.0\.0:6 would serve .*; use https://, or choose"):
-        configured(line.format(host="0.0.0.0", **files))
-    assert len(configured(line.format(host="127.0.0.1", **files)).listen_client_urls) == 2
+    assert len(configured(line.format(**files)).listen_client_urls) == 2
 
 
 @pytest.mark.parametrize(
