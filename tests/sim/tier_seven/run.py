@@ -103,6 +103,7 @@ class Run(tier_six.Run):
         async with roaming.running():
             application = await run_application(setting, lambda run: spawn(self._disturb(run)))
             await roaming.come_to_rest()
+            await self._wait_until_whole()  # The lag before a client's move can leave one member of a pair alone.
             await self._strike("lose_a_zone", partial(self._lose_a_zone, roaming))
             await roaming.come_to_rest()
             await roaming.stay_quiet()
