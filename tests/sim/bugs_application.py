@@ -44,7 +44,7 @@ def a_foreign_lease_needs_no_right(plant: Planter) -> None:
     plant(authorization, "check_lease", nothing)
 
 
-@bug(0, tier=7, seed=0)
+@bug(0, tier=7, seed=13)
 def the_reads_of_a_batch_ask_no_quorum(plant: Planter) -> None:
     read = StoreService._read
     plant(StoreService, "_read", lambda self, *arguments: read(self, *arguments[:-1], self._node.read_local))
@@ -144,7 +144,7 @@ def a_changed_header_keeps_its_earlier_value(plant: Planter) -> None:
     plant(CallHeaders, "varied", stale)
 
 
-@bug(0, tier=7, seed=3)
+@bug(0, tier=7, seed=5)
 def the_previous_values_of_a_deletion_in_a_txn_need_no_right(plant: Planter) -> None:
     add = Txn._add_deletion
 
@@ -205,7 +205,7 @@ def a_put_without_a_lease_leaves_the_key_on_its_old_one(plant: Planter) -> None:
     plant(Store, "put", attaching)
 
 
-@bug(0, tier=7, seed=3)
+@bug(0, tier=7, seed=20)
 def a_search_serves_a_cohort_with_further_ranges(plant: Planter) -> None:
     plant(cohorts, "_is_served", lambda group, search: search is None or not search.ranges.isdisjoint(group.ranges))
 

@@ -61,7 +61,7 @@ def a_write_joins_a_read_before_the_session_is_open(plant: Planter) -> None:
     plant(OperationQueue, "take", lambda self, **limits: take(self, **limits | {"repeatable_only": False}))
 
 
-@bug(0, tier=7, seed=17)
+@bug(0, tier=7, seed=4)
 def a_write_at_a_silent_member_is_not_in_doubt(plant: Planter) -> None:
     repeat = engine.Engine._repeat
 

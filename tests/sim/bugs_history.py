@@ -18,7 +18,7 @@ from raftkv.transport import discovery
 from tests.sim.planting import Planter, bug, nothing
 
 
-@bug(63, tier=3, seed=683, is_rare=True)
+@bug(63, tier=3, seed=55, is_rare=True)
 def all_leaders_have_the_same_mark(plant: Planter) -> None:
     plant(server, "mark_data", lambda _: lineage.mark_data(1))
 

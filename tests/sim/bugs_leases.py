@@ -15,7 +15,7 @@ from raftkv.state.replicated_limits import LEAD_MAX_MS
 from tests.sim.planting import Planter, bug
 
 
-@bug(0, tier=2, seed=20)
+@bug(0, tier=2, seed=36)
 def deadline_does_not_allow_for_the_leaders_lead(plant: Planter) -> None:
     plant(commands, "_deadline_ms", lambda clock_ms, ttl_s: clock_ms + ttl_s * 1000)
 
@@ -46,7 +46,7 @@ def time_stands_still_after_a_change_of_leaders(plant: Planter) -> None:
     plant(LeaderClock, "passed", passed)
 
 
-@bug(0, tier=2, seed=36)
+@bug(0, tier=2, seed=45)
 def renewal_is_answered_and_forgotten(plant: Planter) -> None:
     def put(self: Leases, lease: object) -> None:
         if self.get(lease.id) is None:  # type: ignore[attr-defined]

@@ -47,7 +47,7 @@ def promise_leaves_before_its_save(plant: Planter) -> None:
     plant(SaveQueue, "save", save)
 
 
-@bug(55, tier=2, seed=8)
+@bug(55, tier=2, seed=38)
 def failed_sync_is_ignored(plant: Planter) -> None:
     original = Wal._sync
 
@@ -72,7 +72,7 @@ def runs_are_not_counted(plant: Planter) -> None:
     plant(data_dir, "_next_run", lambda found, random_bytes: replace(original(found, random_bytes), incarnation=1))
 
 
-@bug(12, tier=2, seed=48, is_rare=True)
+@bug(12, tier=2, seed=15, is_rare=True)
 def state_ahead_of_its_log_is_not_noticed(plant: Planter) -> None:
     plant(recovery, "unapplied_entries", lambda machine, base, entries: entries)
 
@@ -132,7 +132,7 @@ def a_failed_commit_loses_the_entries_that_were_applied_inside_it(plant: Planter
     plant(StateMachine, "take_back", take_back)
 
 
-@bug(48, tier=2, seed=33, is_rare=True)
+@bug(48, tier=2, seed=8, is_rare=True)
 def entries_that_were_applied_inside_a_commit_count_as_durable(plant: Planter) -> None:
     original = StateMachine._committed
     plant(StateMachine, "_committed", lambda self, index, began: original(self, self.applied_index, began))
@@ -149,7 +149,7 @@ def snapshot_forgets_who_has_had_what_applied(plant: Planter) -> None:
     plant(StateMachine, "install", install)
 
 
-@bug(50, tier=2, seed=8)
+@bug(50, tier=2, seed=3)
 def write_of_a_session_that_comes_again_takes_effect_again(plant: Planter) -> None:
     plant(Session, "is_new", lambda self, sequence: True)
     plant(Session, "are_new", lambda self, sequences, **_options: True)
@@ -167,7 +167,7 @@ def snapshot_forgets_what_sessions_were_answered(plant: Planter) -> None:
     plant(StateMachine, "install", install)
 
 
-@bug(45, seed=1, tier=2)
+@bug(45, seed=3, tier=2)
 def snapshot_is_announced_beyond_its_data(plant: Planter) -> None:
     def prepare(self: StateMachine) -> Any:
         store = self._store
@@ -178,7 +178,7 @@ def snapshot_is_announced_beyond_its_data(plant: Planter) -> None:
     plant(StateMachine, "prepare_snapshot", prepare)
 
 
-@bug(46, tier=2, seed=1, is_rare=True)
+@bug(46, tier=2, seed=218, is_rare=True)
 def log_starts_anew_before_the_snapshot_is_the_state(plant: Planter) -> None:
     plant(SaveQueue, "hold", nothing)
     plant(SaveQueue, "is_holding", property(lambda self: False))
