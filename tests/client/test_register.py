@@ -10,6 +10,7 @@ import pytest
 
 import raftkv
 import raftkv.testing
+from raftkv.client import calls
 from raftkv.client.coordination import lease_calls
 from tests.support import WAIT_S, wait_for
 
@@ -42,6 +43,15 @@ def test_a_lost_registration_returns_and_logs_both_events(kv, key, caplog, loss)
         wait_for(lambda: "is registered again" in caplog.text)
         assert "is lost" in caplog.text
         assert kv.require(key).text == "here"
+    assert key not in kv
+
+
+def test_a_registration_begins_although_its_first_lease_expires_before_the_put(kv, key, monkeypatch):
+    put, expired = calls.put, iter([404])
+    monkeypatch.setattr(calls, "put", lambda *words, lease: put(*words, lease=next(expired, lease)))
+
+    with kv.register(key, "here", ttl=600):
+        assert (kv.require(key).text, list(expired)) == ("here", [])
     assert key not in kv
 
 

@@ -31,6 +31,7 @@ from raftkv.pb import rpc_pb2
 
 REJECTED_S: Final = 1.0
 """Pause after the store has rejected a request, for example because it is full."""
+EXPIRED: Final = "the server reports that it expired or was revoked"
 
 
 class Presence:
@@ -59,18 +60,28 @@ class Presence:
     async def start(self) -> None:
         """Put the key, and keep it present from then on."""
         end = time.monotonic() + self.timeout
-        lease = self._lease = self._new_lease()
         try:
-            await lease.start()
-            self._own_leases = {lease.id}
-            put = partial(calls.put, self._key, self._value, lease=lease.id)
-            await repeated(self._home, put, end - time.monotonic())
+            while not await self._put_on_new_lease(end):
+                self._lease.validity.end(EXPIRED, is_lost=True)
             self._home.add(self)
         except BaseException as error:
             if isinstance(error, PermissionDenied):
                 self._report_refusal(error)
             await self.abandon()
             raise
+
+    async def _put_on_new_lease(self, end: float) -> bool:
+        """Returns False if the lease has expired before the put has arrived."""
+        lease = self._lease = self._new_lease()
+        await lease.start()
+        self._own_leases = {lease.id}
+        try:
+            await repeated(
+                self._home, partial(calls.put, self._key, self._value, lease=lease.id), end - time.monotonic()
+            )
+        except NotFound:
+            return False
+        return True
 
     async def update(self, value: Value, timeout: Duration | None) -> None:
         """See `AsyncRegistration.update`."""
@@ -120,7 +131,7 @@ class Presence:
                 await lease.while_ours(self._keep(lease.id))
             except (LeaseLost, NotFound):
                 self._report("its lease has expired or was revoked")
-                lease.validity.end("the server reports that it expired or was revoked", is_lost=True)
+                lease.validity.end(EXPIRED, is_lost=True)
                 self._lease = self._new_lease()
             except (Unavailable, DeadlineExceeded, Compacted):
                 await asyncio.sleep(PAUSE_S)
