@@ -89,7 +89,7 @@ def the_ranges_of_a_txn_need_no_right(plant: Planter) -> None:
     plant(KeySet, "covers_all", lambda self, keys, _ranges=(): covers_all(self, keys, ()))
 
 
-@bug(0, tier=7)
+@bug(0, tier=7, seed=4)
 def the_head_of_a_counted_range_is_empty(plant: Planter) -> None:
     plant(short_ranges, "_first_fields", lambda *_: b"")
 

@@ -109,7 +109,7 @@ class Endpoint:
         self.refusal, self._missed_limit_s, self._missed_at = "no answer", limit_s, time.monotonic()
 
     def failed(self) -> None:
-        """Record that an attempt was refused, a connection broke, or the server could not serve a call."""
+        """Record that an attempt was refused or given up, a connection broke, or the server could not serve a call."""
         now = time.monotonic()
         is_repeated = now - self._paused_until < PAUSE_MEMORY_S
         self._pause_s = min(max(2 * self._pause_s, PAUSE_FIRST_S), PAUSE_MAX_S) if is_repeated else 0.0

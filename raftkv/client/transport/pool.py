@@ -325,6 +325,9 @@ class Pool:
                     await asyncio.sleep(0)
                 if self._wants_another:
                     self._replace_by(connection)
+            except asyncio.CancelledError:
+                endpoint.failed()  # Otherwise, each move between members that cannot serve would dial a silent one.
+                raise
             finally:
                 for dial in list(dials):
                     self._hang_up(dial, dials)
