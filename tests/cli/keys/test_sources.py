@@ -98,7 +98,7 @@ def test_yaml_merges_do_not_replace_own_or_earlier_names(tmp_path: Path) -> None
         ("a.jsonl", b'\n{"key": "a", "value": "\xe9"}\n', 2, "UTF-8"),
         ("a.json", '{"a": [{"b": 1}],\n"c": "d\\":",\n"e": "\\ud800"}', 0, '"e": .* Unicode'),
         ("a.json", '{"a": 1, // c\n"b": 2}', 1, "no comments"),
-        ("a.json", '{"a": 1,\n}', 2, "comma before the bracket"),
+        ("a.json", '{\n"a": 1,}', 2, "comma before the bracket"),
         ("a.json", '[{"key": "a", "value": ""}, {"key": "b", "value": "", "ttl": 0}]', 0, 'entry 2 with the key "b"'),
         ("a.jsonl", b'{"key": "a", "value": ""}\n' * 9 + '{"key": "b"}'.encode("utf-16"), 10, "UTF-16"),
         ("a.json", '{"a": 1\n"b": 2}', 2, "invalid JSON"),

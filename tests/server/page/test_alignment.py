@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import threading
 
 import pytest
 from hypothesis import given
@@ -63,10 +64,13 @@ async def test_an_invalid_comparison_is_refused_with_the_expected_form(body):
 
 
 async def test_comparisons_are_refused_only_while_too_many_wait():
-    aligner = Aligner()
+    aligner, may_begin = Aligner(), threading.Event()
+    aligner._thread.submit(may_begin.wait)
 
-    answers = [aligner.answer(b"[[0], [0]]") for _ in range(WAITING_MAX + 1)]
-    found = await asyncio.gather(*answers, return_exceptions=True)
+    answers = asyncio.gather(*(aligner.answer(b"[[0], [0]]") for _ in range(WAITING_MAX + 1)), return_exceptions=True)
+    await asyncio.sleep(0)
+    may_begin.set()
+    found = await answers
 
     assert [isinstance(one, RequestError) for one in found] == [False] * WAITING_MAX + [True]
     assert matched(await aligner.answer(b"[[0], [0]]")) == 1
