@@ -56,10 +56,12 @@ class Network:
         loop, ended = asyncio.get_running_loop(), asyncio.Event()
         started.set_result(lambda: loop.call_soon_threadsafe(ended.set))
         await ended.wait()
+        for relay in relays:  # A closed server would leak the connections that it has just accepted.
+            loop.remove_reader(relay.sockets[0].fileno())
+        for _ in range(5):  # These reach their task, which closes them.
+            await asyncio.sleep(0.001)
         for relay in relays:
             relay.close()
-        for _ in range(3):  # Connections that were just accepted reach their task, which closes them.
-            await asyncio.sleep(0.001)
 
     async def _serve(self, number, reader, writer):
         self.accepted_at.append(time.monotonic())
