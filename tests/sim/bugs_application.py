@@ -44,7 +44,7 @@ def a_foreign_lease_needs_no_right(plant: Planter) -> None:
     plant(authorization, "check_lease", nothing)
 
 
-@bug(0, tier=7, seed=13)
+@bug(0, tier=7, seed=15)
 def the_reads_of_a_batch_ask_no_quorum(plant: Planter) -> None:
     read = StoreService._read
     plant(StoreService, "_read", lambda self, *arguments: read(self, *arguments[:-1], self._node.read_local))
@@ -128,7 +128,7 @@ def a_job_is_postponed_without_a_comparison(plant: Planter) -> None:
     plant(JobStore, "postpone", lambda *arguments: rpc_pb2.TxnRequest(success=postpone(*arguments).success))
 
 
-@bug(0, tier=7, seed=0)
+@bug(0, tier=7, seed=1)
 def a_claim_finishes_the_job_of_another_worker(plant: Planter) -> None:
     plant(job_claims, "_is_held", lambda store, request: store.latest(request.prefix + request.finishes[0]) is not None)
 
@@ -144,7 +144,7 @@ def a_changed_header_keeps_its_earlier_value(plant: Planter) -> None:
     plant(CallHeaders, "varied", stale)
 
 
-@bug(0, tier=7, seed=5)
+@bug(0, tier=7, seed=18)
 def the_previous_values_of_a_deletion_in_a_txn_need_no_right(plant: Planter) -> None:
     add = Txn._add_deletion
 
@@ -167,7 +167,7 @@ def the_keys_that_a_nested_txn_reads_need_no_right(plant: Planter) -> None:
     plant(Txn, "_add_nested", forgetful)
 
 
-@bug(0, tier=7, seed=2)
+@bug(0, tier=7, seed=0)
 def more_is_false_if_one_key_is_left(plant: Planter) -> None:
     respond = short_ranges.short_response
 
@@ -281,7 +281,7 @@ def a_watching_waiter_enters_a_full_semaphore(plant: Planter) -> None:
     plant(SlotQueue, "_has_room", hasty)
 
 
-@bug(0, tier=7, seed=7)
+@bug(0, tier=7, seed=11)
 def a_follow_overlooks_a_key_that_was_created_again(plant: Planter) -> None:
     begin = FollowedState.begin
 
