@@ -50,6 +50,7 @@ from raftkv.errors import (
 )
 from raftkv.system.shield import shielded
 
+REPORTED_GONE: Final = "the server reports that it expired or was revoked"
 T = TypeVar("T")
 
 RELEASE_S: Final = 5.0
@@ -376,7 +377,7 @@ class AsyncLease:
         finally:
             ended = [attempt for attempt in attempts if not attempt.cancel()]
         if not all(attempt.result() for attempt in ended):
-            validity.end("the server reports that it expired or was revoked", is_lost=True)
+            validity.end(REPORTED_GONE, is_lost=True)
 
     async def _renew_once(self, engine: Engine, validity: LeaseValidity) -> bool:
         """Returns False if the server reports that the lease is gone."""

@@ -25,7 +25,7 @@ from raftkv.client.calls import Key
 from raftkv.client.cancelling import take_error
 from raftkv.client.coordination.key_queue import KeyQueue, OtherMode, QueueEntry
 from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL
-from raftkv.client.coordination.leasing import RELEASE_S, AsyncLease, AsyncLost
+from raftkv.client.coordination.leasing import RELEASE_S, REPORTED_GONE, AsyncLease, AsyncLost
 from raftkv.client.coordination.local_turn import Caller, LocalTurn, this_task
 from raftkv.client.coordination.loop_tasks import CLEANUP_S, Cleanup, EngineProvider, end_block, log, to_its_end
 from raftkv.client.coordination.ownership import Ownership
@@ -335,7 +335,7 @@ class AsyncQueueMember:
                 place, current = await (entered if lease.is_presumed else lease.while_ours(entered))
             except NotFound:
                 if has_entered:  # The key has ended with the lease, before a renewal could notice this.
-                    lease.validity.end("the server reports that it expired or was revoked", is_lost=True)
+                    lease.validity.end(REPORTED_GONE, is_lost=True)
                     lease.require()
                 raise
             has_entered = True

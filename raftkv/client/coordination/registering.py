@@ -17,7 +17,7 @@ from typing import Final, Self
 from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.coordination.key_queue import watch_from
-from raftkv.client.coordination.leasing import AsyncLease, checked_ttl
+from raftkv.client.coordination.leasing import REPORTED_GONE, AsyncLease, checked_ttl
 from raftkv.client.coordination.loop_tasks import PAUSE_S, EngineProvider, end_block, log, repeated
 from raftkv.client.limits import checked_timeout
 from raftkv.client.threads.blocks import guarded, if_interrupted
@@ -31,7 +31,6 @@ from raftkv.pb import rpc_pb2
 
 REJECTED_S: Final = 1.0
 """Pause after the store has rejected a request, for example because it is full."""
-EXPIRED: Final = "the server reports that it expired or was revoked"
 
 
 class Presence:
@@ -62,7 +61,7 @@ class Presence:
         end = time.monotonic() + self.timeout
         try:
             while not await self._put_on_new_lease(end):
-                self._lease.validity.end(EXPIRED, is_lost=True)
+                self._lease.validity.end(REPORTED_GONE, is_lost=True)
             self._home.add(self)
         except BaseException as error:
             if isinstance(error, PermissionDenied):
@@ -131,7 +130,7 @@ class Presence:
                 await lease.while_ours(self._keep(lease.id))
             except (LeaseLost, NotFound):
                 self._report("its lease has expired or was revoked")
-                lease.validity.end(EXPIRED, is_lost=True)
+                lease.validity.end(REPORTED_GONE, is_lost=True)
                 self._lease = self._new_lease()
             except (Unavailable, DeadlineExceeded, Compacted):
                 await asyncio.sleep(PAUSE_S)
