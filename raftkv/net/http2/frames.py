@@ -85,6 +85,11 @@ def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
     return head.pack(size >> 8, size & 0xFF, kind, flags, stream) + payload
 
 
+def estimate_calls(received: bytes) -> int:
+    """Count the gRPC calls that begin in unparsed data, which can start within a frame. A payload can add false ones."""
+    return received.count(bytes((HEADERS, END_HEADERS, 0)))  # Then comes the highest byte of the stream identifier.
+
+
 def data(stream: int, body: bytes, frame_bytes_max: int) -> bytes:
     """Put a part of a body into as many DATA frames as the peer's maximum frame size requires."""
     size = len(body)

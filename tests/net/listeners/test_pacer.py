@@ -94,10 +94,10 @@ class PausingWire(Wire):
         self.is_paused = False
 
 
-def request(method, number):
+def request(method, number, message=b""):
     fields = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", method.path.encode()), (b":authority", b"x")]
     head = encode([*fields, (b"content-type", b"application/grpc")])
-    body = frames.frame(frames.DATA, frames.END_STREAM, number, framed(b""))
+    body = frames.frame(frames.DATA, frames.END_STREAM, number, framed(message))
     return frames.frame(frames.HEADERS, frames.END_HEADERS, number, head) + body
 
 
@@ -117,7 +117,7 @@ def connections(count, pacer, note):
         LOGIN.path: Rpc(method=LOGIN, counts=MethodCounts(), unary=put, is_paced=True),
     }
     opened = {
-        Http2Protocol(rpcs, answer_nothing, message_bytes_max=99, pacer=pacer): PausingWire() for _ in range(count)
+        Http2Protocol(rpcs, answer_nothing, message_bytes_max=20_000, pacer=pacer): PausingWire() for _ in range(count)
     }
     for protocol, wire in opened.items():
         protocol.connection_made(wire)
@@ -135,14 +135,15 @@ async def test_new_streams_and_logins_are_spread_over_turns_but_puts_are_not(tur
     assert max(turns.events.values()) == most
 
 
-async def test_a_single_call_does_not_wait_for_connections_that_open_many_streams():
+@pytest.mark.parametrize("size", [0, 10_000])
+async def test_a_single_call_does_not_wait_for_connections_that_open_many_streams(size):
     pacer, started = TimePerIteration(), []
     *heavy, light = connections(6, pacer, started.append)
     pacer.charge(TURN_S)
 
     for protocol in heavy:
         protocol.data_received(b"".join(request(WATCH, number) for number in range(1, 200, 2)))
-    light.data_received(request(PUT, 1))
+    light.data_received(request(PUT, 1, bytes(size)))
 
     await eventually(lambda: len(started) == 501)
     assert started.index("put") <= 100
