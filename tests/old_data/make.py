@@ -58,7 +58,7 @@ def node(version: Version, data_dir: Path, *flags: str) -> Iterator[tuple[subpro
 
 
 def start_members(stack: ExitStack, version: Version, directory: Path, *names: str) -> list[Any]:
-    flags = ("--initial-cluster", INITIAL_CLUSTER)
+    flags = ("--initial-cluster", INITIAL_CLUSTER, "--initial-cluster-state", "new")  # `auto` waits for all members.
     members = [
         stack.enter_context(node(version, directory / one, "--name", one, "--listen-peer-urls", PEER_URLS[one], *flags))
         for one in names
