@@ -22,6 +22,7 @@ from tests.needs import missing, needs
 from tests.rigs.production import production
 from tests.server.grpc_api import Failed
 from tests.server.process import servers_in
+from tests.service.guards import wait_until_supervised
 from tests.service.hosts import service_hosts
 from tests.state.auth.signing_in import PASSWORD, Side
 from tests.support import PROGRAM_S, free_port, memory_directory, wait_for
@@ -73,7 +74,9 @@ def start(kv, tmp_path):
 
 
 def printed_process(wrapper):
-    return ProcessRef.of(int(wrapper.stdout.readline()))
+    printed = ProcessRef.of(int(wrapper.stdout.readline()))
+    wait_until_supervised(wrapper.pid)
+    return printed
 
 
 @pytest.mark.parametrize(

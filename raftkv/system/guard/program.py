@@ -57,7 +57,7 @@ def main(descriptor: int, *, is_service: bool, is_mixed: bool = False) -> None:
     command: Command | None = None
 
     def record(number: int, _frame: object) -> None:
-        if command is not None:
+        if command is not None:  # During its start, it might have missed the signal. Twice is safer than never.
             arrivals.add(number, "guard")
 
     for number in not_ignored():

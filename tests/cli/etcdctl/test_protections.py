@@ -20,6 +20,7 @@ from raftkv.testing import cluster
 from tests.cli.conftest import Command
 from tests.client.bad_network import network_to
 from tests.server.process import servers_in
+from tests.service.guards import wait_until_supervised
 from tests.state.auth.signing_in import Side
 from tests.support import PROGRAM_S, free_port, wait_for
 
@@ -98,15 +99,32 @@ def test_the_command_of_a_lock_ignores_sighup_under_nohup(endpoint: str) -> None
         assert (process.communicate(timeout=PROGRAM_S)[0], process.returncode) == (b"still works\n", 0)
 
 
-def test_sigterm_for_all_processes_does_not_interrupt_the_cleanup_of_the_command(endpoint: str) -> None:
+@contextmanager
+def cleaning_up(endpoint) -> Iterator[subprocess.Popen[bytes]]:
+    """Yield `raftkv lock` in a process group of its own, as soon as its command handles SIGTERM."""
     script = "trap 'echo cleaning; sleep 1 && echo clean; exit 3' TERM; sh -c 'echo ready; exec sleep 60' & wait"
     command = [sys.executable, "-m", "raftkv", "--endpoints", endpoint, "lock", "--ttl=60", "group", "--", "sh", "-c"]
     with subprocess.Popen([*command, script], stdout=subprocess.PIPE, start_new_session=True) as process:
         assert process.stdout.readline() == b"ready\n"
+        yield process
+
+
+def test_sigterm_for_all_processes_does_not_interrupt_the_cleanup_of_the_command(endpoint: str) -> None:
+    with cleaning_up(endpoint) as process:
+        wait_until_supervised(process.pid)
 
         os.killpg(process.pid, signal.SIGTERM)
 
         assert (process.communicate(timeout=PROGRAM_S)[0], process.returncode) == (b"cleaning\nclean\n", 3)
+
+
+def test_sigterm_for_all_processes_stops_a_command_that_has_only_just_begun(endpoint: str) -> None:
+    with cleaning_up(endpoint) as process:
+        os.killpg(process.pid, signal.SIGTERM)
+
+        out, _ = process.communicate(timeout=PROGRAM_S)
+
+    assert (out.endswith(b"cleaning\nclean\n"), process.returncode) == (True, 3)
 
 
 def test_a_command_that_ignores_the_loss_of_its_lock_is_killed(endpoint, raftkv, tmp_path, monkeypatch):
