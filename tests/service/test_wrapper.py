@@ -122,6 +122,14 @@ def test_the_command_ends_if_wrapper_and_guard_are_killed_together(start, flag, 
     wait_for(lambda: not server.alive, "the end of the command")
 
 
+def test_a_service_ends_if_wrapper_and_guard_are_killed_in_the_moment_of_its_start(start):
+    wrapper = start("kill -STOP $PPID; echo $$; kill -9 $(cut -d' ' -f4 /proc/$PPID/stat) $PPID; exec sleep 600")
+
+    server = ProcessRef.of(int(wrapper.stdout.readline()))
+
+    wait_for(lambda: not server.alive, "the end of the command")
+
+
 @pytest.mark.parametrize("has_hanging_guard", [False, True])
 def test_after_a_lost_lock_the_wrapper_is_a_standby_again_and_logs_each_change(kv, start, has_hanging_guard):
     with kv.lock("web"):

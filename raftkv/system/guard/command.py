@@ -7,9 +7,10 @@ import os
 import signal
 import subprocess
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from raftkv.system.guard.channel import STOPPING, host_time
-from raftkv.system.guard.orphans import end_group_with_this_process, end_with_parent
+from raftkv.system.guard.orphans import end_group_with_parent, end_with_parent
 from raftkv.system.process import ProcessRef, families_of, signal_all
 
 LEFTOVERS_S = 0.5
@@ -40,10 +41,8 @@ class Command:
             env=environment,
             stdin=subprocess.DEVNULL,
             start_new_session=is_service,
-            preexec_fn=None if is_service else end_with_parent,
+            preexec_fn=partial(end_group_with_parent, os.pipe()) if is_service else end_with_parent,
         )
-        if is_service:
-            end_group_with_this_process(process.pid)
         process.returncode = 0  # Only `_reap` may wait for it.
         self.first = ProcessRef.of(process.pid)
         self.status: int | None = None

@@ -32,16 +32,16 @@ def end_with_parent() -> None:
     _prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGTERM))
 
 
-def end_group_with_this_process(group: int) -> None:
-    """Request SIGTERM for a process group when this process ends. Unlike `end_with_parent`, this reaches a server behind
-    a shell, and one that has changed its user.
+def end_group_with_parent(pipe: tuple[int, int]) -> None:
+    """Request SIGTERM for the group of this process when the parent ends, which keeps both ends of `pipe`. Unlike
+    `end_with_parent`, this reaches a server behind a shell, and one that has changed its user.
 
-    The kernel then closes both ends of a pipe, and the first one to close signals the owner of the other.
+    The kernel then closes both ends, and the first one to close signals the owner of the other.
     """
     if sys.platform == "linux":
-        for end in os.pipe():
+        for end in pipe:
             with suppress(OSError):  # As in `_prctl`.
-                fcntl.fcntl(end, fcntl.F_SETOWN, -group)
+                fcntl.fcntl(end, fcntl.F_SETOWN, -os.getpgrp())
                 fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGTERM)
                 fcntl.fcntl(end, fcntl.F_SETFL, os.O_ASYNC)
 
