@@ -11,7 +11,7 @@ import pytest
 import raftkv
 import raftkv.testing
 from raftkv.client import calls
-from raftkv.client.coordination import lease_calls
+from raftkv.client.coordination import lease_calls, leasing
 from tests.support import WAIT_S, wait_for
 
 pytestmark = pytest.mark.long
@@ -53,6 +53,18 @@ def test_a_registration_begins_although_its_first_lease_expires_before_the_put(k
     with kv.register(key, "here", ttl=600):
         assert (kv.require(key).text, list(expired)) == ("here", [])
     assert key not in kv
+
+
+def test_the_second_lease_of_a_registration_gets_only_the_rest_of_the_timeout(kv, key, monkeypatch):
+    put, expired = calls.put, iter([404])
+    monkeypatch.setattr(calls, "put", lambda *words, lease: put(*words, lease=next(expired, lease)))
+    grant, timeouts = leasing.grant, []
+    monkeypatch.setattr(leasing, "grant", lambda *words: timeouts.append(words[-1]) or grant(*words))
+
+    with kv.register(key, "here", ttl=600, timeout=WAIT_S):
+        first, second = timeouts
+
+    assert 0 < second < first <= WAIT_S
 
 
 def test_the_end_of_a_registration_leaves_the_key_of_its_successor(kv, key):

@@ -194,16 +194,16 @@ class AsyncLease:
         self.validity.require()
         return self.validity.lease_id
 
-    async def start(self) -> None:
+    async def start(self, timeout: float | None = None) -> None:
         """Request the lease, and renew it from then on. Can be called several times, even concurrently."""
         async with self._starting.setdefault(os.getpid(), asyncio.Lock()):
             if self._given is None:
-                await self._start()
+                await self._start(self._timeout if timeout is None else timeout)
 
-    async def _start(self) -> None:
+    async def _start(self, timeout: float) -> None:
         lease_id = new_lease_id()
         sent_at = now()
-        granting = asyncio.ensure_future(grant(self._home, lease_id, self._ttl, self._timeout))
+        granting = asyncio.ensure_future(grant(self._home, lease_id, self._ttl, timeout))
         granting.add_done_callback(take_error)
         try:
             ttl = await shielded(granting)
