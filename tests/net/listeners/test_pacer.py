@@ -18,7 +18,7 @@ from raftkv.net.http2.hpack import encode
 from raftkv.net.listeners import pacer as pacing
 from raftkv.net.listeners import tls_server
 from raftkv.net.listeners.grpc_call import NEW_STREAM_S
-from raftkv.net.listeners.http2_protocol import Http2Protocol
+from raftkv.net.listeners.http2_protocol import FEW_NEW_CALLS, Http2Protocol
 from raftkv.net.listeners.pacer import TURN_S, TimePerIteration
 from raftkv.net.listeners.rpc import MethodCounts, Rpc
 from raftkv.net.listeners.tls_server import TlsServer
@@ -147,6 +147,30 @@ async def test_a_single_call_does_not_wait_for_connections_that_open_many_stream
 
     await eventually(lambda: len(started) == 501)
     assert started.index("put") <= 100
+
+
+@pytest.mark.parametrize(("count", "first"), [(FEW_NEW_CALLS, "watch"), (FEW_NEW_CALLS + 1, "put")])
+async def test_a_connection_keeps_its_place_unless_it_begins_many_calls(count, first):
+    pacer, started = TimePerIteration(), []
+    earlier, later = connections(2, pacer, started.append)
+    pacer.charge(TURN_S)
+
+    earlier.data_received(b"".join(request(WATCH, 2 * at + 1) for at in range(count)))
+    later.data_received(request(PUT, 1))
+
+    await eventually(lambda: len(started) == count + 1)
+    assert started[0] == first
+
+
+async def test_a_value_that_looks_like_many_calls_is_put_once():
+    pacer, started = TimePerIteration(), []
+    (protocol,) = connections(1, pacer, started.append)
+    pacer.charge(TURN_S)
+
+    protocol.data_received(request(PUT, 1, request(PUT, 3) * 2 * FEW_NEW_CALLS) + request(WATCH, 3))
+
+    await eventually(lambda: "watch" in started)
+    assert started.count("put") == 1
 
 
 async def test_a_large_step_runs_although_small_ones_use_up_every_turn():
