@@ -36,12 +36,15 @@ class Command:
         self, words: Sequence[bytes], environment: Mapping[bytes, bytes], *, is_service: bool, is_mixed: bool
     ) -> None:
         """Start the command, or raise OSError."""
+        end_with_guard = (
+            partial(end_group_with_parent, os.pipe()) if is_service else partial(end_with_parent, os.getpid())
+        )
         process = subprocess.Popen(  # noqa: S603 - asked for
             words,
             env=environment,
             stdin=subprocess.DEVNULL,
             start_new_session=is_service,
-            preexec_fn=partial(end_group_with_parent, os.pipe()) if is_service else end_with_parent,
+            preexec_fn=end_with_guard,
         )
         process.returncode = 0  # Only `_reap` may wait for it.
         self.first = ProcessRef.of(process.pid)

@@ -1,4 +1,4 @@
-"""Linux's settings that keep processes from running on as orphans. On other systems, these functions do nothing.
+"""Linux's settings that keep processes from running on as orphans. Other systems lack them.
 
 Source: prctl(2), fcntl(2).
 """
@@ -27,9 +27,12 @@ def adopt_orphans(*, is_on: bool) -> None:
     _prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(is_on))
 
 
-def end_with_parent() -> None:
+def end_with_parent(parent: int) -> None:
     """Request SIGTERM when the parent ends. Unlike SIGKILL, it lets a server end its workers."""
+    _drop_inherited_handler()
     _prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGTERM))
+    if os.getppid() != parent:
+        signal.raise_signal(signal.SIGTERM)
 
 
 def end_group_with_parent(pipe: tuple[int, int]) -> None:
@@ -38,12 +41,19 @@ def end_group_with_parent(pipe: tuple[int, int]) -> None:
 
     The kernel then closes both ends, and the first one to close signals the owner of the other.
     """
+    _drop_inherited_handler()
     if sys.platform == "linux":
         for end in pipe:
             with suppress(OSError):  # As in `_prctl`.
                 fcntl.fcntl(end, fcntl.F_SETOWN, -os.getpgrp())
                 fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGTERM)
                 fcntl.fcntl(end, fcntl.F_SETFL, os.O_ASYNC)
+
+
+def _drop_inherited_handler() -> None:
+    """Between fork and exec, the parent's handler would swallow SIGTERM."""
+    if callable(signal.getsignal(signal.SIGTERM)):
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
 
 def _prctl(option: int, value: object) -> None:
