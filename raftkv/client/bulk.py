@@ -140,7 +140,7 @@ async def store_chunks(
                 await result
                 break
             except RequestError as error:
-                if not sender.expiry.forget(error) or lifetime is None or time.monotonic() >= end:
+                if lifetime is None or not sender.expiry.may_repeat(error, end):
                     chunk.explain(error)
                     raise
             # The shared lease does not exist any more, so nothing was written. Repeat the transaction with a new lease.

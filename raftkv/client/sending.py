@@ -129,7 +129,7 @@ class Sender:
             try:
                 return await self.send(make(lease), _left_s(end))
             except NotFound as error:
-                if not self.expiry.forget(error) or time.monotonic() >= end:
+                if not self.expiry.may_repeat(error, end):
                     raise
 
     async def shared_lease(self, ttl: int, end: float) -> int:

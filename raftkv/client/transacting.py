@@ -263,7 +263,7 @@ async def _commit_with_ttls(sender: Sender, builder: TxnBuilder, timeout: Durati
             return await commit(sender, leased, max(ATTEMPT_MIN_S, end - time.monotonic()))
         except NotFound as error:
             is_of_caller = is_repeated and _has_lease(builder.request)
-            if is_of_caller or not sender.expiry.forget(error) or time.monotonic() >= end:
+            if is_of_caller or not sender.expiry.may_repeat(error, end):
                 raise
         is_repeated = True
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import os
 import secrets
+import time
 from bisect import bisect_left, insort
 from contextlib import suppress
 from dataclasses import dataclass
@@ -107,6 +108,17 @@ class ExpiryLeases:
         is_gone = error.message == LEASE_NOT_FOUND
         if is_gone:
             self._leases = []
+        return is_gone
+
+    def may_repeat(self, error: RequestError, end: float) -> bool:
+        """Like `forget`, for a write that ends at a monotonic time.
+
+        Raises:
+            DeadlineExceeded: no time is left for a new lease. The caller knows no lease, so NotFound would mislead.
+        """
+        is_gone = self.forget(error)
+        if is_gone and time.monotonic() >= end:
+            raise too_late("the lease for a key that expires has ended before the write arrived") from None
         return is_gone
 
     def _find(self, ttl: int, keys: int, asked_at: float) -> SharedLease | None:

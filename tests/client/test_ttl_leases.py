@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import subprocess
 import sys
 import time
 import uuid
 from collections.abc import Callable
 from datetime import timedelta
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 import raftkv
+from raftkv.client import ttl_leases
 from raftkv.client.ttl_leases import KEYS_MAX
 from tests.client.test_lease import WAIT_S, revoke
 from tests.support import wait_for
@@ -35,6 +38,19 @@ WRITES: dict[str, Callable[[Any, str], Any]] = {
     "txn": lambda kv, key: kv.txn().then(kv.op.put(key, "1", ttl=TTL_S)).commit(),
     "a lease that is not renewed": lambda kv, key: kv.put(key, "1", lease=kv.lease(TTL_S, renew=False)),
 }
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("write", ["put", "create", "put_many", "txn"])
+def test_a_write_whose_shared_lease_is_gone_at_its_deadline_has_timed_out(kv, name, write, monkeypatch):
+    monkeypatch.setattr(ttl_leases.ExpiryLeases, "at_hand", lambda *_: 404)
+    monkeypatch.setattr(ttl_leases.ExpiryLeases, "_attach", lambda *_: 404)
+    monkeypatch.setattr(ttl_leases, "time", SimpleNamespace(monotonic=lambda: math.inf))
+
+    with pytest.raises(raftkv.DeadlineExceeded, match="has ended before the write") as raised:
+        WRITES[write](kv, name)
+
+    assert (raised.value.outcome, name in kv) == (raftkv.Outcome.NOT_APPLIED, False)
 
 
 @pytest.mark.long
