@@ -566,7 +566,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
         Without a `revision`, the watch receives every change that this client makes after the call of `watch`. Changes
         by other clients might be missed if they happen before the `async with` block begins, or before the first `next`
-        has reached a server.
+        has reached a server. If no server answers within `timeout` of the call, the block or the first `next` fails.
 
         Args:
             key: bytes, or text that is encoded as UTF-8.

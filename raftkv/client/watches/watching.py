@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Final, Self, TypeVar
+from collections.abc import Callable, Coroutine
+from typing import Any, Self, TypeVar
 
 from raftkv.client import calls
 from raftkv.client.closing import AsyncFeed, Feed
@@ -19,13 +19,10 @@ from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor
 from raftkv.client.watches.watch_pool import WatchPool
 from raftkv.client.watches.watch_task import WatchBuffer, WatchTask
 from raftkv.durations import Duration
-from raftkv.errors import Cancelled, Compacted, DeadlineExceeded, Outcome, RequestError
+from raftkv.errors import Cancelled, Compacted, DeadlineExceeded, Outcome, RequestError, Unavailable
 from raftkv.pb import rpc_pb2
 
 T = TypeVar("T")
-
-BEGINNING_S: Final = 1.0
-"""Maximum time for which the call of `Client.watch` waits for a server."""
 
 
 class AsyncWatch(AsyncFeed[WatchBatch]):
@@ -44,7 +41,7 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
         cursor: WatchCursor,
         timeout: float,
         *,
-        made_at: Awaitable[rpc_pb2.RangeResponse] | None = None,
+        made_at: asyncio.Future[rpc_pb2.RangeResponse] | None = None,
         earlier: AsyncWatch | None = None,
     ) -> None:
         """Args:
@@ -59,6 +56,7 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
         self._open_pool = pool
         self._cursor = cursor
         self._timeout = timeout
+        self._made_at = made_at
         self._given_revision: int = 0 if earlier is None else earlier._given_revision
         self._task: WatchTask = WatchTask(cursor, WatchBuffer() if earlier is None else earlier._task.buffer, made_at)
 
@@ -77,6 +75,9 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
         """
         self._begin()
         task = self._task
+        made_at, self._made_at = self._made_at, None
+        if made_at is not None and made_at.done() and not made_at.cancelled():
+            _raise_if_outage(made_at.exception())
         try:
             async with asyncio.timeout(self._timeout):
                 while not self._cursor.is_created and task.error is None:
@@ -197,15 +198,17 @@ class Watch(Feed[WatchBatch]):
         self._given_revision = 0
         self._engine: Engine | None = None
         self._watch: AsyncWatch | None = None
+        self._failure: RequestError | None = None
+        """Why the beginning could not be read."""
         if not cursor.knows_beginning:
-            with contextlib.suppress(RequestError):  # The `with` block of the watch raises the same error later.
+            try:
                 runner.run(self._see_beginning, timeout)
+            except RequestError as error:
+                self._failure = error
 
     async def _see_beginning(self, engine: Engine) -> None:
-        """Read the revision after which the watch begins, within `BEGINNING_S`. This is done now, because the `with`
-        block might begin much later.
-        """
-        self._cursor.begin(await engine.perform(calls.revision(self._cursor.key), min(self._timeout, BEGINNING_S)))
+        """Read the revision after which the watch begins. This is done now, because the `with` block might begin much later."""
+        self._cursor.begin(await engine.perform(calls.revision(self._cursor.key), self._timeout))
 
     @property
     def revision(self) -> int:
@@ -269,6 +272,8 @@ class Watch(Feed[WatchBatch]):
             # watch that this function has created.
             if self._closed:
                 raise Cancelled("the watch is closed", outcome=Outcome.NOT_APPLIED)
+            failure, self._failure = self._failure, None
+            _raise_if_outage(failure)
             return await work(self._on(engine))
 
         return self._runner.run(with_watch, timeout)
@@ -281,3 +286,9 @@ class Watch(Feed[WatchBatch]):
         self._engine = engine
         self._watch = AsyncWatch(engine.watch_pool, self._cursor, self._timeout, earlier=earlier)
         return self._watch
+
+
+def _raise_if_outage(failure: BaseException | None) -> None:
+    """A watch whose beginning could not be read begins later than its caller expects. Other errors come again."""
+    if isinstance(failure, Unavailable | DeadlineExceeded):
+        raise failure
