@@ -163,7 +163,7 @@ async def test_a_read_too_large_for_its_batch_is_repeated_alone(store: FakeStore
 @pytest.mark.long
 async def test_a_server_without_batches_gets_plain_calls(new_store: NewStore) -> None:
     store = await new_store(batching=False)
-    async with raftkv.aio.connect(store.address) as kv:
+    async with raftkv.aio.connect(store.address, timeout=WAIT_S) as kv:
         await asyncio.gather(*(kv.put(f"k{i}", "v") for i in range(200)))
         assert (await kv.get("k7")) is not None
 

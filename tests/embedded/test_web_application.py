@@ -27,7 +27,7 @@ def ask(port: int, path: str, *, method: str = "GET", body: bytes | None = None)
 def is_up(port: int) -> bool:
     try:
         ask(port, "/")
-    except URLError:
+    except (URLError, TimeoutError):  # A server listens before its workers have started.
         return False
     return True
 

@@ -125,6 +125,6 @@ def test_refused_user_and_role_changes_print_the_same_as_with_etcdctl(
 
 def _refused(run: Command, server: str, arguments: list[str]) -> tuple[int, bytes]:
     """The exit code and the last line, without the log line that etcdctl may print before."""
-    done = run("--endpoints", server, *arguments)
+    done = run("--endpoints", server, "--dial-timeout=30s", *arguments)  # This also limits etcdctl's login.
     assert done.code != 0, (arguments, done)
     return done.code, re.sub(rb"^.*desc = ", b"", done.err.splitlines()[-1])
