@@ -566,7 +566,8 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
         Without a `revision`, the watch receives every change that this client makes after the call of `watch`. Changes
         by other clients might be missed if they happen before the `async with` block begins, or before the first `next`
-        has reached a server. If no server answers within `timeout` of the call, the block or the first `next` fails.
+        has reached a server. If no server answers within `timeout` of the call, this client's changes can be missed, too.
+        A block or a first `next` that begins after that raises the error, once.
 
         Args:
             key: bytes, or text that is encoded as UTF-8.
