@@ -194,11 +194,11 @@ class AsyncLease:
         self.validity.require()
         return self.validity.lease_id
 
-    async def start(self, timeout: float | None = None) -> None:
+    async def start(self, timeout: Duration | None = None) -> None:
         """Request the lease, and renew it from then on. Can be called several times, even concurrently."""
         async with self._starting.setdefault(os.getpid(), asyncio.Lock()):
             if self._given is None:
-                await self._start(self._timeout if timeout is None else timeout)
+                await self._start(self._timeout if timeout is None else checked_timeout(timeout))
 
     async def _start(self, timeout: float) -> None:
         lease_id = new_lease_id()

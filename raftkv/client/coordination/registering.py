@@ -72,7 +72,7 @@ class Presence:
     async def _put_on_new_lease(self, end: float) -> bool:
         """Returns False if the lease has expired before the put has arrived."""
         lease = self._lease = self._new_lease()
-        await lease.start(end - time.monotonic())
+        await lease.start(max(0.001, end - time.monotonic()))
         self._own_leases = {lease.id}
         try:
             await repeated(
