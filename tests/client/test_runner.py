@@ -92,7 +92,7 @@ def test_a_fork_waits_for_the_destructors_of_the_clients_thread() -> None:
     "waiting",
     [
         lambda runner: runner.run(lambda engine: AsyncWatch(engine.watch_pool, cursor(), 60).next()),
-        lambda runner: Watch(runner, cursor(), 60).next(),
+        lambda runner: Watch(runner, cursor(revision=1), 60).next(),
     ],
     ids=["anything", "watch"],
 )
