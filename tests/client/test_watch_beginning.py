@@ -14,7 +14,7 @@ from tests.support import PROGRAM_S
 pytestmark = pytest.mark.long
 
 OUTAGE_S = 1.5
-"""As long as an election, and longer than reads wait for the beginning of a watch."""
+"""An election can take this long. Reads stop waiting for the beginning of a watch earlier."""
 
 
 @pytest.fixture
