@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 from math import inf
 from typing import Final
@@ -23,6 +24,11 @@ def checked_timeout(timeout: Duration) -> float:
     if not 0 < seconds <= 1e6:
         raise ConfigError(f"timeout is {timeout!r}; it must be {DURATION_FORMS}, greater than 0 and at most 11 days")
     return seconds
+
+
+def timeout_until(end: float) -> float:
+    """Return the time limit of a step that ends at a monotonic time. It is positive even after that time."""
+    return max(0.001, end - time.monotonic())
 
 
 def checked_patience(timeout: Duration | None) -> float | None:

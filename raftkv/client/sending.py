@@ -25,7 +25,7 @@ from raftkv.client.cancelling import take_error as take_error
 from raftkv.client.coordination.local_turn import Caller, Contention, this_task
 from raftkv.client.coordination.loop_tasks import AsyncHome, EngineProvider, outwait
 from raftkv.client.counters import Change, CounterGroup, Counters, adding, increment_of
-from raftkv.client.limits import Limits, checked_timeout
+from raftkv.client.limits import Limits, checked_timeout, timeout_until
 from raftkv.client.operation import Operation
 from raftkv.client.threads.check_monkeypatching import check_threads
 from raftkv.client.threads.runner import Runner
@@ -127,7 +127,7 @@ class Sender:
         while True:
             lease = await self.shared_lease(ttl, end)
             try:
-                return await self.send(make(lease), _left_s(end))
+                return await self.send(make(lease), timeout_until(end))
             except NotFound as error:
                 if not self.expiry.may_repeat(error, end):
                     raise
@@ -136,7 +136,7 @@ class Sender:
         """Return the lease for one key with a TTL, before the monotonic time `end`."""
         try:
             return self.expiry.at_hand(ttl) or await self.run(
-                lambda _: self.expiry.take(ttl, timeout=_left_s(end)), _left_s(end)
+                lambda _: self.expiry.take(ttl, timeout=timeout_until(end)), timeout_until(end)
             )
         except RequestError as error:
             error.outcome = Outcome.NOT_APPLIED  # A lease might have been granted, but the key was not sent.
@@ -163,7 +163,7 @@ class Sender:
                 done = await self._write_expiring(lambda new: make(creates=True, lease_if_new=new), lifetime, end)
             if done.result != done.OTHER_VALUE:
                 return int(done.value) if done.result == done.ADDED else None
-        item = await self.change(data, adding(number, floor, lease_id, lifetime), _left_s(end), lease=lease_id)
+        item = await self.change(data, adding(number, floor, lease_id, lifetime), timeout_until(end), lease=lease_id)
         return None if item is None else int(item.value)
 
     def can_add(self, *numbers: int) -> bool:
@@ -176,8 +176,10 @@ class Sender:
         """Change a key with compare-and-swap; see `Counters.change`."""
         end = time.monotonic() + self.seconds(timeout)
         return await self.run(
-            lambda engine: self.counters.change(CounterGroup(engine, key, lease, reads_first), change, _left_s(end)),
-            _left_s(end),
+            lambda engine: self.counters.change(
+                CounterGroup(engine, key, lease, reads_first), change, timeout_until(end)
+            ),
+            timeout_until(end),
         )
 
     def has_compound_commands(self) -> bool:
@@ -323,7 +325,3 @@ class _BlockingResult(Generic[T]):
 
     def cancel(self) -> None:
         """Do nothing, because a blocking request ends at its deadline anyway."""
-
-
-def _left_s(end: float) -> float:
-    return max(0.001, end - time.monotonic())

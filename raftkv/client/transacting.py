@@ -12,11 +12,12 @@ import asyncio
 import time
 import weakref
 from collections.abc import Callable, Iterable
-from typing import Any, Final, SupportsIndex, TypeVar
+from typing import Any, SupportsIndex, TypeVar
 
 from raftkv.client import calls
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.counters import number_in, put_of, unchanged
+from raftkv.client.limits import timeout_until
 from raftkv.client.sending import Sender
 from raftkv.client.threads.forwarding import settled
 from raftkv.client.transaction import OPERATIONS, TxnBuilder, TxnOperation
@@ -26,8 +27,6 @@ from raftkv.errors import Compacted, DeadlineExceeded, FailedPrecondition, NotFo
 from raftkv.pb import rpc_pb2
 
 T = TypeVar("T")
-
-ATTEMPT_MIN_S: Final = 0.001
 
 
 class AttemptBase:
@@ -124,7 +123,7 @@ class _Transaction:
 
     @property
     def left_s(self) -> float:
-        return max(ATTEMPT_MIN_S, self._end - time.monotonic())
+        return timeout_until(self._end)
 
     async def send(self, builder: TxnBuilder) -> TxnResult:
         return await self._sender.send(calls.txn(builder.request), self.left_s)
@@ -260,7 +259,7 @@ async def _commit_with_ttls(sender: Sender, builder: TxnBuilder, timeout: Durati
         for put in builder.expiring:
             put.find_in(leased.request).lease = await sender.shared_lease(put.ttl, end)
         try:
-            return await commit(sender, leased, max(ATTEMPT_MIN_S, end - time.monotonic()))
+            return await commit(sender, leased, timeout_until(end))
         except NotFound as error:
             is_of_caller = is_repeated and _has_lease(builder.request)
             if is_of_caller or not sender.expiry.may_repeat(error, end):

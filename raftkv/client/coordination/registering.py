@@ -19,7 +19,7 @@ from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.coordination.key_queue import watch_from
 from raftkv.client.coordination.leasing import REPORTED_GONE, AsyncLease, checked_ttl
 from raftkv.client.coordination.loop_tasks import PAUSE_S, EngineProvider, end_block, log, repeated
-from raftkv.client.limits import checked_timeout
+from raftkv.client.limits import checked_timeout, timeout_until
 from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.threads.forwarding import described_by
 from raftkv.client.threads.runner import Runner
@@ -72,7 +72,7 @@ class Presence:
     async def _put_on_new_lease(self, end: float) -> bool:
         """Returns False if the lease has expired before the put has arrived."""
         lease = self._lease = self._new_lease()
-        await lease.start(max(0.001, end - time.monotonic()))
+        await lease.start(timeout_until(end))
         self._own_leases = {lease.id}
         try:
             await repeated(
