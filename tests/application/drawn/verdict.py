@@ -51,7 +51,8 @@ def check_calls(area: Area, calls: list[Call]) -> None:
     history = area.run.history
     unexplained = {event.item.mod_revision for event in history.events(area.stored)}
     require(any(call.revision for call in calls), RESPONSE_RULE, "no request was answered")
-    for call in sorted(calls, key=lambda call: not call.revision):
+    # A revocation's response does not say whether it has deleted keys, so other calls explain a revision first.
+    for call in sorted(calls, key=lambda call: (not call.revision, rules.ends_lease(call.request))):
         if call.result is not None:
             _check_result(area, call, _revisions_before(call, calls, history.revision), unexplained)
     doubtful = [call for call in calls if call.is_in_doubt and not rules.flaw_of(call.request)]
