@@ -51,8 +51,7 @@ def check_calls(area: Area, calls: list[Call]) -> None:
     history = area.run.history
     unexplained = {event.item.mod_revision for event in history.events(area.stored)}
     require(any(call.revision for call in calls), RESPONSE_RULE, "no request was answered")
-    # A revocation's response does not say whether it has deleted keys, so other calls explain a revision first.
-    for call in sorted(calls, key=lambda call: (not call.revision, rules.ends_lease(call.request))):
+    for call in sorted(calls, key=_ambiguity):
         if call.result is not None:
             _check_result(area, call, _revisions_before(call, calls, history.revision), unexplained)
     doubtful = [call for call in calls if call.is_in_doubt and not rules.flaw_of(call.request)]
@@ -64,6 +63,13 @@ def check_calls(area: Area, calls: list[Call]) -> None:
         require(any(made == changes for _, made in outcomes), CHANGE_RULE, changes)
     left = [item for item in history.range(area.stored, history.revision) if item.lease in area.ended]
     require(not left, "no key outlives its lease", left)
+
+
+def _ambiguity(call: Call) -> tuple[bool, ...]:
+    """Calls whose responses prove a change explain its revision first. The end of a lease proves none, unless it is a
+    leave that has found its lock's key.
+    """
+    return not call.revision, rules.ends_lease(call.request), not getattr(call.result, "create_revision", 0)
 
 
 def _revisions_before(call: Call, calls: list[Call], last: int) -> range:
