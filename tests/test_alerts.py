@@ -22,7 +22,7 @@ from tests.server.process import servers_in
 from tests.server.services.test_maintenance import falsify_last_write
 from tests.support import WAIT_S, wait_for
 
-RULES = Path(__file__).parents[1] / "cluster/monitoring/rules.yml"
+RULES = Path(__file__).parents[1] / "raftkv/install/monitoring/rules.yml"
 FLAGS = ("--metrics-names", "--quota-backend-bytes", "2MB", "--limit-history=false", "--corrupt-check-time", "2s")
 SPEED_UP = 600
 SHORTEST_S = 6

@@ -215,12 +215,11 @@ def test_every_file_that_starts_members_is_tested_with_empty_disks():
     starts_members = re.compile(r"\braftkv\W+serve\b|initial.cluster|\bimage:|\bExecStart=", re.IGNORECASE)
     used_by_starts = {"container/Dockerfile", "systemd/raftkv.service", "systemd/install.sh"}
     backups = {"kubernetes/backup.yaml", "systemd/raftkv-backup.service"}
-    advice = {"monitoring/rules.yml"}
     files = [path for path in CLUSTER.rglob("*") if path.is_file() and "__pycache__" not in path.parts]
 
     found = {str(path.relative_to(CLUSTER)) for path in files if starts_members.search(path.read_text())}
 
-    assert found == STARTS.keys() | used_by_starts | backups | advice
+    assert found == STARTS.keys() | used_by_starts | backups
 
 
 def test_only_members_reach_the_peer_port_of_a_pod():

@@ -21,7 +21,7 @@ from tests.needs import needs
 
 pytestmark = pytest.mark.long
 
-MONITORING = Path(__file__).parent.parent / "cluster/monitoring"
+MONITORING = Path(__file__).parent.parent / "raftkv/install/monitoring"
 RULES = MONITORING / "rules.yml"
 DASHBOARD = json.loads((MONITORING / "dashboard.json").read_text())
 GIB = 1 << 30

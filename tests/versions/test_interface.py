@@ -86,7 +86,7 @@ def test_planted_changes_fail_the_comparison_and_planted_additions_do_not(interf
         ("raftkv/server/metrics/raftkv_metrics.py", '"member_absent", "member"', '"member_absent", "name"'),
         ("raftkv/diagnosis/doctor/summary.py", '"lag_ms"', '"behind_ms"'),
         ("raftkv/client/synchronous.py", "value: Value, *, ttl: Duration = 10", "value: Value, *, ttl: Duration = 30"),
-        ("cluster/monitoring/rules.yml", "alert: etcdNoLeader", "alert: NoLeader"),
+        ("raftkv/install/monitoring/rules.yml", "alert: etcdNoLeader", "alert: NoLeader"),
         ("raftkv/raft/raft.py", "    def tick(", "    def tock(self) -> None: ...\n\n    def tick("),
     ):
         text = (changed.directory / name).read_text()

@@ -240,7 +240,8 @@ def exit_parts() -> Parts:
 
 def alert_parts() -> Parts:
     """Alertmanager routes and silences by names and labels."""
-    for group in yaml.safe_load((ROOT / "cluster/monitoring/rules.yml").read_text())["groups"]:
+    (file,) = (*ROOT.glob("raftkv/install/monitoring/rules.yml"), *ROOT.glob("cluster/monitoring/rules.yml"))
+    for group in yaml.safe_load(file.read_text())["groups"]:
         for name in {rule["alert"] for rule in group["rules"] if "alert" in rule}:
             rules = [rule for rule in group["rules"] if rule.get("alert") == name]
             labels = {label for rule in rules for label in rule.get("labels", {}).items()}
