@@ -11,7 +11,7 @@ import pytest
 from raftkv.lab.cluster import LocalCluster
 from raftkv.version import CLUSTER_VERSION
 from tests.versions.clusters import wait_for_cluster_version
-from tests.versions.releases import LAST_RELEASE, ROOT, Version, unpack
+from tests.versions.releases import LAST_RELEASE, RELEASE_0_13, ROOT, Version, unpack
 
 StartCluster = Callable[..., LocalCluster]
 
@@ -19,6 +19,11 @@ StartCluster = Callable[..., LocalCluster]
 @pytest.fixture(scope="session")
 def released(tmp_path_factory: pytest.TempPathFactory) -> Version:
     return unpack(LAST_RELEASE, tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(scope="session")
+def release_0_13(tmp_path_factory: pytest.TempPathFactory) -> Version:
+    return unpack(RELEASE_0_13, tmp_path_factory.mktemp("release"))
 
 
 @pytest.fixture(scope="session")

@@ -13,19 +13,7 @@ from tests.versions.programs.interface import NEEDS
 
 Interface = dict[str, list[str]]
 
-INTENDED_CHANGES: Final[dict[str, str]] = {
-    "raftkv serve no longer has the default --initial-cluster-state=new": "empty disks created a second cluster",
-    "raftkv serve no longer takes --enable-grpc-gateway VALUE": "it is a switch with an effect; =true and =false work",
-    "raftkv serve no longer leaves --enable-grpc-gateway unset or off by default": "JSON is served by default, as before",
-    "raftkv.storage.DataDir.raise_format is gone": "opening a directory sets the format",
-    "raftkv.Client.register no longer returns AbstractContextManager[None]": "its block gets an object with `update`",
-    "raftkv.aio.AsyncClient.register no longer returns AbstractAsyncContextManager[None]": "likewise",
-    **{
-        f'raftkv_client_memory_{metric} no longer has use="{use}"': "the backstop has replaced this share"
-        for metric in ("bytes", "waits_total", "refusals_total")
-        for use in ("buffers", "strangers")
-    },
-}
+INTENDED_CHANGES: Final[dict[str, str]] = {}
 """Each break that the next release has on purpose, as `breaks` words it, with its reason. Empty this after a release.
 
 docs/upgrading.md says which changes a release may have, and each one needs a line there.

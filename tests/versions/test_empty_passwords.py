@@ -21,8 +21,8 @@ def servers(tmp_path):
         yield started
 
 
-def store_empty_passwords(servers, released, *, is_enabled):
-    node = servers.start(environment={"PYTHONPATH": str(released.directory)}).ready()
+def store_empty_passwords(servers, release_0_13, *, is_enabled):
+    node = servers.start(environment={"PYTHONPATH": str(release_0_13.directory)}).ready()
     old = Side(node.endpoint)
     for name in ("root", "imported"):
         old.auth("UserAdd", name=name)
@@ -35,9 +35,9 @@ def store_empty_passwords(servers, released, *, is_enabled):
     assert node.stop() == 0
 
 
-def test_a_root_with_the_empty_password_gets_a_new_one_by_a_certificate(servers, released, tmp_path):
+def test_a_root_with_the_empty_password_gets_a_new_one_by_a_certificate(servers, release_0_13, tmp_path):
     """These are the steps of the manual for a lost password."""
-    store_empty_passwords(servers, released, is_enabled=True)
+    store_empty_passwords(servers, release_0_13, is_enabled=True)
     ca, (plain, secure) = Authority(tmp_path / "ca"), servers.ports(2)
     cert, key = ca.issue("node", hosts=["127.0.0.1"])
     servers.start(
@@ -56,8 +56,8 @@ def test_a_root_with_the_empty_password_gets_a_new_one_by_a_certificate(servers,
         side.close()
 
 
-def test_authentication_is_not_enabled_while_root_has_the_empty_password(servers, released):
-    store_empty_passwords(servers, released, is_enabled=False)
+def test_authentication_is_not_enabled_while_root_has_the_empty_password(servers, release_0_13):
+    store_empty_passwords(servers, release_0_13, is_enabled=False)
     side = Side(servers.start().ready().endpoint)
 
     assert "root has an empty password" in str(side.auth("AuthEnable"))

@@ -10,6 +10,7 @@ from raftkv.pb.store_pb2 import Command
 from raftkv.state.mvcc.read_txns import TOO_LARGE
 from raftkv.version import EQUAL_WORK, EXISTING_KEYS
 from tests.versions.programs import random_log
+from tests.versions.releases import LAST_RELEASE
 
 KINDS = {field.name for field in Command.DESCRIPTOR.oneofs_by_name["operation"].fields}
 RESPONSE = re.compile(r"write (\w+) [0-9a-f]*\n")
@@ -22,17 +23,13 @@ REFUSALS = (
     errors.COMPARES_TOO_MUCH,
 )
 LATER_REFUSALS = (errors.TOO_MANY_REQUESTS, errors.COMPARES_TOO_LARGE, errors.DELETIONS_TOO_MUCH)
-CONVERTED_RECORDS = ("record b'mvcc' ", "record b'mvcc-swept' ")
-"""Release 0.13 keeps its index in the file until its upkeep runs."""
 
 
 def results(version, directory, seed, cluster_version, is_tuned=0):
     with version.run("random_log.py", directory, seed, ENTRIES, cluster_version, is_tuned) as program:
         lines = program.stdout.readlines()
         assert program.wait() == 0
-    # Release 0.13 also applies the old work limits to txns that only read, which are in no log.
-    others = CONVERTED_RECORDS if cluster_version >= EXISTING_KEYS else (*CONVERTED_RECORDS, "read ")
-    return [line for line in lines if not line.startswith(others)]
+    return lines
 
 
 def test_the_random_log_draws_every_kind_of_command():
@@ -62,6 +59,6 @@ def test_a_random_log_has_the_same_results_as_in_the_release(released, today, tm
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [4, 5])
-def test_the_results_are_also_the_same_where_only_existing_keys_count(released, today, tmp_path, seed):
-    assert_same_results(released, today, tmp_path, seed, EXISTING_KEYS)
+@pytest.mark.parametrize(("seed", "cluster_version"), [(4, EXISTING_KEYS), (5, LAST_RELEASE.cluster_version)])
+def test_the_results_are_also_the_same_where_only_existing_keys_count(released, today, tmp_path, seed, cluster_version):
+    assert_same_results(released, today, tmp_path, seed, cluster_version)
