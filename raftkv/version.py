@@ -42,7 +42,7 @@ CLUSTER_VERSION_MIN: Final = 12
 
 The first state of a cluster still has version 1, because a member that joins replays the log from there.
 """
-CLUSTER_VERSION: Final = 13
+CLUSTER_VERSION: Final = 14
 """The highest *cluster version* that this release supports.
 
 The cluster version is a number in the replicated log. It never falls, and rises only when every member supports the
