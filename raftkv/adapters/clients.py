@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 CONNECT_OPTIONS: Final = (
     *("endpoints", "namespace", "timeout", "prefer_leader", "discover"),
-    *("ca_cert", "cert", "key", "user", "password"),
+    *("login", "ca_cert", "cert", "key", "user", "password"),
 )
 
 _clients: dict[str, Client] = {}

@@ -222,6 +222,8 @@ def _removal(settings: Settings, prefix: bytes) -> str:
     """Return the command line that deletes the keys of a run. It contains no password or token."""
     values = {
         "--endpoints": ",".join(addresses_of(settings)),
+        "--login": settings.login,
+        "--secret-file": "" if settings.login else settings.secret_file,
         "--cacert": settings.cacert,
         "--cert": settings.cert,
         "--key": settings.key,

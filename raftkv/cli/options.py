@@ -9,8 +9,9 @@ from __future__ import annotations
 import math
 import os
 import sys
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import click
@@ -22,6 +23,7 @@ from raftkv.errors import ConfigError
 from raftkv.net.endpoints import LOGIN_IGNORED, EndpointOrder, parse_endpoints, without_login
 
 ENVIRONMENT_PREFIXES = ("RAFTKV_", "ETCDCTL_")
+SECRET_VARIABLE = "RAFTKV_SECRET"  # noqa: S105 - a name
 FORMATS = ("simple", "json", "table", "fields", "protobuf")
 TTL_MAX_S = 9_000_000_000  # The longest TTL that servers grant.
 _META = "raftkv.cli.globals"  # Key in click's `ctx.meta` under which the global flags are stored.
@@ -236,6 +238,12 @@ GLOBAL_OPTIONS: tuple[click.Option, ...] = (
     shared_option(
         "--keepalive-timeout", type=Duration(), help="Time to wait for the response to a keepalive ping.  [default: 6s]"
     ),
+    shared_option("--login", type=click.Path(), help="Login file from `raftkv login create`, with its endpoints."),
+    shared_option(
+        "--secret-file",
+        type=click.Path(),
+        help="Secret of the cluster, with which the command acts as root; or its text in $RAFTKV_SECRET.",
+    ),
     shared_option(
         "--cacert",
         type=click.Path(),
@@ -287,6 +295,9 @@ class Settings:
         dial_timeout: seconds in which a server must accept a connection.
         keepalive_time: seconds without data after which the client pings the server.
         keepalive_timeout: seconds in which the server must answer a ping.
+        login: path of a login file, or empty. It is used instead of the secret.
+        secret_file: path of the cluster's secret, or empty.
+        has_secret: whether there is such a file, or `$RAFTKV_SECRET`.
         cacert, cert, key: paths of PEM files, or empty.
         insecure_transport: if False, use TLS for every endpoint.
         insecure_skip_tls_verify: whether to accept any server certificate.
@@ -306,6 +317,9 @@ class Settings:
     dial_timeout: float = 2.0
     keepalive_time: float = 2.0
     keepalive_timeout: float = 6.0
+    login: str = ""
+    secret_file: str = ""
+    has_secret: bool = False
     cacert: str = ""
     cert: str = ""
     key: str = ""
@@ -317,6 +331,10 @@ class Settings:
     debug: bool = False
     chosen: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
     order: EndpointOrder = field(default_factory=EndpointOrder, compare=False, repr=False)
+
+    def with_certificates(self, cacert: str, cert: str, key: str) -> Settings:
+        """Return these settings with other certificates, and without the login and the secret."""
+        return replace(self, login="", secret_file="", has_secret=False, cacert=cacert, cert=cert, key=key)
 
     @property
     def program(self) -> str:
@@ -343,11 +361,38 @@ def settings_of(ctx: click.Context) -> Settings:
     domain, *_ = [values.pop(name, None) for name in WITHOUT_EFFECT]
     if domain and "endpoints" not in values:
         raise click.UsageError("--discovery-srv: SRV records are not looked up; allowed: --endpoints", ctx)
+    values = _with_one_credential(values, given(ctx), ctx)
+    if values.get("login") and "endpoints" not in values and (listed := _endpoints_in(values["login"])):
+        values["endpoints"] = listed
     if values.get("auth_jwt_token"):
         values |= {"user": "", "password": ""}
     user = values.get("user", "")
     values["password"] = password_of(ctx, user, values.get("password") or _password_in_environment(user))
     return Settings(**values, chosen=frozenset(values), order=ctx.meta.setdefault("raftkv.order", EndpointOrder()))
+
+
+def _with_one_credential(values: dict[str, Any], typed: Mapping[str, Any], ctx: click.Context) -> dict[str, Any]:
+    """Keep one kind of certificate. A flag beats the variables. Among those, a login and the secret beat the others,
+    including the variables for a user.
+    """
+    kinds = (("login",), ("secret_file",), ("cacert", "cert", "key"))
+    typed_kinds = [kind for kind in kinds if any(typed.get(name) for name in kind)]
+    if len(typed_kinds) > 1:
+        raise click.UsageError("allowed is only one of --login, --secret-file, and --cacert, --cert and --key", ctx)
+    dropped = {name for kind in kinds for name in kind if typed_kinds and kind not in typed_kinds}
+    is_variable_used = bool(os.environ.get(SECRET_VARIABLE)) and not typed_kinds and "secret_file" not in typed
+    has_secret = is_variable_used or (bool(values.get("secret_file")) and "secret_file" not in dropped)
+    if has_secret or (values.get("login") and "login" not in dropped):
+        dropped |= {*kinds[2], "insecure_skip_tls_verify"} | ({"user", "auth_jwt_token"} - set(typed))
+    return {name: value for name, value in values.items() if name not in dropped} | {"has_secret": has_secret}
+
+
+def _endpoints_in(login: str) -> tuple[str, ...]:
+    from raftkv.cli.certificate_flags import tls_of_login
+
+    with suppress(ConfigError):  # A command that connects reports it, and the others do not need the file.
+        return tls_of_login(login).login_endpoints
+    return ()
 
 
 def _password_in_environment(user: str) -> str:

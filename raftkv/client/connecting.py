@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -14,8 +15,10 @@ from raftkv.client.transport.login import login_of, login_with_function
 from raftkv.client.transport.password import PasswordFunction
 from raftkv.durations import Duration
 from raftkv.errors import ConfigError
-from raftkv.net.client_tls import Pem, tls_of
-from raftkv.net.endpoints import parse_endpoints
+from raftkv.net.client_tls import ClientTls, Pem, tls_of
+from raftkv.net.endpoints import ENVIRONMENT, parse_endpoints
+from raftkv.net.login_file import VARIABLE as LOGIN_VARIABLE
+from raftkv.net.login_file import refuse_plain
 from raftkv.net.namespace import namespace_of
 
 if TYPE_CHECKING:
@@ -32,6 +35,7 @@ def connect(
     *,
     timeout: Duration = DEFAULT_TIMEOUT_S,
     limits: Limits | None = None,
+    login: Pem | None = None,
     ca_cert: Pem | None = None,
     cert: Pem | None = None,
     key: Pem | None = None,
@@ -45,23 +49,28 @@ def connect(
     """Create a client of a cluster. The client connects when it is first used.
 
         raftkv.connect("10.0.0.1:2379,10.0.0.2:2379")
+        raftkv.connect(login="shop.login")
         raftkv.connect("https://10.0.0.1:2379", ca_cert="ca.crt", cert="me.crt", key="me.key")
+
+    **A login file** is all that a client of a cluster with a secret needs.
 
     **TLS** is used for https:// endpoints. Endpoints without a scheme use TLS if a certificate is given or another
     endpoint has https://. The server's certificate must be valid for the host name or IP address of the endpoint. The
     client reads certificate files when it is created, and again for every connection. A renewed certificate therefore
     needs no restart.
 
-    **Login.** With a `user`, the client logs in before its first request, and whenever its token has expired.
+    **Passwords.** With a `user`, the client logs in before its first request, and whenever its token has expired.
 
     Args:
         endpoints: "HOST:PORT", "http://HOST:PORT" or "https://HOST:PORT"; several as a list or separated by commas. The
             client begins with the first endpoint that answers. By default, the endpoints come from
-            the environment variable RAFTKV_ENDPOINTS, or 127.0.0.1:2379 is used. If `endpoints` is not given, the
-            variables RAFTKV_CACERT, RAFTKV_CERT, RAFTKV_KEY, RAFTKV_USER and RAFTKV_PASSWORD replace other missing
-            arguments.
+            the environment variable RAFTKV_ENDPOINTS or from the login file, or 127.0.0.1:2379 is used. If `endpoints`
+            is not given, the variable RAFTKV_LOGIN names a login file. Without one, RAFTKV_CACERT, RAFTKV_CERT,
+            RAFTKV_KEY, RAFTKV_USER and RAFTKV_PASSWORD replace other missing arguments.
         timeout: default time limit of each call in seconds, which includes the time for a failover.
         limits: limits of the client, such as the size of its queue.
+        login: a file from `raftkv login create`, as its path or as its content in bytes. It replaces `ca_cert`, `cert`
+            and `key`, and is read again for every connection.
         ca_cert: CA certificates that verify the servers, as the path of a PEM file or as its content in bytes. By
             default, the file that $GRPC_DEFAULT_SSL_ROOTS_FILE_PATH names is used, or else the CA certificates of this
             system.
@@ -83,10 +92,10 @@ def connect(
             all given endpoints. Leave it off behind a load balancer, NAT or a tunnel. Not with `channels`.
 
     Raises:
-        ConfigError: an endpoint, the timeout, a certificate, a key, a channel or the namespace is invalid; a user is
-            given without a password; or gevent or eventlet has replaced Python's threads.
+        ConfigError: an endpoint, the timeout, the login, a certificate, a key, a channel or the namespace is invalid; a
+            user is given without a password; or gevent or eventlet has replaced Python's threads.
     """
-    access = _access(endpoints, ca_cert, cert, key, user, password, channels, for_asyncio=False)
+    access = _access(endpoints, login, ca_cert, cert, key, user, password, channels, for_asyncio=False)
     return Client(
         access.endpoints,
         timeout=timeout,
@@ -105,6 +114,7 @@ def connect_async(
     *,
     timeout: Duration = DEFAULT_TIMEOUT_S,
     limits: Limits | None = None,
+    login: Pem | None = None,
     ca_cert: Pem | None = None,
     cert: Pem | None = None,
     key: Pem | None = None,
@@ -121,7 +131,7 @@ def connect_async(
     The client belongs to the event loop that uses it first. After the event loop is closed, another event loop may use
     the client.
     """
-    access = _access(endpoints, ca_cert, cert, key, user, password, channels, for_asyncio=True)
+    access = _access(endpoints, login, ca_cert, cert, key, user, password, channels, for_asyncio=True)
     return AsyncClient(
         access.endpoints,
         timeout=timeout,
@@ -150,6 +160,7 @@ def _checked_discover(discover: object, access: Access) -> bool:
 
 def _access(
     endpoints: str | Iterable[str] | None,
+    login_file: Pem | None,
     ca_cert: Pem | None,
     cert: Pem | None,
     key: Pem | None,
@@ -161,16 +172,26 @@ def _access(
 ) -> Access:
     """Check the arguments. Without endpoints and channels, environment variables replace all missing arguments."""
     check_threads()
+    files = {"ca_cert": ca_cert, "cert": cert, "key": key}
+    with_environment = endpoints is None and channels is None
+    name = "login"
+    if login_file is None and with_environment and all(value is None for value in files.values()):
+        login_file, name = os.environ.get(LOGIN_VARIABLE) or None, f"${LOGIN_VARIABLE}"
     login = (
         login_with_function(user, password, for_asyncio=for_asyncio)
         if callable(password)
-        else login_of(user, password, with_environment=endpoints is None and channels is None)
+        else login_of(user, password, with_environment=with_environment and login_file is None)
     )
+    if channels is None and login_file is not None:
+        if given_too := [argument for argument, value in files.items() if value is not None]:
+            raise ConfigError(f"{given_too[0]} cannot be combined with login, which has its own certificates")
+        tls = ClientTls.of_login(login_file, name)
+        return Access(_endpoints_of_login(endpoints, tls, name), tls, login)
     if channels is None:
-        tls = tls_of(ca_cert, cert, key, with_environment=endpoints is None)
-        parsed = parse_endpoints(endpoints, tls=tls is not None, refuses_login=endpoints is not None)
-        return Access(parsed, tls, login)
-    for name, value in {"endpoints": endpoints, "ca_cert": ca_cert, "cert": cert, "key": key}.items():
+        own = tls_of(ca_cert, cert, key, with_environment=with_environment)
+        parsed = parse_endpoints(endpoints, tls=own is not None, refuses_login=endpoints is not None)
+        return Access(parsed, own, login)
+    for name, value in {"endpoints": endpoints, "login": login_file, **files}.items():
         if value is not None:
             raise ConfigError(f"{name} cannot be combined with channels, which have their own addresses and TLS")
     try:
@@ -181,3 +202,11 @@ def _access(
         raise ConfigError(f"channels needs grpcio: {how_to_install('grpc')}") from error
     given = GrpcioChannels(channels, for_asyncio=for_asyncio)
     return Access(given.names, login=login, channels=given)
+
+
+def _endpoints_of_login(endpoints: str | Iterable[str] | None, tls: ClientTls, name: str) -> tuple[str, ...]:
+    if endpoints is None and not os.environ.get(ENVIRONMENT):
+        endpoints = tls.login_endpoints or None
+    parsed = parse_endpoints(endpoints, tls=True, refuses_login=True)
+    refuse_plain(parsed, name)
+    return parsed

@@ -2,6 +2,7 @@
 
     serve_flags.py   the table of flags, with the name, the description and the range of each
     settings.py      `ServerConfig`: the defaults, and the checks of settings that depend on each other
+    exposure.py      which ports these settings leave open to the network
 
 `raftkv.cli.serve` reads the values from the command line, the environment or a file. `ServerConfig` checks them when it
 is created, so the same rules apply to a node that a program starts.

@@ -109,6 +109,19 @@ class ServeFlag:
 GENERAL: Final = (
     ServeFlag("--name", "NAME", "Name of this member."),
     ServeFlag(
+        "--secret-file",
+        "FILE",
+        "Secret of the cluster, from `raftkv secret create`; or its text in $RAFTKV_SECRET. It turns on mutual TLS for "
+        "clients and members, and authentication.",
+        default="",
+    ),
+    ServeFlag(
+        "--insecure",
+        SWITCH,
+        "Allow ports that any host of the network can use. It turns nothing off. With --insecure=false, every port "
+        "beyond loopback must require a certificate.",
+    ),
+    ServeFlag(
         "--zone",
         "ZONE",
         "Failure domain of this member, such as its rack or site. `raftkv doctor` checks whether the failure "
@@ -438,7 +451,9 @@ TIE_BREAKER: Final = (
     ServeFlag("--tie-breaker-cert-file", "FILE", "Client certificate for the tie-breaker URL."),
     ServeFlag("--tie-breaker-key-file", "FILE", "Private key of --tie-breaker-cert-file."),
     ServeFlag(
-        "--tie-breaker-login-file", "FILE", "File with the login for an http(s):// tie-breaker URL, as NAME:PASSWORD."
+        "--tie-breaker-login-file",
+        "FILE",
+        "Login for an http(s):// tie-breaker URL: a file from `raftkv login create`, or one with NAME:PASSWORD.",
     ),
 )
 

@@ -24,6 +24,7 @@ from raftkv.net.addresses import (
     host_of,
     is_loopback,
     is_name,
+    is_plain,
     is_tls,
     is_unix,
     port_of,
@@ -82,6 +83,9 @@ class ServerConfig:
     """Name or address at which other hosts reach this node. It replaces wildcards (0.0.0.0, [::]) in advertised URLs."""
     tls: TlsConfig = field(default_factory=TlsConfig)
     peer_tls: TlsConfig = field(default_factory=lambda: TlsConfig(is_for_peers=True))
+    insecure: bool = False
+    unchosen_urls: frozenset[str] = frozenset()
+    """The names of the fields with listen URLs that raftkv or one of its files has set, instead of the operator."""
     initial_cluster: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """Peer URLs by name; if empty, the cluster starts with this node alone."""
     initial_cluster_state: str = "auto"
@@ -200,7 +204,7 @@ class ServerConfig:
                     )
                 tls = self.peer_tls if flag == "--listen-peer-urls" else self.tls
                 if is_tls(url) and not (tls.has_pair or tls.auto_tls):
-                    pair = f"{tls.flag('cert_file')} and {tls.flag('key_file')}"
+                    pair = f"--secret-file, {tls.flag('cert_file')} and {tls.flag('key_file')}"
                     raise ConfigError(f"{flag}: {url} needs a certificate: {pair}, or {tls.flag('auto_tls')}")
                 flag_of_address[address] = flag
 
@@ -237,6 +241,14 @@ class ServerConfig:
             raise ConfigError(
                 f"--peer-dial: {unknown[0]!r} is no member; --initial-cluster names {', '.join(self.members_by_name)}"
             )
+
+    @property
+    def requires_authentication(self) -> bool:
+        """Whether the member keeps authentication on. While a cluster moves to a secret, a plain port with `--insecure`
+        still serves the clients that have no login.
+        """
+        has_plain_port = any(map(is_plain, self.listen_client_urls + self.listen_client_http_urls))
+        return self.tls.derived is not None and not (self.insecure and has_plain_port)
 
     @property
     def has_retention(self) -> bool:

@@ -22,7 +22,10 @@ from raftkv.client.transport.login import Login, login_of
 from raftkv.durations import DURATION_FORMS, Duration, in_seconds
 from raftkv.errors import ConfigError
 from raftkv.net.endpoints import ENVIRONMENT, parse_endpoints, target_of
+from raftkv.net.login_file import VARIABLE as LOGIN_VARIABLE
 from raftkv.net.namespace import Namespace, namespace_of
+from raftkv.net.secret import PREFIX as SECRET_PREFIX
+from raftkv.net.secret import Secret
 
 if TYPE_CHECKING:
     from raftkv.embedded.supervisor import Supervisor
@@ -61,6 +64,8 @@ def member(
     directory: str | os.PathLike[str],
     *,
     join: str | Iterable[str] = (),
+    secret: str | bytes | os.PathLike[str] | None = None,
+    insecure: bool = False,
     cluster: str = "raftkv",
     address: str = "",
     linger: Duration = LINGER_S,
@@ -74,7 +79,7 @@ def member(
 ) -> Client:
     """Run a cluster member in a separate process, and return a client that is connected to it.
 
-        with raftkv.member("data", join="10.0.0.1,10.0.0.2,10.0.0.3") as kv:
+        with raftkv.member("data", join="10.0.0.1,10.0.0.2,10.0.0.3", secret="cluster.secret") as kv:
             kv.put("config/mode", "blue")
 
     All hosts run the same code. For the very first start, all hosts must be running. For later starts, a majority of
@@ -82,20 +87,24 @@ def member(
     the member's process ends, one of the application's processes starts it again.
 
     With RAFTKV_NO_MEMBER=1 in the environment, no member is started, and the function returns the client of
-    `raftkv.connect()` for the cluster in RAFTKV_ENDPOINTS.
+    `raftkv.connect()` for the cluster in RAFTKV_LOGIN or RAFTKV_ENDPOINTS.
 
     Args:
         directory: directory for the member's data and log, which is created if it does not exist. Each host and each
             cluster needs its own directory.
         join: all hosts of the cluster, as a list or separated by commas. Each host is "HOST" or "HOST:PORT", where PORT
             (default: 2380) is for connections between members. Without `join`, the store is on this host alone.
+        secret: the path of a file from `raftkv secret create`, or its content. Only hosts with the same secret can join.
+            The client is root, unless it has a `user`.
+        insecure: allow several hosts without a secret or certificates. Any host of the network can then join, and read
+            and change all keys.
         cluster: name of the cluster. A member never joins a cluster with another name.
         address: entry of `join` that stands for this host; only necessary if the network addresses of this host do not
             show which entry this is.
         linger: seconds for which the member keeps running after the last process of the application has disconnected.
         start_timeout: seconds to wait until the member is ready. On the first start, the member also waits for the
             other hosts.
-        flags: additional flags of `raftkv serve`, such as those for TLS between the members, as a list or as text that
+        flags: additional flags of `raftkv serve`, such as `--quota-backend-bytes`, as a list or as text that
             is split as in a shell.
         backup: a directory or "s3://BUCKET/NAME" to which every write is copied while the member runs; or a list of
             such an archive and flags of `raftkv backup run`. Its problems are warnings of the logger `raftkv.member`.
@@ -106,8 +115,9 @@ def member(
 
     Raises:
         ConfigError: an argument is invalid, a package of the extra `server` is missing, the system is neither Linux
-            nor macOS, `sys.executable` is not Python, or RAFTKV_ENDPOINTS alone names another store.
-        MemberStartError: the member did not start, or is not ready in time.
+            nor macOS, `sys.executable` is not Python, or RAFTKV_ENDPOINTS or RAFTKV_LOGIN alone names another store.
+        MemberStartError: the member did not start, is not ready in time, would be open to the network, or already runs
+            without the secret.
     """
     if _is_replaced(directory):
         return connect(timeout=timeout, user=user, password=password, namespace=namespace)
@@ -115,7 +125,7 @@ def member(
     checked = namespace_of(namespace)
     start_s = _checked_start_timeout(start_timeout)
     checked_timeout(timeout)
-    supervisor = _supervisor(directory, join, cluster, address, linger, flags, login, backup)
+    supervisor = _supervisor(directory, join, cluster, address, linger, flags, login, backup, secret, insecure)
     try:
         supervisor.open(start_s)
         return MemberClient(supervisor, timeout=timeout, login=login, namespace=checked)
@@ -129,6 +139,8 @@ async def member_async(
     directory: str | os.PathLike[str],
     *,
     join: str | Iterable[str] = (),
+    secret: str | bytes | os.PathLike[str] | None = None,
+    insecure: bool = False,
     cluster: str = "raftkv",
     address: str = "",
     linger: Duration = LINGER_S,
@@ -142,7 +154,7 @@ async def member_async(
 ) -> AsyncIterator[AsyncClient]:
     """Run a cluster member in a separate process. The arguments and exceptions are the same as for `raftkv.member`.
 
-    async with raftkv.aio.member("data", join="10.0.0.1,10.0.0.2,10.0.0.3") as kv:
+    async with raftkv.aio.member("data", join="10.0.0.1,10.0.0.2,10.0.0.3", secret="cluster.secret") as kv:
         await kv.put("config/mode", "blue")
     """
     if _is_replaced(directory):
@@ -153,7 +165,7 @@ async def member_async(
     namespace_of(namespace)  # Refuse it before a member starts.
     start_s = _checked_start_timeout(start_timeout)
     checked_timeout(timeout)
-    supervisor = _supervisor(directory, join, cluster, address, linger, flags, login, backup)
+    supervisor = _supervisor(directory, join, cluster, address, linger, flags, login, backup, secret, insecure)
     try:
         await asyncio.to_thread(supervisor.open, start_s)
         async with connect_async(
@@ -172,14 +184,18 @@ def _is_replaced(directory: str | os.PathLike[str]) -> bool:
             would change a real store; or for this program, whose directory is then empty or outdated.
     """
     has_endpoints = bool(os.environ.get(ENVIRONMENT))
+    variable = ENVIRONMENT if has_endpoints else LOGIN_VARIABLE
     if os.environ.get(NO_MEMBER, "").lower() in ("1", "true"):
-        if not has_endpoints:
-            raise ConfigError(f"{NO_MEMBER} is set without {ENVIRONMENT}; allowed: both, or neither")
+        if not os.environ.get(variable):
+            raise ConfigError(
+                f"{NO_MEMBER} is set without {ENVIRONMENT} or {LOGIN_VARIABLE}; allowed: both, or neither"
+            )
         return True
-    if has_endpoints and not all(_is_socket_in(directory, endpoint) for endpoint in parse_endpoints()):
+    is_own = has_endpoints and all(_is_socket_in(directory, endpoint) for endpoint in parse_endpoints())
+    if os.environ.get(variable) and not is_own:
         raise ConfigError(
-            f"{ENVIRONMENT} names another store than the member in {os.fspath(directory)}; set {NO_MEMBER}=1 to use "
-            f"that store, or unset {ENVIRONMENT} to run the member"
+            f"{variable} names another store than the member in {os.fspath(directory)}; set {NO_MEMBER}=1 to use "
+            f"that store, or unset {variable} to run the member"
         )
     return False
 
@@ -205,6 +221,8 @@ def _supervisor(
     flags: str | Iterable[str],
     login: Login | None,
     backup: str | os.PathLike[str] | Sequence[str],
+    secret: object,
+    insecure: object,
 ) -> Supervisor:
     """Check the arguments of `raftkv.member`, and prepare the directory of the member."""
     check_threads()
@@ -232,7 +250,9 @@ def _supervisor(
     linger_s = in_seconds(linger)
     if not 0 <= linger_s <= 3600:
         raise ConfigError(f"linger is {linger!r}; allowed: 0 to 3600 {DURATION_FORMS}")
-    hosts = hosts_of(join, "join")
+    if not isinstance(insecure, bool):
+        raise ConfigError(f"insecure is {insecure!r}; allowed: True or False")
+    hosts, checked = hosts_of(join, "join"), None if secret is None else _checked_secret(secret)
     settings = Settings(
         cluster=cluster,
         hosts=hosts,
@@ -240,8 +260,21 @@ def _supervisor(
         linger_s=linger_s,
         flags=_words(flags),
         backup=_backup_arguments(backup),
+        secret_created_ms=() if checked is None else checked.created_ms,
+        insecure=insecure,
     )
-    return Supervisor(Home.create(directory), settings, login)
+    return Supervisor(Home.create(directory), settings, login, checked)
+
+
+def _checked_secret(secret: object) -> Secret:
+    """A str is a path if there is such a file. Any other one might be a secret, so the error does not quote it."""
+    if isinstance(secret, os.PathLike) or (isinstance(secret, str) and os.path.lexists(secret)):
+        return Secret.read(secret, "secret")
+    if not isinstance(secret, str | bytes):
+        raise ConfigError(f"secret has the type {type(secret).__name__}; allowed: a path, or the text of a secret")
+    if isinstance(secret, str) and SECRET_PREFIX not in secret:
+        raise ConfigError("secret: is neither an existing file nor a secret; raftkv secret create FILE makes one")
+    return Secret.parse(secret, "secret")
 
 
 def _words(flags: str | Iterable[str]) -> tuple[str, ...]:

@@ -212,6 +212,11 @@ def is_tls(url: str) -> bool:
     return url.startswith("https://")
 
 
+def with_tls(url: str) -> str:
+    """Return a URL with https:// instead of http://."""
+    return f"https://{address_of(url)}" if is_plain(url) else url
+
+
 def is_plain(url: str) -> bool:
     """Return whether a checked URL is a TCP port without TLS."""
     return url.startswith("http://")

@@ -58,7 +58,7 @@ class Pair:
     def issue(
         self, common_name: str, *, hosts: Collection[str] = (), valid_for: timedelta, since: datetime | None = None
     ) -> Pair:
-        """Sign a certificate for servers and clients, valid for the names and IP addresses in `hosts`."""
+        """Sign a certificate for a client. With `hosts`, it is also one for a server at these names and addresses."""
         return _make(common_name, hosts, valid_for, since, issuer=self)
 
     def delegate(self, common_name: str, *, valid_for: timedelta) -> Pair:
@@ -90,7 +90,6 @@ def _make(
     issuer: Pair | None,
     is_authority: bool = False,
 ) -> Pair:
-    key = ec.generate_private_key(ec.SECP256R1())
     since = since or datetime.now(UTC) - CLOCKS_DIFFER
     subject = x509.Name(
         [
@@ -98,6 +97,23 @@ def _make(
             x509.NameAttribute(NameOID.COMMON_NAME, common_name),
         ]
     )
+    return sign(subject, new_key(), (since, since + valid_for), issuer=issuer, hosts=hosts, is_authority=is_authority)
+
+
+def new_key() -> ec.EllipticCurvePrivateKey:
+    return ec.generate_private_key(ec.SECP256R1())
+
+
+def sign(
+    subject: x509.Name,
+    key: ec.EllipticCurvePrivateKey,
+    validity: tuple[datetime, datetime],
+    *,
+    issuer: Pair | None,
+    hosts: Collection[str] = (),
+    is_authority: bool = False,
+) -> Pair:
+    """Create a certificate for `key`, which is self-signed without an `issuer`. Only one with `hosts` can serve."""
     signer = issuer.key if issuer else key
     builder = (
         x509.CertificateBuilder()
@@ -105,16 +121,17 @@ def _make(
         .issuer_name(issuer.certificate.subject if issuer else subject)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(since)
-        .not_valid_after(since + valid_for)
+        .not_valid_before(validity[0])
+        .not_valid_after(validity[1])
         .add_extension(x509.BasicConstraints(ca=is_authority, path_length=None), critical=True)
         .add_extension(_key_usage(is_authority=is_authority), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), critical=False)
     )
     if not is_authority:
-        usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-        builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+        serving = [ExtendedKeyUsageOID.SERVER_AUTH] if hosts else []
+        usages = x509.ExtendedKeyUsage([*serving, ExtendedKeyUsageOID.CLIENT_AUTH])
+        builder = builder.add_extension(usages, critical=False)
     if hosts:
         names = x509.SubjectAlternativeName([_general_name(host) for host in hosts])
         builder = builder.add_extension(names, critical=False)

@@ -21,13 +21,15 @@ log = logging.getLogger("raftkv.server")
 
 
 def open_tls(config: ServerConfig) -> Tls | None:
-    """Load the certificate for client ports, or create one for --auto-tls. Returns None without an https:// URL.
+    """Load the certificate for client ports, or create one for --auto-tls. Returns None if none is needed.
 
     Raises:
         ConfigError: a file is invalid; the message names its flag.
     """
     tls = config.tls
     _warn_of_open_urls(config)
+    if tls.derived is not None:
+        return Tls(tls)
     if not any(map(is_tls, config.urls_for_clients)):
         return None
     if tls.cert_file and tls.key_file:
@@ -49,6 +51,8 @@ def open_peer_tls(config: ServerConfig) -> Tls | None:
         ConfigError: a file is invalid; the message names its flag.
     """
     tls = replace(config.peer_tls, tls_min_version=config.tls.tls_min_version, cipher_suites=config.tls.cipher_suites)
+    if tls.derived is not None:
+        return Tls(tls)
     if tls.cert_file and tls.key_file:
         return Tls(tls, ServerPair(tls.cert_file, tls.key_file, tls.flag("cert_file"), tls.flag("key_file")))
     if not tls.auto_tls:
@@ -63,7 +67,7 @@ def _warn_of_open_urls(config: ServerConfig) -> None:
     peer_tls = config.peer_tls
     if peer_tls.has_pair or peer_tls.auto_tls or peer_tls.wants_client_certificates:
         for url in config.listen_peer_urls:
-            if is_plain(url):
+            if is_plain(url) and not peer_tls.applies_to(url):
                 log.warning("%s accepts members without TLS; https:// enables it", url)
     tls = config.tls
     if not (tls.has_pair or tls.auto_tls or tls.wants_client_certificates):

@@ -19,6 +19,7 @@ from raftkv.server.certificates import open_peer_tls
 from raftkv.startup.bootstrap import ask_members, peer_addresses, serves_another_cluster
 from raftkv.startup.decision import WAS_CALLED, Create, Facts, Step, Wait, decide, is_relevant_call
 from raftkv.startup.earlier_cluster import OTHER_HOSTS_S, reason_to_wait, set_aside_error
+from raftkv.startup.exposure import check_exposure
 from raftkv.startup.own_address import moved_urls
 from raftkv.startup.waiting import answering_probes
 from raftkv.state.mvcc.environment import DATA_FILE
@@ -51,8 +52,9 @@ def check_start(config: ServerConfig, *, is_joining: bool = False) -> None:
 
     Raises:
         DataDirError: a restore of the directory has not finished.
-        ConfigError: the node has no data, and its flags do not describe a new member.
+        ConfigError: the node has no data, and its flags do not describe a new member; or a port would be open.
     """
+    check_exposure(config)
     refuse_unfinished_restore(config.data_dir)
     if not has_data(config.data_dir):
         config.check_first_start(is_joining=is_joining)

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
@@ -32,10 +33,8 @@ from raftkv.errors import (
 from raftkv.net.addresses import (
     DEFAULT_CLIENT_URL,
     DEFAULT_PEER_URL,
-    has_wildcard,
     host_of,
     is_loopback,
-    is_plain,
     is_tls,
     port_of,
     url_of,
@@ -83,23 +82,9 @@ def listen_defaults(flags: dict[str, Any]) -> dict[str, str]:
     return defaults
 
 
-def refuse_weaker_port(config: ServerConfig, join: str, *, is_given: bool) -> None:
-    """Raise a ConfigError if a client port that nobody chose would ask for less than the port at which this node joins.
-
-    `is_given` says that the user set the URLs. A wildcard without any TLS proves no choice, because images set it.
-    """
-    tls, urls = _tls(config), config.listen_client_urls
-    is_chosen = is_given and (any(map(is_tls, urls)) or not any(map(has_wildcard, urls)))
-    if is_chosen or not any(map(is_tls, _endpoints(join, tls=tls is not None))):
-        return
-    missing = [] if config.tls.has_pair or config.tls.auto_tls else ["--cert-file", "--key-file"]
-    if tls is not None and tls.has_certificate and not config.tls.wants_client_certificates:
-        missing.append("--trusted-ca-file")
-    if missing:
-        raise ConfigError(
-            f"--join: {','.join(urls)} would serve the data with less protection than {join}; add "
-            f"{', '.join(missing)}, or choose one address with --listen-client-urls"
-        )
+def uses_tls(config: ServerConfig, join: str) -> bool:
+    """Return whether this node reaches the cluster at `join` with TLS. Raises ConfigError."""
+    return any(map(is_tls, _endpoints(join, tls=_tls(config) is not None)))
 
 
 async def added(config: ServerConfig, join: str, login: Login | None = None) -> ServerConfig:
@@ -185,10 +170,10 @@ def _check(config: ServerConfig, members: Sequence[Member]) -> None:
             "host in their network"
         )
     theirs = [url for member in members for url in member.peer_urls]
-    if all(map(is_tls, theirs)) and all(map(is_plain, config.listen_peer_urls)):
+    if all(map(is_tls, theirs)) and not any(map(config.peer_tls.applies_to, config.listen_peer_urls)):
         raise ConfigError(
-            f"--join: the members use TLS, but {config.listen_peer_urls[0]} would not; add --peer-cert-file, "
-            "--peer-key-file and --peer-trusted-ca-file"
+            f"--join: the members use TLS, but {config.listen_peer_urls[0]} would not; add --secret-file, or "
+            "--peer-cert-file, --peer-key-file and --peer-trusted-ca-file"
         )
     for flag, urls in (
         ("--listen-client-urls", config.listen_client_urls),
@@ -218,6 +203,8 @@ def client_to_join(config: ServerConfig, join: str, login: Login | None = None) 
     from raftkv.client.transport.login import login_of
 
     tls = _tls(config)
+    if config.peer_tls.derived is not None:  # The certificate logs in as root, and peers use TLS at any URL.
+        return AsyncClient(_endpoints(re.sub("(?i)http://", "", join), tls=True), timeout=CALL_S, tls=tls)
     endpoints = _endpoints(join, tls=tls is not None)
     return AsyncClient(endpoints, timeout=CALL_S, tls=tls, login=login or login_of(None, None, with_environment=True))
 
@@ -230,7 +217,9 @@ def _endpoints(join: str, *, tls: bool) -> tuple[str, ...]:
 
 
 def _tls(config: ServerConfig) -> ClientTls | None:
-    """Return the TLS files from the environment, or else those of the client port, or else those of the peer port."""
+    """Return the certificates from the secret, the environment, the client port or the peer port, whichever is first."""
+    if (derived := config.peer_tls.derived) is not None:
+        return tls_of(derived.trusted, derived.own, derived.own)
     if given := tls_of(None, None, None, with_environment=True):
         return given
     own = config.tls if config.tls.trusted_ca_file else config.peer_tls

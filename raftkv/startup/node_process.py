@@ -185,6 +185,8 @@ async def _log_when_ready(server: Server) -> None:
 
 
 def _log_ports(config: ServerConfig) -> None:
+    if config.peer_tls.derived is not None:
+        log.info("has a secret, so members use mutual TLS also at http:// peer URLs")
     for what, urls in (
         ("listening for peers", config.listen_peer_urls),
         ("JSON, health checks and metrics are served", config.listen_client_http_urls),

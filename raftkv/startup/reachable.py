@@ -77,10 +77,10 @@ def own_addresses() -> list[str]:
         with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
             probe.connect((target, 9))
             found.append(probe.getsockname()[0])
-    return found or _interface_addresses()
+    return found or interface_addresses()
 
 
-def _interface_addresses() -> list[str]:
+def interface_addresses() -> list[str]:
     """Return the IPv4 addresses except loopback, on Linux only. An isolated container network has no default route."""
     found: list[str] = []
     if sys.platform == "linux":

@@ -210,7 +210,7 @@ def test_an_https_url_without_a_certificate_is_refused() -> None:
 
     assert (
         message
-        == "--listen-client-urls: https://127.0.0.1:1 needs a certificate: --cert-file and --key-file, or --auto-tls"
+        == "--listen-client-urls: https://127.0.0.1:1 needs a certificate: --secret-file, --cert-file and --key-file, or --auto-tls"
     )
     assert three(advertise_client_urls=("https://proxy:1",)).client_urls == ("https://proxy:1",)
 

@@ -13,13 +13,12 @@ from pathlib import Path
 
 import click
 
-from raftkv.cli.clients import is_tls_default
+from raftkv.cli.clients import is_tls_default, tls_of_settings
 from raftkv.cli.options import Settings
 from raftkv.diagnosis.doctor.finding import Finding
 from raftkv.net.caller import Caller, ask_all
 from raftkv.net.endpoints import Target, parse_endpoint, target_of
 from raftkv.net.lookup import remembered_names
-from raftkv.net.pem import read_pem
 from raftkv.pb import paths
 from raftkv.system.extras import how_to_install
 
@@ -74,10 +73,13 @@ def _trouble(target: Target, settings: Settings, token: str) -> str:
 
     address = f"unix:{target.path}" if target.path else f"dns:///{target.authority}"
     if target.is_secure:
-        cas, key, cert = (read_pem(file) if file else None for file in (settings.cacert, settings.key, settings.cert))
+        tls = tls_of_settings(settings)
+        cas, cert, key = (None, None, None) if tls is None else tls.pem
         credentials = grpc.ssl_channel_credentials(cas or _system_cas(), key, cert)
         # For a Unix socket, grpcio would otherwise expect its path in the certificate.
-        channel = grpc.secure_channel(address, credentials, (*_OPTIONS, ("grpc.default_authority", target.authority)))
+        # With a secret, raftkv's clients may use any name, and every member's certificate has this one.
+        name = "localhost" if settings.login or settings.has_secret else target.authority
+        channel = grpc.secure_channel(address, credentials, (*_OPTIONS, ("grpc.default_authority", name)))
     else:
         channel = grpc.insecure_channel(address, _OPTIONS)
     with channel:

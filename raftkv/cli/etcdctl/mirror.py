@@ -89,11 +89,8 @@ def make_mirror(
         raise bad_arguments("`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one")
 
     destination_settings = replace(
-        settings,
+        settings.with_certificates(dest_cacert, dest_cert, dest_key),
         endpoints=Endpoints().convert(arguments[0], None, None),
-        cacert=dest_cacert,
-        cert=dest_cert,
-        key=dest_key,
         insecure_transport=dest_insecure_transport,
         insecure_skip_tls_verify=False,
         user=dest_user,

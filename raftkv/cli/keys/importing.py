@@ -35,7 +35,7 @@ raftkv import templates/ --prefix mail/         one key for each file
 consul kv export | raftkv import -
 raftkv export app/ | raftkv import - --strip-prefix app/ --prefix staging/
 """
-_NOT_IN_UNDO: Final = ("write_out", "hex", "debug", "password", "auth_jwt_token", "order", "chosen")
+_NOT_IN_UNDO: Final = ("write_out", "hex", "debug", "password", "auth_jwt_token", "has_secret", "order", "chosen")
 """The global flags that are secrets, or do not concern the connection."""
 
 
@@ -218,7 +218,7 @@ def connection_flags(settings: Settings) -> Iterator[str]:
             yield from (option, ",".join(value))
         elif name in _NOT_IN_UNDO or (value == defaults[name] and not has_variable):
             continue
-        elif name in ("cacert", "cert", "key") and value:
+        elif name in ("login", "secret_file", "cacert", "cert", "key") and value:
             yield from (option, os.path.abspath(value))
         elif name == "user":
             yield from (option, value.partition(":")[0])

@@ -62,11 +62,8 @@ def migrate(
     IDs and TTLs, so clients can continue to renew them. Revisions rise and keep their order, so locks keep their holders.
     """
     source = replace(
-        settings,
+        settings.with_certificates(from_cacert, from_cert, from_key),
         endpoints=_endpoints(arguments[0]),
-        cacert=from_cacert,
-        cert=from_cert,
-        key=from_key,
         insecure_transport=True,
         insecure_skip_tls_verify=False,
         user=from_user,

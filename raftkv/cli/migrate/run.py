@@ -225,6 +225,8 @@ def skip_revisions(settings: Settings, revision_min: int) -> int:
 
 def is_open(settings: Settings, prefix: bytes) -> bool:
     """Return whether a client without a password, a token and a certificate can read these keys. Blocks."""
+    if settings.login or settings.has_secret:
+        return False
     if not (settings.user or settings.auth_jwt_token or settings.cert):
         return True  # This command has just read them.
     is_tls = is_tls_default(settings)

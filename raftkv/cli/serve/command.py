@@ -43,10 +43,10 @@ EXAMPLES = """\b
 Examples:
   raftkv serve
       start a single node that serves clients on 127.0.0.1:2379, with its data in ./default.raftkv
-  raftkv serve --listen-client-urls https://127.0.0.1:2379 --cert-file node.pem --key-file node.key
-      serve clients with TLS; add --trusted-ca-file ca.pem to accept only clients with a certificate of this CA
+  raftkv serve --secret-file cluster.secret --listen-client-urls https://0.0.0.0:2379
+      serve other hosts, which need a login; raftkv secret create makes the file
   raftkv serve --name n1 --initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380 \\
-      --listen-peer-urls http://10.0.0.1:2380 --listen-client-urls http://10.0.0.1:2379
+      --listen-peer-urls http://10.0.0.1:2380 --listen-client-urls https://10.0.0.1:2379 --secret-file cluster.secret
       start the first of three nodes; start the other two with their own names and addresses
 """
 

@@ -32,10 +32,11 @@ CONFIG_FILE = "--config-file"
 
 _OTHERS = re.compile(
     r"(RAFTKV|ETCD)_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)?)"
-    r"|ETCD_(LOCK|WATCH)_\w+|RAFTKV_(LOCAL_DIR|FENCING_TOKEN|NO_MEMBER)"
+    r"|ETCD_(LOCK|WATCH)_\w+|RAFTKV_(LOCAL_DIR|FENCING_TOKEN|NO_MEMBER|SECRET)"
 )
 """Matches variables that begin with `RAFTKV_` or `ETCD_` but are not flags, and so cause no warning. They come from
 Kubernetes (for a service named etcd or raftkv), `raftkv lock`, `raftkv watch`, `raftkv cluster` and `raftkv.member`.
+The text of a secret has no flag, because other users can read the arguments of a process.
 """
 
 SECTIONS = {"client-transport-security": "client-", "peer-transport-security": "peer-"}

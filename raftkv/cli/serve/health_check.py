@@ -3,7 +3,7 @@
     python -m raftkv.cli.serve.health_check [PID]
 
 /health needs no login. The URL comes from the node's own flags, which are read from /proc, so the check needs no
-settings. If the port has TLS, the check shows the node's own certificate, and does not verify the node's.
+settings. If the port has TLS, the check uses the node's secret, or shows its certificate without verifying it.
 """
 
 from __future__ import annotations
@@ -24,12 +24,15 @@ from raftkv.cli.serve.flag_sources import CONFIG_FILE, gather
 from raftkv.errors import ConfigError
 from raftkv.net.addresses import DEFAULT_CLIENT_URL
 from raftkv.net.pem import clean_pem_file
+from raftkv.net.secret import VARIABLE, Secret
 
 PROCESSES: Final = Path("/proc")
 TIMEOUT_S: Final = 2.0
 URL_FLAGS: Final = ("--listen-metrics-urls", "--listen-client-http-urls", "--listen-client-urls")
 """Flags of the ports that can serve /health, best first."""
-_OPTIONS: Final = {name: click.Option([name]) for name in (*URL_FLAGS, "--cert-file", "--key-file", CONFIG_FILE)}
+_OPTIONS: Final = {
+    name: click.Option([name]) for name in (*URL_FLAGS, "--cert-file", "--key-file", "--secret-file", CONFIG_FILE)
+}
 _LOOPBACK: Final = {None: "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - nothing listens here
 
 
@@ -49,14 +52,21 @@ def find_node(processes: Path) -> Path:
 
 
 def flags_of(process: Path) -> dict[str, str]:
-    """Return the flags of a node that concern its health port. Relative paths need the node's working directory."""
+    """Return the flags of a node that concern its health port, and `$RAFTKV_SECRET`.
+
+    Relative paths need the node's working directory.
+    """
     variables = dict(word.partition("=")[::2] for word in _words(process / "environ"))
-    return {one.name: one.value for one in gather(_serve_arguments(process) or (), _OPTIONS, variables).given}
+    flags = {one.name: one.value for one in gather(_serve_arguments(process) or (), _OPTIONS, variables).given}
+    return flags | ({VARIABLE: variables[VARIABLE]} if VARIABLE in variables else {})
 
 
 def trouble_of(flags: Mapping[str, str]) -> str:
     """Return why the node with these flags is unhealthy; an empty string if it is healthy."""
     known = {"--listen-client-urls": DEFAULT_CLIENT_URL, **flags}
+    secret = _secret_in(flags)
+    if secret is not None and "https://" not in known["--listen-client-urls"]:
+        known |= {name: known.get(name, "").replace("http://", "https://") for name in URL_FLAGS[1:]}
     urls = (urlsplit(url.strip()) for name in URL_FLAGS for url in known.get(name, "").split(","))
     url = next((url for url in urls if url.scheme in ("http", "https")), None)
     if url is None:
@@ -64,7 +74,7 @@ def trouble_of(flags: Mapping[str, str]) -> str:
     host = _LOOPBACK.get(url.hostname) or str(url.hostname)
     if url.scheme == "https":
         connection: http.client.HTTPConnection = http.client.HTTPSConnection(
-            host, url.port, timeout=TIMEOUT_S, context=_tls_context(flags)
+            host, url.port, timeout=TIMEOUT_S, context=_tls_context(flags, secret)
         )
     else:
         connection = http.client.HTTPConnection(host, url.port, timeout=TIMEOUT_S)
@@ -78,7 +88,17 @@ def trouble_of(flags: Mapping[str, str]) -> str:
         )
 
 
-def _tls_context(flags: Mapping[str, str]) -> ssl.SSLContext:
+def _secret_in(flags: Mapping[str, str]) -> Secret | None:
+    if flags.get("--secret-file"):
+        return Secret.read(flags["--secret-file"], "--secret-file")
+    return Secret.parse(flags[VARIABLE], f"${VARIABLE}") if VARIABLE in flags else None
+
+
+def _tls_context(flags: Mapping[str, str], secret: Secret | None) -> ssl.SSLContext:
+    if secret is not None:
+        from raftkv.net.secret_certificates import root_tls
+
+        return root_tls(secret).context("http/1.1")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     if flags.get("--cert-file"):

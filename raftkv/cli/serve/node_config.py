@@ -6,10 +6,12 @@ import os
 import re
 from collections.abc import Collection, Iterable
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from raftkv.cli.serve.protection import check_tls
+from raftkv.cli.serve.secret_settings import client_urls_with_tls, derive, secret_of
 from raftkv.config import AUTH_TOKEN_TTL_S, QUOTA_BYTES, ServerConfig
 from raftkv.config.serve_flags import (
     CLIENT_TLS,
@@ -23,7 +25,15 @@ from raftkv.config.serve_flags import (
 )
 from raftkv.durations import parse_time
 from raftkv.errors import ConfigError
-from raftkv.net.addresses import check_no_login, has_port_0, parse_initial_cluster, parse_urls, without_ipv4_brackets
+from raftkv.net.addresses import (
+    check_no_login,
+    has_port_0,
+    host_of,
+    is_tls,
+    parse_initial_cluster,
+    parse_urls,
+    without_ipv4_brackets,
+)
 from raftkv.net.credentials import refuse_key_as_path
 from raftkv.net.tls_config import TlsConfig
 from raftkv.offline.restoring import refuse_start_beside_etcd
@@ -47,6 +57,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
     Skips.parse(flags["skip_entry"])
     _refuse_secrets(flags)
     flags = flags | _fitting_times(flags, given)
+    secret = secret_of(flags, given)
     if flags["join"]:
         flags |= {name: urls for name, urls in joining.listen_defaults(flags).items() if name not in given}
         flags["initial_cluster"] = ""  # The node receives the list of members from the cluster that it joins.
@@ -73,6 +84,10 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
         fields["log_level"] = "debug"
     retention_s, revisions = _retention(flags["auto_compaction_mode"], flags["auto_compaction_retention"])
     keeps_all = "auto_compaction_retention" in given and not (retention_s or revisions)
+    for_clients = for_peers = None
+    if secret is not None:
+        fields |= client_urls_with_tls(fields)
+        for_clients, for_peers = derive(secret, fields, (*map(host_of, named), *_words(flags["host_whitelist"])))
     config = ServerConfig(
         **fields,
         data_dir=data_dir,
@@ -83,14 +98,23 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
         auto_compaction_revisions=revisions,
         keeps_history=keeps_all or ("limit_history" in given and not flags["limit_history"]),
         audit_log=flags["audit_log"],
-        tls=TlsConfig(**_fields(CLIENT_TLS, flags)),
-        peer_tls=TlsConfig(**_fields(PEER_TLS, flags), is_for_peers=True),
+        tls=TlsConfig(**_fields(CLIENT_TLS, flags), derived=for_clients),
+        peer_tls=TlsConfig(**_fields(PEER_TLS, flags), derived=for_peers, is_for_peers=True),
         peer_dial=dict(_peer_dial(item) for item in flags["peer_dial"]),
     )
     check_tls(config)
-    if flags["join"]:
-        joining.refuse_weaker_port(config, flags["join"], is_given="listen_client_urls" in given)
-    return config
+    return replace(config, unchosen_urls=_unchosen_urls(config, flags["join"], given))
+
+
+def _unchosen_urls(config: ServerConfig, join: str, given: Collection[str]) -> frozenset[str]:
+    """Return the listen flags whose URLs prove no wish for an open port."""
+    names = frozenset({"listen_client_urls", "listen_client_http_urls", "listen_peer_urls"})
+    if "insecure" in given:  # The shipped files set it to false, because their URLs look like typed ones.
+        return names
+    if not join:
+        return frozenset()
+    is_weaker = joining.uses_tls(config, join) and not any(map(is_tls, config.listen_client_urls))
+    return names.difference(given) | ({"listen_client_urls"} if is_weaker else set())
 
 
 def _refuse_secrets(flags: dict[str, Any]) -> None:
@@ -100,7 +124,7 @@ def _refuse_secrets(flags: dict[str, Any]) -> None:
     login = flags["tie_breaker_login_file"]
     if ":" in login and not os.path.lexists(login):
         raise ConfigError(
-            "--tie-breaker-login-file: there is no such file; allowed: a file that contains NAME:PASSWORD"
+            "--tie-breaker-login-file: there is no such file; allowed: a login file, or one that contains NAME:PASSWORD"
         )
 
 

@@ -20,6 +20,7 @@ _TLS_FIELDS: Final = ("client_cert_auth", "trusted_ca_file", "cert_file", "auto_
 _CHECKING_FIELDS: Final = ("client_crl_file", "client_cert_allowed_hostname", "allowed_cn")
 PROTECTING: Final[Mapping[str, frozenset[str]]] = {
     **{row.name: FALSE for row in (*CLIENT_TLS, *PEER_TLS) if row.field in (*_TLS_FIELDS, *_CHECKING_FIELDS)},
+    "--secret-file": frozenset(),
     "--audit-log": frozenset(),
     "--host-whitelist": frozenset({"*"}),
     "--enable-grpc-gateway": TRUE,
@@ -60,7 +61,7 @@ def refuse_bitnami_login(environment: Mapping[str, str]) -> None:
         asking.append("ALLOW_NONE_AUTHENTICATION")
     if asking:
         raise ConfigError(
-            f"${asking[0]}: does not turn authentication on; remove it, and run raftkv user add root and raftkv auth enable"
+            f"${asking[0]}: does not turn authentication on; remove it, and use --secret-file, or run raftkv user add root and raftkv auth enable"
         )
 
 

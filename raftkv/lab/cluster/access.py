@@ -26,6 +26,7 @@ from raftkv.net.caller import Caller, Timeouts, ask_all
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.endpoints import EndpointOrder, hosts_of, parse_endpoints
 from raftkv.net.lookup import await_answers
+from raftkv.net.secret import Secret
 
 VALID_FOR = timedelta(days=365)
 TIMEOUT_S = 5.0
@@ -50,6 +51,24 @@ class CertificateFiles:
     def client(self) -> tuple[Path, Path]:
         return self.directory / "client.pem", self.directory / "client.key"
 
+    @property
+    def secret(self) -> Path:
+        """The file exists only if the cluster has a secret."""
+        return self.directory / "cluster.secret"
+
+    def make_secret(self) -> None:
+        """Create a secret, and derive the files with which clients log in as root."""
+        from raftkv.net.certificates import replace_file
+        from raftkv.net.secret_certificates import authorities_pem, member_pem
+
+        self.directory.mkdir(mode=0o700, exist_ok=True)
+        secret = Secret.create()
+        replace_file(self.secret, secret.text.encode(), mode=0o600)
+        self.ca.write_bytes(authorities_pem(secret, "member"))
+        own = member_pem(secret)
+        for file in self.client:
+            replace_file(file, own, mode=0o600)
+
     def make(self) -> None:
         """Create all files. The private key of the CA is not saved."""
         from raftkv.net.certificates import make_authority
@@ -62,6 +81,8 @@ class CertificateFiles:
 
     def node_flags(self) -> dict[str, str]:
         """Return the flags with which a node accepts only clients that have a certificate of this CA."""
+        if self.secret.exists():
+            return {"--secret-file": str(self.secret)}
         certificate, key = self.server
         return {"--cert-file": str(certificate), "--key-file": str(key), "--trusted-ca-file": str(self.ca)}
 

@@ -96,6 +96,7 @@ class LocalCluster:
         proxy: bool = True,
         gateway: bool = False,
         tls: bool = False,
+        secret: bool = False,
         tie_breaker: str | None = None,
         command: Sequence[str] = SERVE,
         flags: Sequence[str] = (),
@@ -112,6 +113,7 @@ class LocalCluster:
             gateway: serve JSON, health checks and metrics on a separate port of each node.
             tls: serve clients with TLS, and create the certificates for nodes and clients. Clients must use a
                 certificate.
+            secret: close the cluster with a secret instead. The certificate for clients then logs in as root.
             tie_breaker: address of the tie-breaker record, which lets half of the nodes continue; empty: use a
                 subdirectory of the cluster's directory; None: use no tie-breaker.
             command: command that starts a server, to which etcd's flags are added.
@@ -130,13 +132,15 @@ class LocalCluster:
         if tie_breaker is not None:
             flags = (*flags, "--tie-breaker", tie_breaker or f"file://{directory / TIE_BREAKER}")
         state, holders = planned(
-            nodes, zones=zones, proxy=proxy, gateway=gateway, tls=tls, command=command, flags=flags
+            nodes, zones=zones, proxy=proxy, gateway=gateway, tls=tls or secret, command=command, flags=flags
         )
         with state_file.locked(directory):
             if state_file.exists(directory):
                 raise LabError(f"a cluster already exists in {directory}")
             launcher = Launcher(directory, holders)
-            if tls:
+            if secret:
+                launcher.certificates.make_secret()
+            elif tls:
                 launcher.certificates.make()
             if tie_breaker == "":
                 (directory / TIE_BREAKER).mkdir(exist_ok=True)
@@ -153,6 +157,7 @@ class LocalCluster:
         proxy: bool = True,
         gateway: bool = False,
         tls: bool = False,
+        secret: bool = False,
         tie_breaker: str | None = None,
         command: Sequence[str] = SERVE,
         flags: Sequence[str] = (),
@@ -170,6 +175,7 @@ class LocalCluster:
                 proxy=proxy,
                 gateway=gateway,
                 tls=tls,
+                secret=secret,
                 tie_breaker=tie_breaker,
                 command=command,
                 flags=flags,

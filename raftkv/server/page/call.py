@@ -7,19 +7,20 @@ from typing import Final
 from raftkv.errors import Code
 from raftkv.net.grpc_messages import Metadata
 from raftkv.net.listeners.call import Response
-from raftkv.net.listeners.exchange import Exchange, Identity
+from raftkv.net.listeners.exchange import Exchange
+from raftkv.server.site_guard import login_certificate
 
 NOT_LET_IN: Final = frozenset({Code.UNAUTHENTICATED, Code.PERMISSION_DENIED, Code.INVALID_ARGUMENT})
 """Codes after which the page asks for a login. etcd returns INVALID_ARGUMENT if the user name is missing."""
 
 
 class PageCall:
-    """Implements `net.listeners.call.Call` for the page. As in the JSON gateway, client certificates are ignored."""
+    """Implements `net.listeners.call.Call` for the page."""
 
     def __init__(self, exchange: Exchange) -> None:
         self.deadline: float | None = None
         self.connection = exchange.connection
-        self.identity: Identity | None = None
+        self.identity = login_certificate(exchange)
         self.metadata: Metadata = tuple((name, value) for name, value in exchange.headers if name == "authorization")
 
     def write_now(self, response: bytes) -> bool:

@@ -6,13 +6,18 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from raftkv.config import ServerConfig
+from raftkv.errors import ConfigError
 from raftkv.net.client_tls import ClientTls, tls_of
+from raftkv.net.login_file import is_login, refuse_plain
+from raftkv.net.pem import clean_pem
 from raftkv.net.tie_breaker_address import Kind, parse_tie_breaker
 from raftkv.server.tie_breakers.etcd import EtcdKey, read_login
 from raftkv.server.tie_breakers.record import Record, RecordStore
 from raftkv.server.tie_breakers.s3 import S3Object
 from raftkv.server.tie_breakers.shared_directory import SharedDirectory
+from raftkv.system.watched_files import watched_contents
 
+_LOGIN_FLAG = "--tie-breaker-login-file"
 _FLAGS = ("--tie-breaker-trusted-ca-file", "--tie-breaker-cert-file", "--tie-breaker-key-file")
 
 
@@ -32,10 +37,23 @@ class Credentials:
     def of(config: ServerConfig) -> Credentials:
         """Read the credentials that the flags name. Raises ConfigError if a file cannot be used."""
         login_file = config.tie_breaker_login_file
+        files = config.tie_breaker_trusted_ca_file, config.tie_breaker_cert_file, config.tie_breaker_key_file
+        if login_file is not None and _is_login(login_file):
+            if any(files):
+                raise ConfigError(
+                    f"{_LOGIN_FLAG}: a login file has its own certificates; remove the other flags for them"
+                )
+            if config.tie_breaker:
+                refuse_plain(parse_tie_breaker(config.tie_breaker).endpoints, _LOGIN_FLAG)
+            return Credentials(tls=ClientTls.of_login(login_file, _LOGIN_FLAG))
         if login_file is not None:
             read_login(login_file)
-        files = config.tie_breaker_trusted_ca_file, config.tie_breaker_cert_file, config.tie_breaker_key_file
         return Credentials(tls=tls_of(*files, names=_FLAGS), login_file=login_file)
+
+
+def _is_login(file: Path) -> bool:
+    content = watched_contents(file).value[file]
+    return isinstance(content, bytes) and is_login(clean_pem(content))
 
 
 def open_record(text: str, *, cluster_id: int, record_id: int, credentials: Credentials) -> Record:

@@ -11,7 +11,6 @@ from raftkv.cli.serve.command import serve
 from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
 from raftkv.errors import ConfigError
-from tests.certificate_files import Authority
 
 PAIR = "--cert-file=c --key-file=k"
 PEER_PAIR = "--peer-cert-file=c --peer-key-file=k"
@@ -113,57 +112,3 @@ def test_a_config_file_still_replaces_other_flags_and_protections_that_it_has_it
     config = configured("--config-file=f.yml --audit-log=lost --name=lost --client-cert-auth=false --host-whitelist=*")
 
     assert (config.name, config.audit_log) == ("default", "kept")
-
-
-@pytest.fixture
-def files(tmp_path: Path) -> dict[str, str]:
-    ca = Authority(tmp_path / "ca")
-    cert, key = ca.issue("node", hosts=["127.0.0.1"])
-    return {
-        "trusting": f"RAFTKV_CACERT={ca.file}",
-        "mutual": f"RAFTKV_CACERT={ca.file} RAFTKV_CERT={cert} RAFTKV_KEY={key}",
-        "pair": f"--cert-file={cert} --key-file={key}",
-        "ca": f"--trusted-ca-file={ca.file}",
-    }
-
-
-@pytest.mark.parametrize("host", ["127.0.0.1", "10.0.0.1"])
-@pytest.mark.parametrize(
-    ("line", "missing"),
-    [
-        ("--join=https://{host}:1", "--cert-file, --key-file"),
-        ("--join={host}:1 {trusting}", "--cert-file, --key-file"),
-        ("--join=https://{host}:1 --listen-client-urls=http://0.0.0.0:2379", "--cert-file, --key-file"),
-        ("--join=https://{host}:1 --listen-client-urls=http://[::]:2379", "--cert-file, --key-file"),
-        ("--join=https://{host}:1 --listen-client-urls=http://127.0.0.1:5,http://0.0.0.0:6", "--cert-file, --key-file"),
-        ("--join=https://{host}:1 {mutual}", "--cert-file, --key-file, --trusted-ca-file"),
-        ("--join=https://{host}:1 {mutual} {pair}", "--trusted-ca-file"),
-        ("--join=https://{host}:1 {mutual} --auto-tls", "--trusted-ca-file"),
-    ],
-)
-def test_after_a_join_with_tls_a_weaker_default_port_is_refused(
-    files: dict[str, str], host: str, line: str, missing: str
-) -> None:
-    with pytest.raises(ConfigError, match=f"^--join: .* with less protection than .*; add {missing}, or choose"):
-        configured(line.format(host=host, **files))
-
-
-def test_a_join_accepts_a_plain_wildcard_that_is_listed_beside_a_tls_port(files: dict[str, str]) -> None:
-    line = "--join=https://10.0.0.1:1 {pair} --listen-client-urls=https://0.0.0.0:5,http://0.0.0.0:6"
-
-    assert len(configured(line.format(**files)).listen_client_urls) == 2
-
-
-@pytest.mark.parametrize(
-    ("line", "url"),
-    [
-        ("--join=http://10.0.0.1:1", "http://0.0.0.0:2379"),
-        ("--join=http://10.0.0.1:1 --listen-client-urls=http://0.0.0.0:2379", "http://0.0.0.0:2379"),
-        ("--join=https://10.0.0.1:1 {trusting} {pair}", "https://0.0.0.0:2379"),
-        ("--join=https://10.0.0.1:1 {pair} --listen-client-urls=https://[::]:5", "https://[::]:5"),
-        ("--join=https://127.0.0.1:1 {pair} {ca}", "https://127.0.0.1:2379"),
-        ("--join=https://10.0.0.1:1 {mutual} --listen-client-urls=http://127.0.0.1:5", "http://127.0.0.1:5"),
-    ],
-)
-def test_a_join_accepts_an_equally_protected_or_chosen_port(files: dict[str, str], line: str, url: str) -> None:
-    assert configured(line.format(**files)).listen_client_urls == (url,)

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from raftkv.config import ServerConfig
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.server.auth.authentication import Authenticator
 from raftkv.server.background.outvoted import leave_when_outvoted
@@ -125,7 +126,7 @@ async def test_every_member_reports_that_authentication_was_enabled(members: dic
     changes = [store_pb2.Command(auth=change) for change in switching_on()]
     await members[1].node.submit(commands(*changes), len(changes), caller=THE_NODE, timeout_s=TIMEOUT_S)
 
-    service = AuthService(late.node, authenticator, None, token_ttl_s=1.0)  # type: ignore[arg-type]
+    service = AuthService(late.node, authenticator, None, ServerConfig())  # type: ignore[arg-type]
     status = await answer_of(late, service.status(rpc_pb2.AuthStatusRequest(), by_nobody(TIMEOUT_S)))
 
     assert status.enabled

@@ -27,6 +27,9 @@ TRIED: dict[str, dict[str, str]] = {
         "test_without_the_strict_check_voters_that_never_start_do_not_cost_the_quorum": "--strict-reconfig-check",
     },
     "history/test_older_copies.py": {"test_an_older_copy_stays_refused_however_often_it_is_started": "--auto-rebuild"},
+    "secret/test_open_ports.py": {
+        "test_a_lost_flag_opens_nothing_until_the_member_gets_insecure": "--secret-file --insecure"
+    },
     "server/background/test_auto_compaction.py": {
         "test_automatic_compaction_continues_after_a_failover": "--auto-compaction-retention",
     },

@@ -23,8 +23,8 @@ function store(next) {
   sessionStorage.setItem(STORED, JSON.stringify(next));
 }
 
-/** The name of the user; empty without a login. */
-export const userName = () => login.user;
+/** The user of the password, or else of the browser's login file; empty without either. */
+export const userName = () => login.user || document.body.dataset.login;
 export const token = () => login.token;
 
 /** Whether the node refuses this page until the user logs in. */
@@ -46,7 +46,7 @@ export function moveTo(url, fragment) {
 export function refused(sentToken, message) {
   if (sentToken !== login.token || isNeeded) return;
   isNeeded = true;
-  say(trouble, login.token ? reasonFor(message) : "");
+  say(trouble, login.token || userName() ? reasonFor(message) : "");
   showUser();
   ask();
 }
@@ -61,8 +61,8 @@ export function admitted(sentToken) {
 
 function reasonFor(message) {
   if (!/permission denied/.test(message)) return "The login has ended. Log in again.";
-  const grant = `raftkv role add raftkv-monitor\nraftkv user grant-role ${login.user} raftkv-monitor`;
-  return `permission denied: ${login.user} lacks the role raftkv-monitor. Log in as another user, or run:\n\n${grant}`;
+  const grant = `raftkv role add raftkv-monitor\nraftkv user grant-role ${userName()} raftkv-monitor`;
+  return `permission denied: ${userName()} lacks the role raftkv-monitor. Log in as another user, or run:\n\n${grant}`;
 }
 
 function ask() {
@@ -71,7 +71,7 @@ function ask() {
 }
 
 function showUser() {
-  say(byId("user"), login.user);
+  say(byId("user"), userName());
   byId("log-in").hidden = !isNeeded;
   byId("log-out").hidden = !login.token;
 }

@@ -1,0 +1,1 @@
+"""Clusters with a secret, their logins, and the rule for open ports."""
