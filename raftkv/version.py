@@ -37,6 +37,8 @@ MEMBER_COMMANDS: Final = 12
 """From this cluster version on, a command that only members create is refused if its caller is a client."""
 JUMPS: Final = 13
 """From this cluster version on, the revision can jump ahead without compacting the history."""
+OLDEST_GIVE_WAY: Final = 14
+"""From this cluster version on, sessions and tokens fit the smallest member, because the oldest ones are removed."""
 CLUSTER_VERSION_MIN: Final = 12
 """The highest cluster version of `OLDEST_RELEASE`. A leader raises a lower one before it appends any other command.
 

@@ -221,7 +221,7 @@ class WaitForJobsResponse(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., free_count: _Optional[int] = ..., due_ns: _Optional[int] = ..., cluster_version: _Optional[int] = ...) -> None: ...
 
 class SessionRecord(_message.Message):
-    __slots__ = ("used_at_ms", "settled_below", "sequences", "checks", "revisions", "answers", "user")
+    __slots__ = ("used_at_ms", "settled_below", "sequences", "checks", "revisions", "answers", "user", "used_at_index")
     USED_AT_MS_FIELD_NUMBER: _ClassVar[int]
     SETTLED_BELOW_FIELD_NUMBER: _ClassVar[int]
     SEQUENCES_FIELD_NUMBER: _ClassVar[int]
@@ -229,14 +229,16 @@ class SessionRecord(_message.Message):
     REVISIONS_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
+    USED_AT_INDEX_FIELD_NUMBER: _ClassVar[int]
     used_at_ms: int
     settled_below: int
     sequences: _containers.RepeatedScalarFieldContainer[int]
     checks: _containers.RepeatedScalarFieldContainer[int]
     revisions: _containers.RepeatedScalarFieldContainer[int]
-    answers: _containers.RepeatedCompositeFieldContainer[Answer]
+    answers: _containers.RepeatedScalarFieldContainer[bytes]
     user: str
-    def __init__(self, used_at_ms: _Optional[int] = ..., settled_below: _Optional[int] = ..., sequences: _Optional[_Iterable[int]] = ..., checks: _Optional[_Iterable[int]] = ..., revisions: _Optional[_Iterable[int]] = ..., answers: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ..., user: _Optional[str] = ...) -> None: ...
+    used_at_index: int
+    def __init__(self, used_at_ms: _Optional[int] = ..., settled_below: _Optional[int] = ..., sequences: _Optional[_Iterable[int]] = ..., checks: _Optional[_Iterable[int]] = ..., revisions: _Optional[_Iterable[int]] = ..., answers: _Optional[_Iterable[bytes]] = ..., user: _Optional[str] = ..., used_at_index: _Optional[int] = ...) -> None: ...
 
 class Caller(_message.Message):
     __slots__ = ("user", "auth_revision", "is_node", "commands")

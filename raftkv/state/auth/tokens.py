@@ -8,6 +8,7 @@ of each token, and only the user who logged in has the token itself.
 from __future__ import annotations
 
 import hashlib
+import sys
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
@@ -19,7 +20,7 @@ from google.protobuf.message import DecodeError
 from raftkv.errors import CorruptionError
 from raftkv.pb import store_pb2
 from raftkv.state.auth.caller import Caller
-from raftkv.state.replicated_limits import TOKENS_PER_USER_MAX, USES_TOLD_IN_A_TTL
+from raftkv.state.replicated_limits import TOKENS_MAX, TOKENS_PER_USER_MAX, USES_TOLD_IN_A_TTL
 
 DIGEST_BYTES: Final = 16
 CLOCK_EVERY_MS: Final = 60_000
@@ -60,7 +61,7 @@ class Token:
             record = store_pb2.TokenRecord.FromString(data)
         except DecodeError as error:
             raise CorruptionError(f"a stored token is malformed: {error}") from error
-        return Token(Caller(record.user, record.auth_revision), record.ttl_ms, record.used_at_ms)
+        return Token(Caller(sys.intern(record.user), record.auth_revision), record.ttl_ms, record.used_at_ms)
 
 
 class Tokens:
@@ -78,7 +79,7 @@ class Tokens:
         """
         heapify(self._deadlines)
         self._uses: dict[str, list[tuple[int, bytes]]] = {}
-        """For each user with `TOKENS_PER_USER_MAX` tokens, a heap of (time of last use, digest). As in `_deadlines`,
+        """For each user whose tokens are being replaced, a heap of (time of last use, digest). As in `_deadlines`,
         the time in an entry can be earlier than the real one.
         """
         self._changed: set[bytes] = set()
@@ -95,15 +96,19 @@ class Tokens:
         token = self._tokens.get(digest)
         return None if token is None else token.caller
 
-    def add(self, digest: bytes, caller: Caller, *, ttl_ms: int, now_ms: int) -> None:
-        """Store a new token. If its user is at the limit, remove the user's least recently used token."""
+    def add(self, digest: bytes, caller: Caller, *, ttl_ms: int, now_ms: int, limits_all: bool = True) -> None:
+        """Store a new token. If its user is at the limit, remove the user's least recently used token. With
+        `limits_all`, the user who has most loses one in the same way if there are `TOKENS_MAX` tokens.
+        """
         if digest in self._tokens:
             return
-        token = Token(caller, ttl_ms, now_ms)
-        if len(self._digests[caller.user]) < TOKENS_PER_USER_MAX:
-            self._uses.pop(caller.user, None)
-        else:
+        token = Token(caller._replace(user=sys.intern(caller.user)), ttl_ms, now_ms)
+        if len(self._digests.get(caller.user, ())) >= TOKENS_PER_USER_MAX:
             self._forget(self._least_used(caller.user))
+        elif limits_all and len(self._tokens) >= TOKENS_MAX:
+            _, user = max((len(digests), user) for user, digests in self._digests.items())
+            self._forget(self._least_used(user))
+        if caller.user in self._uses:
             heappush(self._uses[caller.user], (now_ms, digest))
         self._digests[caller.user].add(digest)
         self._tokens[digest] = token
@@ -145,6 +150,7 @@ class Tokens:
             if token is None:
                 continue
             if token.deadline_ms <= now_ms:
+                self._uses.pop(token.caller.user, None)
                 self._forget(digest)
             else:
                 heappush(self._deadlines, (token.deadline_ms, digest))
@@ -173,6 +179,7 @@ class Tokens:
         self._digests[user].remove(digest)
         if not self._digests[user]:
             del self._digests[user]
+            self._uses.pop(user, None)
         if not self._tokens:
             self.clock_every_ms = CLOCK_EVERY_MS
         self._changed.add(digest)

@@ -23,6 +23,7 @@ therefore always matches the data in the database.
 from __future__ import annotations
 
 import struct
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -148,14 +149,7 @@ def load(store: Store) -> Records | None:
                     for key, value in meta.committed(store, _ORIGIN_PREFIX)
                 }
             ),
-            sessions=Sessions(
-                cluster_id,
-                _number(_need(store, _SESSIONS_KEY)),
-                {
-                    _number(key[len(_SESSION_PREFIX) :]): Session.decode(value)
-                    for key, value in meta.committed(store, _SESSION_PREFIX)
-                },
-            ),
+            sessions=_load_sessions(store, cluster_id),
             alarms=alarms.load(store),
             cluster_version=version,
             users=load_users(store),
@@ -167,6 +161,12 @@ def load(store: Store) -> Records | None:
     except (ValueError, struct.error) as error:
         raise CorruptionError(f"{store.environment.path}: {error}") from error
     return records
+
+
+def _load_sessions(store: Store, cluster_id: int) -> Sessions:
+    with closing(meta.each_committed(store, _SESSION_PREFIX)) as stored:
+        sessions = {_number(key[len(_SESSION_PREFIX) :]): Session.decode(value) for key, value in stored}
+    return Sessions(cluster_id, _number(_need(store, _SESSIONS_KEY)), sessions)
 
 
 def _load_lineage(store: Store, records: Records) -> None:

@@ -114,10 +114,15 @@ class Rules:
     """Whether a write in a session gets a small response even if other commands of its entry have used up the limit."""
     checks_member_commands: bool = True
     """Whether a command that only members create is refused if its caller is a client."""
+    removes_oldest: bool = True
+    """Whether the oldest results, sessions and tokens give way to new ones. Otherwise, sessions refuse new data at
+    higher limits, and only the tokens of each user are limited.
+    """
 
 
 _CURRENT: Final = Rules()
-_BEFORE_12: Final = replace(_CURRENT, checks_member_commands=False)
+_BEFORE_14: Final = replace(_CURRENT, removes_oldest=False)
+_BEFORE_12: Final = replace(_BEFORE_14, checks_member_commands=False)
 _BEFORE_11: Final = replace(_BEFORE_12, work_limit=WorkLimitBefore11)
 _BEFORE_8: Final = replace(_BEFORE_11, renews_answer_limit=False)
 _BEFORE_7: Final = replace(_BEFORE_8, salts_sessions=False)
@@ -132,6 +137,7 @@ _BEFORE: Final = {
     version.OWN_ANSWERS: _BEFORE_8,
     version.EXISTING_KEYS: _BEFORE_11,
     version.MEMBER_COMMANDS: _BEFORE_12,
+    version.OLDEST_GIVE_WAY: _BEFORE_14,
 }
 
 

@@ -4,7 +4,15 @@ A client opens a session through the log, and numbers its writes. If it gets no 
 to any node, and the state machine returns the stored result. Each write also carries the lowest number that the client
 might still repeat (`settled_below`). Results with lower numbers are deleted.
 
-Sessions are part of the replicated state and of snapshots, and expire by the replicated clock.
+Sessions are part of the replicated state and of snapshots, and expire by the replicated clock. A client that exits leaves
+its last results behind, so two limits keep all sessions small enough for the smallest member:
+
+    too much memory in    what gives way, least recently used first    a repeated write then gets
+    large results         the large results of a session               "the write was made"
+    everything else       the whole session                            `SessionExpired`
+
+In neither case is it applied again. After `SessionExpired`, a client opens a new session only for writes that it knows
+were not applied.
 
 Source: Raft dissertation §6.3.
 """
@@ -12,12 +20,13 @@ Source: Raft dissertation §6.3.
 from __future__ import annotations
 
 import hashlib
+import sys
 import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from heapq import heappop, heappush, heapreplace
 from itertools import takewhile
-from typing import Final
+from typing import Final, TypeVar
 
 from google.protobuf.message import DecodeError
 
@@ -35,6 +44,8 @@ from raftkv.errors import (
     ResourceExhausted,
 )
 from raftkv.pb import rpc_pb2, store_pb2
+from raftkv.pb.tags import tag_of
+from raftkv.pb.varint import varint
 from raftkv.state.machine.answers import Answer
 from raftkv.state.machine.plain_puts import PlainPuts
 from raftkv.state.mvcc.responses import LargeResponse
@@ -42,10 +53,24 @@ from raftkv.state.replicated_limits import (
     ALL_ANSWER_BYTES_MAX,
     ANSWER_BYTES_MAX,
     ANSWERS_MAX,
+    FEW_RESULTS,
+    FREED_SHARE,
     KEPT_ANSWER_BYTES_MAX,
+    LARGE_ANSWERS_BYTES_MAX,
+    RESULT_BYTES,
+    SESSION_BYTES,
     SESSION_TTL_MS,
+    SESSIONS_BYTES_MAX,
     SESSIONS_MAX,
+    SMALL_ANSWER_BYTES_MAX,
+    UNUSED_SESSIONS_KEPT,
 )
+
+T = TypeVar("T")
+
+SPARSE_BYTES: Final = 160
+"""A dict keeps its size when items are removed. It is copied when it has more than this for each item, and two more."""
+_ANSWERS_TAG: Final = tag_of(store_pb2.SessionRecord, "answers")
 
 
 @dataclass(slots=True)
@@ -63,6 +88,15 @@ class Session:
     """
     answer_bytes: int = 0
     user: str = ""
+    large_bytes: int = 0
+    """The part of `answer_bytes` that is in large results."""
+    used_at_index: int = 0
+    """The log entry of the last use. The clock advances too rarely to order sessions."""
+
+    @property
+    def small_bytes(self) -> int:
+        """The memory with which the session counts, without its large results."""
+        return SESSION_BYTES + RESULT_BYTES * len(self.answers) + self.answer_bytes - self.large_bytes
 
     @property
     def was_written_in(self) -> bool:
@@ -80,6 +114,17 @@ class Session:
             _, answer = self.answers.pop(sequence, (0, 0))
             if isinstance(answer, bytes):
                 self.answer_bytes -= len(answer)
+                if len(answer) > SMALL_ANSWER_BYTES_MAX:
+                    self.large_bytes -= len(answer)
+        self.answers = _shrunk(self.answers)
+
+    def drop_large(self) -> None:
+        """For each large result, only store that the write was applied."""
+        for sequence, (check, answer) in self.answers.items():
+            if isinstance(answer, bytes) and len(answer) > SMALL_ANSWER_BYTES_MAX:
+                self.answers[sequence] = (check, _NOT_KEPT)
+                self.answer_bytes += len(_NOT_KEPT) - len(answer)
+        self.large_bytes = 0
 
     def is_new(self, sequence: int) -> bool:
         """Return whether the write with this number must be applied now. If not, `answer_again` has the response."""
@@ -118,10 +163,13 @@ class Session:
         self.answers[sequence] = (check, answer)
         if isinstance(answer, bytes):
             self.answer_bytes += len(answer)
+            if len(answer) > SMALL_ANSWER_BYTES_MAX:
+                self.large_bytes += len(answer)
 
     def encode(self) -> bytes:
         """Encode the session. Equal sessions have the same encoding on every node."""
-        record = store_pb2.SessionRecord(used_at_ms=self.used_at_ms, settled_below=self.settled_below, user=self.user)
+        record = store_pb2.SessionRecord(used_at_ms=self.used_at_ms, settled_below=self.settled_below)
+        results: list[bytes] = []  # They are joined by hand, because protobuf would copy them three times.
         for sequence in sorted(self.answers):
             check, answer = self.answers[sequence]
             record.sequences.append(sequence)
@@ -130,18 +178,20 @@ class Session:
                 record.revisions.append(answer)
             else:
                 record.revisions.append(0)
-                record.answers.append(store_pb2.Answer.FromString(answer))
-        return record.SerializeToString(deterministic=True)
+                results += (_ANSWERS_TAG + varint(len(answer)), answer)
+        later_fields = store_pb2.SessionRecord(user=self.user, used_at_index=self.used_at_index)
+        return b"".join((record.SerializeToString(), *results, later_fields.SerializeToString()))
 
     @staticmethod
     def decode(data: bytes) -> Session:
         """Raises CorruptionError if `data` is not an encoded session."""
         try:
             record = store_pb2.SessionRecord.FromString(data)
-            session = Session(record.used_at_ms, record.settled_below, user=record.user)
+            session = Session(record.used_at_ms, record.settled_below, user=sys.intern(record.user))
+            session.used_at_index = record.used_at_index
             answers = iter(record.answers)
             for sequence, check, revision in zip(record.sequences, record.checks, record.revisions, strict=True):
-                session._keep(sequence, check, revision or next(answers).SerializeToString(deterministic=True))
+                session._keep(sequence, check, revision or next(answers))
         except (DecodeError, ValueError, StopIteration) as error:
             raise CorruptionError(f"the record of a session is damaged: {error}") from error
         return session
@@ -162,6 +212,10 @@ class Sessions:
         cluster_id: ID of the cluster. Session IDs depend on it, so that sessions of other clusters are unknown here.
         opened: number of sessions that were ever opened.
         sessions: the existing sessions, by ID.
+
+    Attributes:
+        entry_index: the index of the log entry that is being applied; 0 if it has the rules below cluster version 14.
+        result_count: number of stored results. Code that adds to `Session.answers` itself must raise it.
     """
 
     def __init__(self, cluster_id: int, opened: int = 0, sessions: Mapping[int, Session] | None = None) -> None:
@@ -179,9 +233,13 @@ class Sessions:
         self._expired: list[dict[int, Session]] = []
         """Sessions that have expired, but are not deleted yet."""
         self._changed: set[int] = set()
-        self._answer_bytes = sum(session.answer_bytes for session in self._sessions.values())
+        self.entry_index = self.result_count = self._answer_bytes = self._large_bytes = 0
+        for session in self._sessions.values():
+            self._add_sizes(session, 1)
         self._idle = sorted((one.used_at_ms, id_) for id_, one in self._sessions.items() if not one.was_written_in)
-        """Heap of (time of last use, ID) for all sessions that were never used for a write. Entries can be outdated."""
+        """Below cluster version 14, a heap of (time of last use, ID) for all sessions that were never used for a write.
+        Entries can be outdated.
+        """
 
     def __len__(self) -> int:
         return self._count
@@ -194,20 +252,17 @@ class Sessions:
             user: name of the session's owner; empty without a login.
             salt: a random number, so that a diverged copy of this cluster does not issue the same ID.
         """
-        if self._count >= SESSIONS_MAX and not self._forget_idle():
+        if not self.entry_index and self._count >= SESSIONS_MAX and not self._forget_idle():
             return ResourceExhausted(TOO_MANY_SESSIONS)
         self.opened += 1
         name = f"{self._cluster_id:x}/{self.opened}".encode() + (b"/%x" % salt if salt else b"")
         session_id = int.from_bytes(hashlib.sha256(name).digest()[:7], "big") or 1
-        session = self._sessions[session_id] = Session(now_ms, user=user)
+        session = self._sessions[session_id] = Session(now_ms, user=sys.intern(user), used_at_index=self.entry_index)
         self._by_use.setdefault(now_ms, {})[session_id] = session
         self._count += 1
         self._changed.add(session_id)
-        heappush(self._idle, (now_ms, session_id))
-        # Each new session removes or updates up to two outdated entries of the heap, so that the heap stays small.
-        for _ in range(2):
-            if self._first_idle() is not None:
-                break
+        if not self.entry_index:
+            self._add_idle(session_id, now_ms)
         return session_id
 
     def find(self, session_id: int) -> Session | None:
@@ -221,6 +276,7 @@ class Sessions:
         if session is None or session.used_at_ms <= self._expired_at_ms:
             return None
         self._changed.add(session_id)
+        session.used_at_index = self.entry_index
         if session.used_at_ms != now_ms:
             self._leave_place(session_id, session)
             session.used_at_ms = now_ms
@@ -229,16 +285,26 @@ class Sessions:
 
     def settle(self, session: Session, below: int) -> None:
         """See `Session.settle`."""
-        self._answer_bytes -= session.answer_bytes
+        if below <= session.settled_below:
+            return
+        count, answer_bytes, large_bytes = len(session.answers), session.answer_bytes, session.large_bytes
         session.settle(below)
-        self._answer_bytes += session.answer_bytes
+        self.result_count -= count - len(session.answers)
+        self._answer_bytes -= answer_bytes - session.answer_bytes
+        self._large_bytes -= large_bytes - session.large_bytes
 
     def keep(self, session: Session, command: store_pb2.Command, answer: Answer) -> None:
-        """Store the result of a write in its session, unless the results of all sessions have reached their limit."""
-        room = ALL_ANSWER_BYTES_MAX - self._answer_bytes
-        self._answer_bytes -= session.answer_bytes
+        """Store the result of a write in its session. The large results of other sessions can give way at once, because
+        one log entry can have more of them than fit.
+        """
+        room = KEPT_ANSWER_BYTES_MAX if self.entry_index else ALL_ANSWER_BYTES_MAX - self._answer_bytes
+        answer_bytes, large_bytes = session.answer_bytes, session.large_bytes
         session.keep(command, answer, room=room)
-        self._answer_bytes += session.answer_bytes
+        self.result_count += 1
+        self._answer_bytes += session.answer_bytes - answer_bytes
+        self._large_bytes += session.large_bytes - large_bytes
+        if self._large_bytes > LARGE_ANSWERS_BYTES_MAX and self.entry_index:
+            self._drop_large_results(spared=session)
 
     def keep_puts(self, puts: PlainPuts, revisions: range, now_ms: int) -> None:
         """Store the revisions of plain puts in their sessions, which must exist."""
@@ -247,7 +313,70 @@ class Sessions:
             session = self.used(session_id, now_ms)
             assert session is not None, f"puts of the unknown session {session_id}"
             session.answers.update(zip(numbered.sequences, map(answers.__getitem__, numbered.positions), strict=True))
+            self.result_count += len(numbered.sequences)
             self.settle(session, numbered.settled_below)
+
+    def end_entry(self) -> None:
+        """Enforce the limits of all sessions. Between two entries, it does not matter on which path puts were applied."""
+        if not self.entry_index:
+            return
+        if self._large_bytes > LARGE_ANSWERS_BYTES_MAX:  # Only after entries of lower cluster versions.
+            self._drop_large_results(spared=None)
+        if self._small_bytes() > SESSIONS_BYTES_MAX:
+            self._delete_oldest()
+
+    def _small_bytes(self) -> int:
+        return SESSION_BYTES * self._count + RESULT_BYTES * self.result_count + self._answer_bytes - self._large_bytes
+
+    def _add_sizes(self, session: Session, sign: int) -> None:
+        self.result_count += sign * len(session.answers)
+        self._answer_bytes += sign * session.answer_bytes
+        self._large_bytes += sign * session.large_bytes
+
+    def _oldest_first(self, *, only_large: bool = False) -> list[int]:
+        """Return the IDs of the sessions that have not expired, in an order that is the same on every member."""
+        uses = sorted(
+            (session.used_at_ms, session.used_at_index, session_id)
+            for sessions in self._by_use.values()
+            for session_id, session in sessions.items()
+            if session.large_bytes or not only_large
+        )
+        return [session_id for _, _, session_id in uses]
+
+    def _drop_large_results(self, *, spared: Session | None) -> None:
+        for session_id in self._oldest_first(only_large=True):
+            if self._large_bytes <= _after_freeing(LARGE_ANSWERS_BYTES_MAX):
+                return
+            session = self._sessions[session_id]
+            if session is not spared:
+                self._add_sizes(session, -1)
+                session.drop_large()
+                self._add_sizes(session, 1)
+                self._changed.add(session_id)
+
+    def _delete_oldest(self) -> None:
+        oldest = self._oldest_first()
+        for session_id in self._surplus(oldest) + oldest:
+            if self._small_bytes() <= _after_freeing(SESSIONS_BYTES_MAX):
+                return
+            if session_id in self._sessions:
+                self._delete(session_id)
+
+    def _surplus(self, oldest: list[int]) -> list[int]:
+        """Return the sessions that go before older ones, because a few clients could otherwise displace all others."""
+        unused = [session_id for session_id in oldest if not self._sessions[session_id].was_written_in]
+        crowded = [session_id for session_id in oldest if len(self._sessions[session_id].answers) > FEW_RESULTS]
+        kept_bytes = 0
+        while crowded and kept_bytes < SESSIONS_BYTES_MAX // 2:
+            kept_bytes += self._sessions[crowded.pop()].small_bytes
+        return unused[:-UNUSED_SESSIONS_KEPT] + crowded
+
+    def _delete(self, session_id: int) -> None:
+        session = self._sessions.pop(session_id)
+        self._leave_place(session_id, session)
+        self._count -= 1
+        self._add_sizes(session, -1)
+        self._changed.add(session_id)
 
     def expire(self, now_ms: int) -> None:
         """Mark all sessions as expired whose last use was at least `SESSION_TTL_MS` ago."""
@@ -256,7 +385,8 @@ class Sessions:
         for used_at_ms in expired:
             sessions = self._by_use.pop(used_at_ms)
             self._count -= len(sessions)
-            self._answer_bytes -= sum(session.answer_bytes for session in sessions.values())
+            for session in sessions.values():
+                self._add_sizes(session, -1)
             self._expired.append(sessions)
 
     @property
@@ -286,8 +416,17 @@ class Sessions:
     def _leave_place(self, session_id: int, session: Session) -> None:
         sessions = self._by_use[session.used_at_ms]
         del sessions[session_id]
-        if not sessions:
+        if sessions:
+            self._by_use[session.used_at_ms] = _shrunk(sessions)
+        else:
             del self._by_use[session.used_at_ms]
+
+    def _add_idle(self, session_id: int, now_ms: int) -> None:
+        heappush(self._idle, (now_ms, session_id))
+        # Each new session removes or updates up to two outdated entries of the heap, so that the heap stays small.
+        for _ in range(2):
+            if self._first_idle() is not None:
+                break
 
     def _forget_idle(self) -> bool:
         """Delete the least recently used session that was never used for a write. The smallest ID breaks a tie. Returns
@@ -296,10 +435,7 @@ class Sessions:
         while self._idle:
             if (session_id := self._first_idle()) is not None:
                 heappop(self._idle)
-                session = self._sessions.pop(session_id)
-                self._leave_place(session_id, session)
-                self._count -= 1
-                self._changed.add(session_id)
+                self._delete(session_id)
                 return True
         return False
 
@@ -323,6 +459,14 @@ class Sessions:
         changed = sorted(self._changed.union(gone))
         self._changed.clear()
         return [(session_id, self._sessions.get(session_id)) for session_id in changed]
+
+
+def _after_freeing(limit_bytes: int) -> int:
+    return limit_bytes - limit_bytes // FREED_SHARE
+
+
+def _shrunk(items: dict[int, T]) -> dict[int, T]:
+    return dict(items) if items.__sizeof__() > SPARSE_BYTES * (len(items) + 2) else items
 
 
 def check_of_put(key: bytes, value: bytes) -> int:

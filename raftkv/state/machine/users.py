@@ -114,8 +114,10 @@ def write_users(store: Store, table: UserTable) -> None:
     _write_changed(store, _ROLE_PREFIX, {}, table.roles, table.roles, _encoded_role)
 
 
-def sign_in(store: Store, table: UserTable, tokens: Tokens, request: store_pb2.SignIn) -> rpc_pb2.AuthenticateResponse:
-    """Store the token of a new login, unless the password has changed since it was checked.
+def sign_in(
+    store: Store, table: UserTable, tokens: Tokens, request: store_pb2.SignIn, *, limits_all: bool
+) -> rpc_pb2.AuthenticateResponse:
+    """Store the token of a new login, unless the password has changed since it was checked. See `Tokens.add`.
 
     Raises:
         FailedPrecondition, InvalidArgument: no token was stored.
@@ -126,7 +128,8 @@ def sign_in(store: Store, table: UserTable, tokens: Tokens, request: store_pb2.S
     if user is None or request.auth_revision < user.since:
         raise InvalidArgument(AUTH_FAILED)
     now_ms = store.leases.clock_ms
-    tokens.add(request.digest, Caller(request.user, table.revision), ttl_ms=request.ttl_ms, now_ms=now_ms)
+    caller = Caller(request.user, table.revision)
+    tokens.add(request.digest, caller, ttl_ms=request.ttl_ms, now_ms=now_ms, limits_all=limits_all)
     return rpc_pb2.AuthenticateResponse(header=rpc_pb2.ResponseHeader(revision=store.revision))
 
 

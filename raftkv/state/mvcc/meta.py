@@ -5,6 +5,8 @@ Each record has a checksum. Reading a damaged one raises CorruptionError.
 
 from __future__ import annotations
 
+from collections.abc import Generator
+
 from raftkv.state.mvcc.schema import seal, unseal
 from raftkv.state.mvcc.store import Store
 
@@ -22,15 +24,18 @@ def get(store: Store, key: bytes) -> bytes | None:
 
 def committed(store: Store, prefix: bytes) -> list[tuple[bytes, bytes]]:
     """Return the committed records whose key starts with `prefix`, in order."""
+    return list(each_committed(store, prefix))
+
+
+def each_committed(store: Store, prefix: bytes) -> Generator[tuple[bytes, bytes], None, None]:
+    """Like `committed`, but only one record is in memory at a time. A transaction stays open until the last one."""
     environment = store.environment
     with environment.reader() as reader, reader.txn.cursor(environment.meta) as cursor:
-        found = []
         if cursor.set_range(prefix):
             for key, value in cursor:
                 if not key.startswith(prefix):
                     break
-                found.append((key, unseal(key, value, environment.path)))
-        return found
+                yield key, unseal(key, value, environment.path)
 
 
 def put(store: Store, key: bytes, value: bytes) -> None:

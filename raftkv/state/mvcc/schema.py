@@ -89,12 +89,12 @@ def encode_key_value(
 
 def seal(key: bytes, value: bytes) -> bytes:
     """Return the stored form of a record in the database `meta`: the value, and the checksum of key and value."""
-    return value + _SEAL.pack(zlib.crc32(key + value))
+    return value + _SEAL.pack(zlib.crc32(value, zlib.crc32(key)))
 
 
 def unseal(key: bytes, stored: bytes, place: Path) -> bytes:
     """Return the value of a record that `seal` has encoded. Raises CorruptionError, naming `place`, if it is damaged."""
     value = stored[: -_SEAL.size]
-    if seal(key, value) != stored:
+    if _SEAL.pack(zlib.crc32(value, zlib.crc32(key))) != stored[-_SEAL.size :]:
         raise CorruptionError(f"{place}: the record {key!r} is damaged")
     return value

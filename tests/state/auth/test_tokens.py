@@ -51,6 +51,18 @@ def test_a_new_token_over_the_limit_replaces_the_users_least_recently_used_one(m
     assert [held.find(one) for one in (b"eve", b"1", b"2", b"3")] == [EVE, BOB, None, BOB]
 
 
+def test_at_the_limit_of_all_tokens_the_user_who_has_most_loses_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tokens, "TOKENS_MAX", 4)
+    held = Tokens()
+    held.add(b"old", EVE, ttl_ms=1000, now_ms=0)
+
+    for now_ms in range(1, 10):
+        held.add(b"%d" % now_ms, BOB, ttl_ms=1000, now_ms=now_ms)
+    held.add(b"new", EVE, ttl_ms=1000, now_ms=10)
+
+    assert [digest for digest, token in held.take_changed() if token] == [b"8", b"9", b"new", b"old"]
+
+
 def test_changed_tokens_are_reported_once_and_survive_encoding() -> None:
     held = Tokens()
     held.add(b"1", BOB, ttl_ms=1000, now_ms=3)

@@ -184,8 +184,9 @@ def test_a_session_stores_the_same_on_the_member_that_uses_its_reserve(machine, 
     monkeypatch.setattr(work_limit, "BYTES_MAX", 250_000)
     keys = [b"%d" % number for number in range(6)]
     with closing(open_machine(tmp_path / "other")) as other:
+        apply(other, Command(raise_version=CLUSTER_VERSION))
         for member in (machine, other):
-            apply(member, Command(raise_version=CLUSTER_VERSION), *(put(key, bytes(100_000)) for key in keys))
+            apply(member, *(put(key, bytes(100_000)) for key in keys))
             session = opened(member)
         commands = [
             numbered(Command(delete_range={"key": key, "prev_kv": True}), session, int(key) + 1) for key in keys

@@ -8,7 +8,8 @@ from raftkv.errors import RequestError
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb.store_pb2 import Command, MemberChange
 from raftkv.raft.types import Entry, EntryKind, Membership
-from raftkv.state.auth import NOBODY
+from raftkv.state.auth import NOBODY, THE_NODE, tokens
+from raftkv.state.machine import sessions
 from raftkv.state.machine.sessions import Sessions
 from raftkv.state.mvcc import work_limit
 from tests.state.machine.support import BOOTSTRAP, CLUSTER, apply, delete, get, open_machine, put, txn
@@ -21,6 +22,9 @@ ALL = {"key": b"k", "range_end": b"l"}
 @pytest.fixture(autouse=True)
 def low_limits(monkeypatch):
     monkeypatch.setattr(work_limit, "KEYS_MAX", KEYS_MAX)
+    monkeypatch.setattr(sessions, "LARGE_ANSWERS_BYTES_MAX", 1500)
+    monkeypatch.setattr(sessions, "SESSIONS_BYTES_MAX", 10_000)
+    monkeypatch.setattr(tokens, "TOKENS_MAX", 1)
 
 
 def succeeds(machine, *commands, caller=None):
@@ -73,6 +77,25 @@ def refuses_the_command_of_a_member(machine):
     return not succeeds(machine, Command(publish={"ID": 1, "name": "other"}), caller=NOBODY)
 
 
+def drops_the_oldest_response(machine):
+    apply(machine, put(b"k", bytes(1000)))
+    writes = [numbered(put(b"k", bytes(1000), prev_kv=True), opened(machine), 1) for _ in range(2)]
+    return not succeeds(machine, *writes, writes[0])
+
+
+def deletes_the_oldest_session(machine):
+    oldest, *_ = [opened(machine) for _ in range(20)]
+    return not succeeds(machine, numbered(put(b"k"), oldest, 1))
+
+
+def limits_all_tokens(machine):
+    changes = [{"user_add": {"name": "root"}}, {"user_grant_role": {"user": "root", "role": "root"}}, {"enable": {}}]
+    apply(machine, *(Command(auth=change) for change in changes))
+    login = {"user": "root", "auth_revision": machine.records.users.revision, "ttl_ms": 1000}
+    apply(machine, *(Command(sign_in=login | {"digest": digest}) for digest in (b"1", b"2")), caller=THE_NODE)
+    return len(machine.records.tokens) == 1
+
+
 FIRST_VERSIONS = {
     takes_a_long_key: 2,
     limits_deletions: 4,
@@ -81,6 +104,9 @@ FIRST_VERSIONS = {
     answers_after_a_large_response: 8,
     compares_many_deleted_keys: 11,
     refuses_the_command_of_a_member: 12,
+    drops_the_oldest_response: 14,
+    deletes_the_oldest_session: 14,
+    limits_all_tokens: 14,
 }
 
 

@@ -4,6 +4,8 @@ snapshots.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -11,6 +13,7 @@ import pytest
 from raftkv.errors import (
     ANSWER_NOT_KEPT,
     KEY_NOT_FOUND,
+    SESSION_EXPIRED,
     SESSION_FULL,
     SESSION_SETTLED,
     SESSION_SHARED,
@@ -27,7 +30,7 @@ from raftkv.state.machine import StateMachine, records, sessions
 from raftkv.state.machine.sessions import Session, Sessions
 from raftkv.state.mvcc import response_limit, work_limit
 from raftkv.state.replicated_limits import SESSION_TTL_MS
-from raftkv.version import OWN_ANSWERS
+from raftkv.version import OLDEST_GIVE_WAY, OWN_ANSWERS
 from tests.state.machine.support import (
     CLUSTER,
     apply,
@@ -263,7 +266,7 @@ def test_the_stored_responses_of_a_session_are_limited_in_bytes(
     machine.close()
 
 
-def test_the_number_of_sessions_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_in_old_entries_the_number_of_sessions_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sessions, "SESSIONS_MAX", 1)
     held = Sessions(CLUSTER)
     write_in(held, held.open(0), now_ms=0)
@@ -392,7 +395,9 @@ def test_a_response_too_large_to_store_is_returned_once(tmp_path: Path) -> None:
     machine.close()
 
 
-def test_all_sessions_share_one_limit_on_stored_responses(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_in_old_entries_new_responses_are_not_stored_beyond_the_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(sessions, "ALL_ANSWER_BYTES_MAX", 3_000)
     machine = open_machine(tmp_path)
     one, two = opened(machine), opened(machine)
@@ -451,3 +456,92 @@ def test_large_responses_of_one_session_leave_room_for_another_in_the_same_entry
 
     assert [isinstance(answer, RequestError) for answer in answers] == [True, version < OWN_ANSWERS]
     machine.close()
+
+
+@pytest.fixture
+def small(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[StateMachine]:
+    """A state with today's rules, and room for ten large responses and about 100 sessions."""
+    monkeypatch.setattr(sessions, "LARGE_ANSWERS_BYTES_MAX", 21_000)
+    monkeypatch.setattr(sessions, "SESSIONS_BYTES_MAX", 100_000)
+    monkeypatch.setattr(sessions, "UNUSED_SESSIONS_KEPT", 10)
+    with closing(open_machine(tmp_path / "small")) as machine:
+        apply(machine, store_pb2.Command(raise_version=OLDEST_GIVE_WAY), put(b"large", bytes(2000)))
+        yield machine
+
+
+def run_script(machine: StateMachine, *commands: store_pb2.Command) -> store_pb2.Command:
+    """Apply writes in a new session that never settles them, and return the last one."""
+    session = opened(machine)
+    apply(machine, *(numbered(command, session, number) for number, command in enumerate(commands, 1)))
+    return commands[-1]
+
+
+def repeat_all(machine: StateMachine, writes: list[store_pb2.Command]) -> list[str]:
+    """Repeat writes, check that none is applied again, and return their errors; empty for a response."""
+    revision = machine.revision
+    answers = apply(machine, *writes)
+    assert machine.revision == revision
+    return [answer.message if isinstance(answer, RequestError) else "" for answer in answers]
+
+
+def test_the_oldest_large_responses_give_way_and_their_writes_are_not_applied_again(small: StateMachine) -> None:
+    plain = run_script(small, delete(b"missing"))
+
+    writes = [run_script(small, gets(b"large")) for _ in range(30)]
+
+    assert repeat_all(small, [plain, *writes[:20], *writes[-8:]]) == [""] + [ANSWER_NOT_KEPT] * 20 + [""] * 8
+
+
+def test_large_responses_give_way_within_one_entry(small: StateMachine) -> None:
+    writes = [numbered(gets(b"large"), opened(small), 1) for _ in range(30)]
+
+    answers = apply(small, *writes, *writes)
+
+    assert not any(isinstance(answer, RequestError) for answer in answers[:30])
+    assert 8 <= sum(not isinstance(answer, RequestError) for answer in answers[30:]) <= 10
+
+
+def test_settled_responses_displace_no_others(small: StateMachine) -> None:
+    old, busy = run_script(small, gets(b"large")), opened(small)
+
+    for number in range(1, 500, 5):
+        commands = [gets(b"large"), put(b"a"), put(b"b"), delete(b"a"), delete(b"b")]
+        apply(small, *(numbered(one, busy, number + at, settled_below=number) for at, one in enumerate(commands)))
+
+    assert repeat_all(small, [old]) == [""]
+
+
+def test_the_least_recently_used_sessions_give_way_and_their_writes_are_not_applied_again(small: StateMachine) -> None:
+    busy, writes = run_script(small, put(b"a")), []
+
+    for _ in range(200):
+        writes.append(run_script(small, put(b"a")))
+        assert repeat_all(small, [busy]) == [""]
+
+    assert repeat_all(small, writes[:80] + writes[-80:]) == [SESSION_EXPIRED] * 80 + [""] * 80
+
+
+@pytest.mark.parametrize("write_count", [0, 20, 100], ids=["unused", "many results", "very many results"])
+def test_a_flood_of_sessions_displaces_no_older_one_with_few_results(small: StateMachine, write_count: int) -> None:
+    old = run_script(small, put(b"a"))
+
+    for _ in range(20 if write_count else 300):
+        session = opened(small)
+        apply(small, *(numbered(put(b"a"), session, number + 1) for number in range(write_count)), put(b"b"))
+
+    assert len(small.records.sessions) < (20 if write_count else 200)
+    assert repeat_all(small, [old]) == [""]
+    assert small.records.sessions.find(session) is not None
+
+
+def test_the_new_cluster_version_trims_what_old_entries_have_stored(small: StateMachine, tmp_path: Path) -> None:
+    with closing(open_machine(tmp_path / "old")) as machine:
+        apply(machine, store_pb2.Command(raise_version=OLDEST_GIVE_WAY - 1), put(b"large", bytes(2000)))
+        old = [run_script(machine, gets(b"large")) for _ in range(20)]
+        advance(machine, 1000)
+        recent = [run_script(machine, gets(b"large")) for _ in range(8)]
+
+        apply(machine, store_pb2.Command(raise_version=OLDEST_GIVE_WAY))
+        advance(machine, 2000)
+
+        assert repeat_all(machine, old + recent) == [ANSWER_NOT_KEPT] * 20 + [""] * 8
