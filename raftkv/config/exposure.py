@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import IntEnum
+from typing import Final
 
 from raftkv.config.settings import ServerConfig
 from raftkv.net.addresses import host_of, is_loopback, is_unix
@@ -21,6 +22,12 @@ class Protection(IntEnum):
     NONE = 0
     TLS = 1
     CERTIFICATE = 2
+
+
+MARKS: Final = {Protection.CERTIFICATE: ".requires-certificates", Protection.TLS: ".requires-tls"}
+"""Files in the data directory that record the protection of a closed run, the strongest first. They are hidden, so they
+do not count as data, and empty, so they fit on a full disk.
+"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ start with an empty store until another restore has finished.
 from __future__ import annotations
 
 import glob
+import logging
 import os
 import shutil
 from collections.abc import Callable, Iterator, Sequence
@@ -24,11 +25,14 @@ from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 
 from raftkv.config import ServerConfig
+from raftkv.config.exposure import MARKS, Protection
 from raftkv.errors import ConfigError, CorruptionError, DataDirError
+from raftkv.net.login_file import USER as LOGIN_USER
 from raftkv.node import unapplied_entries
 from raftkv.node.recovery import start_in_term
 from raftkv.pb import store_pb2
 from raftkv.raft.types import Entry
+from raftkv.state.auth.users import ROOT
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.state.machine.export import exported
@@ -45,8 +49,11 @@ from raftkv.storage.owners import owner_kept
 from raftkv.storage.recovery import replay
 from raftkv.system.disk import RANDOM_PART, claim, disk_errors, locked_if_free, sync_directory, temporary_name
 
+log = logging.getLogger("raftkv.restore")
+
 RESTORING = ".restoring"
 SNAPSHOT_PREFIX = ".snapshot-"
+LOGINS_RESTORED = "the restored cluster has these logins, even if they were revoked since, and no later ones: %s"
 _SNAPSHOT_ADVICE = "from a running member, save a snapshot without --data-dir"
 
 
@@ -101,7 +108,11 @@ class NewDataDir:
         bootstrap = Bootstrap(
             cluster_id=config.cluster_id, members=config.initial_members(), membership=config.initial_membership()
         )
-        cluster_id = make_new_cluster(self.state_path, bootstrap, jump, is_checked=is_checked)
+        cluster_id, users = make_new_cluster(self.state_path, bootstrap, jump, is_checked=is_checked)
+        if users.is_on and users.users[ROOT].is_without_password:  # Its cluster has required certificates.
+            (self._data_dir.path / MARKS[Protection.CERTIFICATE]).touch()
+        if logins := sorted(filter(LOGIN_USER.fullmatch, users.users)):
+            log.warning(LOGINS_RESTORED, ", ".join(logins))
         if len(bootstrap.members) > 1:  # A single member gets a new cluster ID each time.
             start_in_term(self._data_dir.wal_path, term_by_clock(wall_clock_ms()))
         identity = Identity(cluster_id, config.member_id, config.name)

@@ -4,7 +4,8 @@ Without `--insecure`, a member does not start with an open port (`raftkv.config.
 
 1. raftkv or one of its files has chosen the address. TLS without client certificates then counts as open, too;
 2. another of its ports asks for certificates; or
-3. it was closed in its last run. If it asked for certificates then, it must still do so.
+3. it was closed in its last run. If it asked for certificates then, it must still do so. A restore records the same
+   for data whose root can log in only with a certificate.
 
 URLs that an operator has typed are a choice, as in etcd.
 
@@ -20,16 +21,12 @@ from pathlib import Path
 from typing import Final
 
 from raftkv.config import ServerConfig
-from raftkv.config.exposure import Port, Protection, network_ports
+from raftkv.config.exposure import MARKS, Port, Protection, network_ports
 from raftkv.errors import ConfigError
 from raftkv.system.disk import sync_directory
 
 log = logging.getLogger("raftkv.server")
 
-MARKS: Final = {Protection.CERTIFICATE: ".requires-certificates", Protection.TLS: ".requires-tls"}
-"""Files that record the protection of a closed run, the strongest first. They are hidden, so they do not count as data,
-and empty, so they fit on a full disk.
-"""
 REMEDY: Final = (
     "To close it, run `raftkv secret create FILE` once, and start every member with `--secret-file FILE` "
     "(raftkv.member: secret=). In a network that you trust, --insecure (insecure=True) allows it"
@@ -51,9 +48,9 @@ def _why_refused(port: Port, config: ServerConfig, last_run: Protection) -> str:
         return ""
     admits = "admit any host as a member" if port.is_for_peers else "accept connections from any host"
     if last_run is Protection.CERTIFICATE:
-        return f"{admits}, although this member required certificates in its last run"
+        return f"{admits}, although this store required certificates in its last run"
     if port.is_open and last_run is Protection.TLS:
-        return f"{admits}, although this member was closed in its last run"
+        return f"{admits}, although this store was closed in its last run"
     if port.is_open and (config.tls.wants_client_certificates or config.peer_tls.wants_client_certificates):
         return f"{admits}, although another port requires certificates"
     return admits if port.setting in config.unchosen_urls else ""

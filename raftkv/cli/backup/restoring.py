@@ -24,7 +24,7 @@ from raftkv.cli.backup.common import confirm, key_file_option, steps_shown, work
 from raftkv.cli.clients import await_names, caller_of
 from raftkv.cli.exits import Failure, bad_arguments
 from raftkv.cli.lazy import command, takes
-from raftkv.cli.options import ENVIRONMENT_PREFIXES, Integer, Settings, flag, given, wants_json
+from raftkv.cli.options import Integer, Settings, flag, wants_json
 from raftkv.cli.restore_options import keep_leases_option, keep_revision_option, skip_entry_option
 
 if TYPE_CHECKING:
@@ -151,7 +151,6 @@ def restore(
 @flag("--without-archive", help="Use only the work directory, because the archive cannot be read.")
 @flag("--prepare-only", help="Create the data directory, but do not start the member.")
 def take_over(
-    ctx: click.Context,
     settings: Settings,
     arguments: tuple[str, ...],
     work_dir: str,
@@ -166,14 +165,15 @@ def take_over(
 
     --endpoints are those of the old cluster, which must not answer. The command first says from which moment writes
     might be missing, and asks for a confirmation. The archive then belongs to the new cluster. The flags after -- are
-    passed to `raftkv serve`.
+    passed to `raftkv serve`, and so is --secret-file.
     """
     is_json = wants_json(settings)
     address, *serve_flags = arguments
     if serve_flags and (prepare_only or not serve_flags[0].startswith("-")):
         raise bad_arguments(f'"{serve_flags[0]}" is not used; allowed: flags of raftkv serve, without --prepare-only')
-    has_endpoints = "endpoints" in given(ctx) or any(os.environ.get(f"{one}ENDPOINTS") for one in ENVIRONMENT_PREFIXES)
-    if not has_endpoints and not force:
+    if settings.secret_file and not prepare_only:  # A later flag replaces it.
+        serve_flags = [f"--secret-file={settings.secret_file}", *serve_flags]
+    if "endpoints" not in settings.chosen and not force:
         raise bad_arguments("the old cluster cannot be checked; pass its --endpoints, or --force")
 
     from raftkv.backup import take_over as taking

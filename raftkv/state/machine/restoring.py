@@ -13,6 +13,7 @@ from pathlib import Path
 from raftkv.errors import CorruptionError, DataDirError
 from raftkv.net.timelines import timeline_of
 from raftkv.pb import store_pb2
+from raftkv.state.auth import UserTable
 from raftkv.state.machine import records
 from raftkv.state.machine.config import Bootstrap, StoreLimits
 from raftkv.state.machine.etcd_snapshot import convert_etcd_snapshot
@@ -98,8 +99,10 @@ def copy_state(path: Path, state: Path, *, skip_hash_check: bool, progress: Call
     return export.is_sealed
 
 
-def make_new_cluster(state: Path, bootstrap: Bootstrap, jump: store_pb2.Jump, *, is_checked: bool = False) -> int:
-    """Turn the state in a directory into the state of a new cluster, and sync it. Returns the ID of the new cluster.
+def make_new_cluster(
+    state: Path, bootstrap: Bootstrap, jump: store_pb2.Jump, *, is_checked: bool = False
+) -> tuple[int, UserTable]:
+    """Turn the state in a directory into the state of a new cluster, and sync it. Returns its ID and its users.
 
     Its first leader completes `jump`. `is_checked` saves the check of a state that a state machine has just closed.
 
@@ -122,7 +125,7 @@ def make_new_cluster(state: Path, bootstrap: Bootstrap, jump: store_pb2.Jump, *,
         store.close()
     with disk_errors(f"cannot write {state}"):
         sync_directory(state)
-    return cluster_id
+    return cluster_id, old.users
 
 
 def _new_cluster_id(store: Store, old: records.Records, bootstrap: Bootstrap, jump: store_pb2.Jump) -> int:
