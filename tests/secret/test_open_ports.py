@@ -149,7 +149,7 @@ def test_a_lost_flag_opens_nothing_until_the_member_gets_insecure(site):
     refused = command(*member.flags(*urls))
 
     assert (refused.returncode, files_in(member.data)) == (2, before)
-    assert "although this member required certificates in its last run" in refused.stderr
+    assert "although this store required certificates in its last run" in refused.stderr
     member.start(*urls, "--insecure").wait()
     assert "user name is empty" in command(f"--endpoints={member.endpoint}", "get", "a").stderr
 

@@ -1,0 +1,113 @@
+"""`raftkv.member` with a secret, and its refusal to be open by default."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+import pytest
+
+import raftkv
+from raftkv.net.secret import PREFIX, Secret
+from tests.embedded.conftest import Applications, applications, home, member_of
+from tests.secret.members import succeeds
+from tests.support import free_port, wait_for
+
+__all__ = ["applications", "home"]
+pytestmark = pytest.mark.long
+
+HOST = """
+import sys, raftkv
+
+try:
+    with raftkv.member(sys.argv[1], linger=0, **eval(sys.argv[2])) as kv:
+        print("ready", flush=True)
+        for line in sys.stdin:
+            print(eval(line), flush=True)
+except raftkv.MemberStartError as error:
+    print(str(error).splitlines()[0], flush=True)
+"""
+
+
+def start_hosts(applications: Applications, directory, addresses, numbers, **arguments):
+    arguments |= {"join": addresses}
+    return [applications.start(HOST, directory / str(one), arguments | {"address": addresses[one]}) for one in numbers]
+
+
+def test_hosts_move_to_a_secret_and_then_admit_only_a_host_that_has_it(applications, tmp_path):
+    port, secret = free_port(), Secret.create().text
+    addresses = [f"127.0.0.{number}:{port}" for number in (2, 3, 4)]
+    pair = start_hosts(applications, tmp_path, addresses[:2], (0, 1))
+    assert [one.line() for one in pair] == ["ready"] * 2
+    pair[0].ask("kv.put('mode', 'blue')")
+    assert [one.end() for one in pair] == [0, 0]
+    pair = start_hosts(applications, tmp_path, addresses[:2], (0, 1), secret=secret)
+    assert [one.line() for one in pair] == ["ready"] * 2
+
+    for wrong in ({}, {"secret": Secret.create().text}):
+        (stranger,) = start_hosts(applications, tmp_path, addresses, [2], start_timeout=3, **wrong)
+        assert ("is not ready in time" in stranger.line(), stranger.end()) == (True, 0)
+        wait_for(lambda: not (tmp_path / "2/member.sock").exists() or not is_listening(tmp_path / "2/member.sock"))
+    (third,) = start_hosts(applications, tmp_path, addresses, [2], secret=secret)
+
+    assert (third.line(), third.ask("kv.get('mode').text"), third.ask("len(kv.members())")) == ("ready", "blue", "3")
+    assert PREFIX.encode() not in Path(f"/proc/{member_of(tmp_path / '2').pid}/cmdline").read_bytes()
+
+
+def is_listening(path):
+    with socket.socket(socket.AF_UNIX) as probe:
+        return probe.connect_ex(str(path)) == 0
+
+
+def test_the_own_socket_is_root_and_another_client_needs_a_login(home, site):
+    port = free_port()
+    flags = [f"--listen-client-urls=http://127.0.0.1:{port},unix://{site.directory}/other.sock"]
+    with raftkv.member(home, secret=site.secret_file, flags=flags, linger=0, backup=site.directory / "archive") as kv:
+        kv.put("shop/a", "1")
+        login = succeeds(
+            site.with_secret, f"--endpoints={kv.endpoints[0]}", "login", "create", "shop", "--prefix=shop/"
+        )
+
+        with raftkv.connect(login=login.encode()) as other:
+            assert other.get("shop/a").text == "1"
+        with raftkv.connect(f"unix://{site.directory}/other.sock") as other, pytest.raises(raftkv.InvalidArgument):
+            other.get("shop/a")
+    assert "restored revision" in succeeds(
+        "backup", "restore", site.directory / "archive", "--data-dir", site.directory / "new"
+    )
+
+
+def test_a_worker_with_a_secret_does_not_use_a_member_without_one(home, site):
+    with raftkv.member(home, linger=0) as kv:
+        running = member_of(home)
+
+        with pytest.raises(raftkv.MemberStartError, match="runs without a secret; stop all processes"):
+            raftkv.member(home, secret=str(site.secret_file))
+
+        assert (kv.get("a"), member_of(home)) == (None, running)
+
+
+def test_a_member_that_would_be_open_is_refused_at_the_call_and_a_running_one_stays(home):
+    address = f"0.0.0.0:{free_port()}"
+    with pytest.raises(raftkv.MemberStartError, match=r"would admit any host as a member\. To close it, run"):
+        raftkv.member(home, join=address, address=address)
+    assert not (home / "node").exists()
+    wait_for(lambda: not is_listening(home / "member.sock"))
+
+    with raftkv.member(home, linger=0) as kv:
+        running = member_of(home)
+        with pytest.raises(
+            raftkv.MemberStartError, match=r"keeps running, but would not start .* would admit any host"
+        ):
+            raftkv.member(home, join=address, address=address)
+
+        assert (kv.get("a"), member_of(home)) == (None, running)
+
+
+@pytest.mark.parametrize("secret", ["", "hunter2", 7, f"{PREFIX}short"])
+def test_a_wrong_secret_is_refused_without_being_quoted(home, secret):
+    with pytest.raises(raftkv.ConfigError, match=r"^secret") as refusal:
+        raftkv.member(home, secret=secret)
+
+    assert "hunter2" not in str(refusal.value)
+    assert not home.exists()
