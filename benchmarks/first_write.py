@@ -24,7 +24,7 @@ from tests.rigs.scratch import scratch_directory
 HOSTS = 3
 PROGRAM = """
 import raftkv
-with raftkv.member("data", join="10.0.0.1,10.0.0.2,10.0.0.3") as kv:
+with raftkv.member("data", join="10.0.0.1,10.0.0.2,10.0.0.3", secret="../cluster.secret") as kv:
     kv.put("config/mode", "blue")
     print(len(kv.members()), flush=True)
     input()
@@ -33,6 +33,9 @@ with raftkv.member("data", join="10.0.0.1,10.0.0.2,10.0.0.3") as kv:
 
 def first_writes(python: str, scratch: Path, clock: Callable[[], float]) -> list[float]:
     """Run the program on all hosts, and return the time of each host's first write."""
+    subprocess.run(
+        [python, "-m", "raftkv", "secret", "create", scratch / "cluster.secret"], capture_output=True, check=True
+    )
     with hosts(HOSTS) as found:
         directories = [scratch / host.address for host in found]
         for directory in directories:

@@ -153,7 +153,7 @@ def test_several_entries_that_lead_to_this_host_need_an_address(tmp_path: Path) 
 
 def test_an_address_that_means_another_host_everywhere_is_refused(tmp_path: Path) -> None:
     with pytest.raises(raftkv.MemberStartError, match=r"address: other hosts cannot reach http://0\.0\.0\.0:"):
-        raftkv.member(tmp_path / "member", join="127.0.0.2", address=f"0.0.0.0:{free_port()}")
+        raftkv.member(tmp_path / "member", join="127.0.0.2", address=f"0.0.0.0:{free_port()}", insecure=True)
 
 
 def test_a_member_keeps_its_address_if_the_new_one_leads_nowhere(three: Hosts, applications: Applications) -> None:

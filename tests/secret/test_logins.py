@@ -17,6 +17,7 @@ from raftkv.adapters.clients import Store
 from raftkv.cli.serve.health_check import trouble_of
 from raftkv.lab.cluster.access import CertificateFiles
 from raftkv.pb import paths, rpc_pb2
+from tests.certificate_files import Authority
 from tests.needs import needs
 from tests.secret.members import RAFTKV, Site, command, succeeds
 from tests.server.page.browser import chromium
@@ -175,7 +176,7 @@ def files_for_a_browser(login, directory):
     directory.mkdir()
     for file in files.client:
         shutil.copy(login, file)
-    files.ca.write_text("-----BEGIN" + login.read_text().split("-----BEGIN")[2])
+    shutil.copy(Authority(directory / "unrelated").file, files.ca)  # As the manual says, the cluster's is not trusted.
     return files
 
 
@@ -184,6 +185,8 @@ def test_the_page_works_with_a_login_and_no_password(running, shop, tmp_path):
     login = running.login("operator", "--role=raftkv-monitor", "--prefix=shop/")
     with chromium(certificates=files_for_a_browser(login, tmp_path / "files")) as page:
         page.go(f"https://{running.endpoints}/#keys")
+        page.click("#details-button")
+        page.click("#proceed-link")
         page.see("#since", "1 of 1 voter")
         page.see("#user", login.stem)
         page.see("#count", f"{login.stem} may read these")

@@ -56,7 +56,7 @@ def test_an_embedded_member_restarts_without_name_servers(resolver, tmp_path):
     join = f"a.test:{free_port()}"
     for count, mode in enumerate(("healthy", "silent"), 1):
         resolver.set(mode)
-        with raftkv.member(tmp_path, join=join, linger=0, timeout=WAIT_S) as kv:
+        with raftkv.member(tmp_path, join=join, insecure=True, linger=0, timeout=WAIT_S) as kv:
             assert kv.increment("starts") == count, mode
             wait_for(lambda: stored_names(tmp_path))
 
