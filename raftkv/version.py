@@ -39,6 +39,8 @@ JUMPS: Final = 13
 """From this cluster version on, the revision can jump ahead without compacting the history."""
 OLDEST_GIVE_WAY: Final = 14
 """From this cluster version on, sessions and tokens fit the smallest member, because the oldest ones are removed."""
+NAMED_SENDERS: Final = 14
+"""A member that supports this cluster version identifies itself when it forwards a membership change."""
 CLUSTER_VERSION_MIN: Final = 12
 """The highest cluster version of `OLDEST_RELEASE`. A leader raises a lower one before it appends any other command.
 

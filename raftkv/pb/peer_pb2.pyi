@@ -71,12 +71,14 @@ class Claim(_message.Message):
     def __init__(self, lineage: _Optional[_Iterable[int]] = ..., term: _Optional[int] = ..., last_index: _Optional[int] = ..., commit_index: _Optional[int] = ..., commit_checksum: _Optional[int] = ..., write_index: _Optional[int] = ..., write_index_max: _Optional[int] = ..., is_leader: _Optional[bool] = ..., is_serving: _Optional[bool] = ..., voters: _Optional[int] = ..., has_writes: _Optional[bool] = ..., can_yield: _Optional[bool] = ...) -> None: ...
 
 class ChangeMembersRequest(_message.Message):
-    __slots__ = ("cluster_id", "change")
+    __slots__ = ("cluster_id", "change", "sender")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     CHANGE_FIELD_NUMBER: _ClassVar[int]
+    SENDER_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     change: _store_pb2.MemberChange
-    def __init__(self, cluster_id: _Optional[int] = ..., change: _Optional[_Union[_store_pb2.MemberChange, _Mapping]] = ...) -> None: ...
+    sender: Hello
+    def __init__(self, cluster_id: _Optional[int] = ..., change: _Optional[_Union[_store_pb2.MemberChange, _Mapping]] = ..., sender: _Optional[_Union[Hello, _Mapping]] = ...) -> None: ...
 
 class ChangeMembersResponse(_message.Message):
     __slots__ = ("done", "failure")

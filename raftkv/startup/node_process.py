@@ -80,6 +80,7 @@ async def run(
     *,
     join: str = "",
     login: Login | None = None,
+    promotes_itself: bool = False,
     is_url_chosen: bool = False,
     accompany: Callable[[Server], Coroutine[Any, Any, None]] | None = None,
     waits_for: Callable[[str], object] = log.warning,
@@ -90,6 +91,7 @@ async def run(
         config: settings of the node.
         join: client URLs or peer URLs of a cluster to join, if any.
         login: the user who adds this node, if that cluster has users.
+        promotes_itself: whether a node that has joined needs no login for its vote.
         is_url_chosen: whether the peer URL has a port that `free_ports` has chosen.
         accompany: coroutine function that runs alongside the node. When it returns, the node stops.
         waits_for: called with the reason if the node waits for other members before it starts.
@@ -133,7 +135,7 @@ async def run(
                         server = await start_server(
                             config, origin, answers=answers_of, data_lost=data_lost, is_url_chosen=is_url_chosen
                         )
-                    return await _run_until(signalled, server, join, systemd, accompany)
+                    return await _run_until(signalled, server, join, systemd, accompany, promotes_itself=promotes_itself)
                 except REPAIRABLE as error:
                     if signalled.is_set():
                         raise
@@ -148,10 +150,12 @@ async def _run_until(
     join: str,
     systemd: Systemd,
     accompany: Callable[[Server], Coroutine[Any, Any, None]] | None,
+    *,
+    promotes_itself: bool,
 ) -> None:
     """Run a node until `signalled` is set or `accompany` has returned. Raises the error that stops it earlier."""
     _log_ports(server.config)
-    server.in_background(vote_when_ready(server, join), "raftkv-promotion")
+    server.in_background(vote_when_ready(server, join, promotes_itself=promotes_itself), "raftkv-promotion")
     server.in_background(keep_addresses(server.config.data_dir, lambda: _peer_urls(server)), "raftkv-addresses")
     ready = server.in_background(_log_when_ready(server), "raftkv-readiness")
     reporting = asyncio.ensure_future(systemd.accompany(server.node, ready))

@@ -20,10 +20,11 @@ log = logging.getLogger("raftkv.server")
 PROMOTE_AGAIN_S: Final = 0.5
 
 
-async def vote_when_ready(server: Server, join: str) -> None:
+async def vote_when_ready(server: Server, join: str, *, promotes_itself: bool) -> None:
     """Request the promotion until it succeeds, however long this member needs to catch up.
 
-    While the cluster keeps a fixed number of voters, the leader decides who votes.
+    While the cluster keeps a fixed number of voters, the leader decides who votes. With `promotes_itself`, the request
+    is that of a member instead of a client: `raftkv.member` usually lacks root's login, and always wants a vote.
     """
     node, own = server.node, server.node.raft.node_id
     if join and not node.raft.membership.is_voter(own):
@@ -37,7 +38,7 @@ async def vote_when_ready(server: Server, join: str) -> None:
             return
         else:
             try:
-                await _promote(server, join)
+                await _promote(server, join, promotes_itself=promotes_itself)
             except RequestError as error:
                 if error.message == NOT_A_LEARNER:
                     return
@@ -50,14 +51,17 @@ async def vote_when_ready(server: Server, join: str) -> None:
         await asyncio.sleep(PROMOTE_AGAIN_S)
 
 
-async def _promote(server: Server, join: str) -> None:
+async def _promote(server: Server, join: str, *, promotes_itself: bool) -> None:
     own = server.node.raft.node_id
     if _has_lost_vote(server.node):
         await server.members.change(store_pb2.MemberChange(promote=own), timeout_s=CALL_S)
         log.info("has caught up, and votes again")
-    elif join:  # An additional vote goes through the API, which checks the login and writes the audit log.
-        async with client_to_join(server.config, ",".join((join, *server.config.client_urls))) as client:
-            await client.promote_member(own)
+    elif join:
+        if promotes_itself:
+            await server.members.change(store_pb2.MemberChange(promote=own), timeout_s=CALL_S)
+        else:  # An additional vote goes through the API, which checks the login and writes the audit log.
+            async with client_to_join(server.config, ",".join((join, *server.config.client_urls))) as client:
+                await client.promote_member(own)
         log.info("has caught up, and is a voting member now")
 
 

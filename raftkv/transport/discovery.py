@@ -11,7 +11,8 @@ shows whether the node was removed in the meantime.
 
 Anyone who can connect to the peer port can call these methods. If an unverified caller sends a newer table, the node
 asks its known members for their tables. It uses the unverified table only while some known member is not connected. It
-accepts the news of its own removal only from a known member that it has asked.
+accepts the news of its own removal only from a known member that it has asked. A forwarded change counts as a
+member's only if it has the ID of that member's data.
 """
 
 from __future__ import annotations
@@ -38,6 +39,7 @@ from raftkv.transport.handshake import Histories, other_cluster
 from raftkv.transport.link import PeerLink
 from raftkv.transport.peer_calls import call_peer, peer_rpc, remaining_s
 from raftkv.transport.peer_stream import MESSAGE_BYTES_MAX
+from raftkv.version import NAMED_SENDERS
 
 log = logging.getLogger("raftkv.transport")
 
@@ -51,7 +53,8 @@ LEAD_WAIT_S = 5.0
 ROSTER_MEMBERS_MAX = 100
 """A larger table from another node is ignored, because this node would try to connect to every member in it."""
 
-Lead = Callable[[store_pb2.MemberChange, float], Awaitable[store_pb2.MemberTable]]
+Lead = Callable[[store_pb2.MemberChange, float, bool], Awaitable[store_pb2.MemberTable]]
+"""Carries out a change, given a timeout in seconds, and whether a member has sent it."""
 
 
 async def ask_for_roster(address: str, ours: peer_pb2.Roster, *, tls: ClientContext | None = None) -> peer_pb2.Roster:
@@ -103,13 +106,14 @@ async def forward_change(
     *,
     timeout_s: float,
     tls: ClientContext | None = None,
+    sender: peer_pb2.Hello | None = None,
 ) -> store_pb2.MemberTable:
-    """Ask the leader at `host:port` to carry out a membership change.
+    """Ask the leader at `host:port` to carry out a membership change. `sender` is None for a node without data.
 
     Raises:
         RequestError: the leader refused the change. `Unavailable` with outcome UNKNOWN means that no response arrived.
     """
-    request = peer_pb2.ChangeMembersRequest(cluster_id=cluster_id, change=change)
+    request = peer_pb2.ChangeMembersRequest(cluster_id=cluster_id, change=change, sender=sender)
     try:
         response = await call_peer(address, "ChangeMembers", request, timeout_s=timeout_s, tls=tls)
     except (PeerError, RequestError):
@@ -344,10 +348,15 @@ class Discovery:
         try:
             if self._lead is None:
                 raise Unavailable(LEADER_CHANGED, outcome=Outcome.NOT_APPLIED)
-            table = await self._lead(request.change, remaining_s(call, LEAD_WAIT_S))
+            table = await self._lead(request.change, remaining_s(call, LEAD_WAIT_S), self._is_member(request.sender))
         except RequestError as error:
             return peer_pb2.ChangeMembersResponse(failure=wire.encode_error(error))
         return peer_pb2.ChangeMembersResponse(done=table)
+
+    def _is_member(self, sender: peer_pb2.Hello) -> bool:
+        """While a member of release 0.14 is connected, any sender might be that member."""
+        has_old_peer = any(link.is_connected and link.version_known < NAMED_SENDERS for link in self._links())
+        return has_old_peer or self._histories.is_known(sender)
 
 
 def _is_survivor(theirs: peer_pb2.Roster, own: peer_pb2.Roster, link: PeerLink) -> bool:

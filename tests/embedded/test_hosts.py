@@ -316,3 +316,19 @@ def test_with_users_a_new_host_needs_root(three: Hosts, applications: Applicatio
         command(f"--user root:secret member add app@127.0.0.4 --learner --peer-urls http://{third}")
         assert join(2, "app") == "ready"
         wait_for(lambda: [one.is_learner for one in kv.members()] == [False] * 3)
+
+
+def test_with_users_a_moved_member_publishes_its_address_without_root(three: Hosts, applications: Applications) -> None:
+    hosts, endpoint = ",".join(three.addresses), f"unix://{three.home(0)}/kv.sock"
+    running = [three.start(number) for number in range(3)]
+    assert [one.line() for one in running] == ["ready"] * 3
+    wait_for(lambda: running[0].ask("sum(not one.is_learner for one in kv.members())") == "3", "third member")
+    assert running[2].end() == 0
+    for words in ("user add root:secret", "user add app:secret", "user grant-role root root", "auth enable"):
+        subprocess.run([sys.executable, "-m", "raftkv", "--endpoints", endpoint, *words.split()], check=True)
+    address = f"127.0.0.4:{free_port()}"
+
+    assert applications.start(NEWCOMER, three.home(2), hosts, address, "app").line() == "ready"
+
+    with raftkv.connect(endpoint, user="root", password="secret") as kv:
+        wait_for(lambda: (f"http://{address}",) in [one.peer_urls for one in kv.members()], "new address")

@@ -73,7 +73,7 @@ class Peer:
     def forget(self, members: Collection[int]) -> None:
         self.forgotten.extend(members)
 
-    async def lead(self, change: store_pb2.MemberChange, timeout_s: float) -> store_pb2.MemberTable:
+    async def lead(self, change: store_pb2.MemberChange, timeout_s: float, _is_member: bool) -> store_pb2.MemberTable:
         if self.refusal is not None:
             raise self.refusal
         return store_pb2.MemberTable(removed=[change.remove])

@@ -84,19 +84,22 @@ async def _wait_for_leader(node: Node, unreachable: Callable[[], Mapping[Any, st
 
 async def publish_peer_urls(node: Node, urls: tuple[str, ...]) -> None:
     """Write this member's peer URLs to the member table if they differ, so that later members can reach it."""
-    update = rpc_pb2.MemberUpdateRequest(ID=node.raft.node_id, peerURLs=sorted(urls))
     while not node.stopped.done():
         try:
             members = await node.read(lambda machine: machine.members, timeout_s=PUBLISH_TIMEOUT_S)
-            if any(update.ID == member.ID and set(member.peerURLs) != set(urls) for member in members):
-                await submit_command(
-                    node, store_pb2.Command(member_update=update), Context(THE_NODE, PUBLISH_TIMEOUT_S)
-                )
+            if any(node.raft.node_id == member.ID and set(member.peerURLs) != set(urls) for member in members):
+                await update_peer_urls(node, urls)
         except RequestError as error:
             log.debug("cannot publish the peer URLs yet: %s", error)
             await asyncio.sleep(PUBLISH_RETRY_S)
         else:
             return
+
+
+async def update_peer_urls(node: Node, urls: Iterable[str]) -> None:
+    """Propose new peer URLs for this member, which needs no login. Raises RequestError."""
+    update = rpc_pb2.MemberUpdateRequest(ID=node.raft.node_id, peerURLs=sorted(urls))
+    await submit_command(node, store_pb2.Command(member_update=update), Context(THE_NODE, PUBLISH_TIMEOUT_S))
 
 
 def with_current_host(config: ServerConfig, member: rpc_pb2.Member | None) -> ServerConfig:

@@ -64,7 +64,7 @@ class ClusterService:
 
         A voter that the quorum would need before it runs is added as a learner, which the leader promotes later.
         """
-        urls = _checked_urls(request.peerURLs)
+        urls = checked_urls(request.peerURLs)
         member = rpc_pb2.Member(ID=secrets.randbelow(2**64 - 1) + 1, peerURLs=urls, isLearner=request.isLearner)
         try:
             table = await self._change(store_pb2.MemberChange(add=member), context)
@@ -99,7 +99,7 @@ class ClusterService:
         self, request: rpc_pb2.MemberUpdateRequest, context: Context
     ) -> rpc_pb2.MemberUpdateResponse:
         """Change the peer URLs of a member. They do not affect the quorum, so this is an ordinary command in the log."""
-        checked = rpc_pb2.MemberUpdateRequest(ID=request.ID, peerURLs=_checked_urls(request.peerURLs))
+        checked = rpc_pb2.MemberUpdateRequest(ID=request.ID, peerURLs=checked_urls(request.peerURLs))
         command = store_pb2.Command(member_update=checked)
         response: rpc_pb2.MemberUpdateResponse = await submit_command(self._node, command, context)
         response.header.revision = 0  # As in etcd, the response to a change of members has no revision.
@@ -114,7 +114,7 @@ class ClusterService:
         return table
 
 
-def _checked_urls(urls: Iterable[str]) -> list[str]:
+def checked_urls(urls: Iterable[str]) -> list[str]:
     """Raises InvalidArgument if there are no URLs, or if a URL is invalid."""
     try:
         checked = sorted(parse_url(url, flag="peer URL") for url in urls)
