@@ -6,7 +6,9 @@ import asyncio
 import logging
 from typing import Final
 
+from raftkv.config import ServerConfig
 from raftkv.errors import NOT_A_LEARNER, DeadlineExceeded, FailedPrecondition, RequestError, Unavailable
+from raftkv.net.addresses import is_tls
 from raftkv.node import Node
 from raftkv.pb import store_pb2
 from raftkv.server import Server
@@ -60,9 +62,16 @@ async def _promote(server: Server, join: str, *, promotes_itself: bool) -> None:
         if promotes_itself:
             await server.members.change(store_pb2.MemberChange(promote=own), timeout_s=CALL_S)
         else:  # An additional vote goes through the API, which checks the login and writes the audit log.
-            async with client_to_join(server.config, ",".join((join, *server.config.client_urls))) as client:
+            async with client_to_join(server.config, await _with_own_urls(server.config, join)) as client:
                 await client.promote_member(own)
         log.info("has caught up, and is a voting member now")
+
+
+async def _with_own_urls(config: ServerConfig, join: str) -> str:
+    """Add the client URLs of this node that fit those in `join`, whose members might be gone by now."""
+    async with client_to_join(config, join) as client:
+        has_tls = any(map(is_tls, client.endpoints))
+    return ",".join((join, *(url for url in config.client_urls if is_tls(url) == has_tls)))
 
 
 def _has_lost_vote(node: Node) -> bool:

@@ -18,12 +18,30 @@ from raftkv.net.endpoints import parse_endpoint, parse_endpoints
         (("a:1", "http://a:1"), ("a:1",)),
         ("[::1]:2379", ("[::1]:2379",)),
         ("http://[fe80::1]:02379", ("[fe80::1]:2379",)),
-        ("https://a:1,http://b:2", ("https://a:1", "b:2")),
+        ("https://a:1,unix://b", ("https://a:1", "unix://b")),
         ("a:1,https://b:2", ("https://a:1", "https://b:2")),
     ],
 )
 def test_endpoints_are_parsed_from_strings_urls_and_lists(given: str | list[str], parsed: tuple[str, ...]) -> None:
     assert parse_endpoints(given) == parsed
+
+
+@pytest.mark.parametrize(
+    ("given", "tls"), [("https://a:1,http://b:2", False), ("HTTP://b:2,https://a:1", False), ("a:1,http://b:2", True)]
+)
+def test_a_plain_endpoint_is_refused_beside_one_with_tls(given: str, tls: bool) -> None:
+    with pytest.raises(ConfigError, match=r"http://b:2 would get passwords .* https://a:1 uses TLS"):
+        parse_endpoints(given, tls=tls)
+
+
+def test_only_plain_endpoints_are_accepted_beside_certificates() -> None:
+    assert parse_endpoints("http://a:1,http://b:2", tls=True) == ("a:1", "b:2")
+
+
+def test_a_single_call_may_add_tls_but_not_drop_it() -> None:
+    assert parse_endpoint("https://b:2", ["a:1"]) == "https://b:2"
+    with pytest.raises(ConfigError, match="unencrypted"):
+        parse_endpoint("http://b:2", ["https://a:1"])
 
 
 # etcdctl 3.4.23 connected with each of these to a server on 127.0.0.1:2379, or on the socket `kitchen:1`.
@@ -123,13 +141,13 @@ def test_an_invalid_endpoint_is_refused_with_the_allowed_format(bad: str | list[
 
 
 def test_an_endpoint_without_a_scheme_uses_tls_if_there_are_certificates() -> None:
-    assert parse_endpoints("a:1,http://b:2", tls=True) == ("https://a:1", "b:2")
+    assert parse_endpoints("a:1,unix://b", tls=True) == ("https://a:1", "unix://b")
 
 
 def test_an_endpoint_argument_of_a_call_has_the_same_format() -> None:
     assert parse_endpoint("b:2", ("https://a:1", "b:2")) == "b:2"
     assert parse_endpoint("c:3", ("https://a:1", "b:2")) == "https://c:3"
-    assert parse_endpoint("http://c:3", ("https://a:1",)) == "c:3"
+    assert parse_endpoint("http://c:3", ("a:1",), tls=True) == "c:3"
     assert parse_endpoint("c:3", ("a:1",)) == "c:3"
     with pytest.raises(ConfigError, match="more than one endpoint"):
         parse_endpoint("a:1,b:2", ("a:1",))

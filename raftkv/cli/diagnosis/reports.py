@@ -11,6 +11,7 @@ from typing import Any, Self
 
 from raftkv.cli.clients import HALF, await_names, caller_of
 from raftkv.cli.exits import Failure
+from raftkv.cli.listed_urls import ONLY_PLAIN, safe_urls
 from raftkv.cli.options import Settings
 from raftkv.diagnosis.doctor.cluster import Answer, Cluster, assembled
 from raftkv.diagnosis.doctor.split_brain import other_side
@@ -97,6 +98,9 @@ class Reports:
             for node, member in self.members.items()
             if node not in survey.replies and (refusals := survey.refusals_at(urls_of(member)))
         }
+        for node, member in self.members.items():
+            if node not in survey.replies and urls_of(member) and not self._urls_to_ask(member):
+                troubles[node] = ONLY_PLAIN
         return assembled(answers, troubles)
 
     def records(self) -> list[Record]:
@@ -139,7 +143,7 @@ class Reports:
             others = [
                 one for one in self.members.values() if one.ID not in survey.replies and f"{one.ID:x}" not in known
             ]
-            if urls := [url for one in others for url in urls_of(one) if not survey.refusals_at([url])]:
+            if urls := [url for one in others for url in self._urls_to_ask(one) if not survey.refusals_at([url])]:
                 self._await_member_names()
                 self._ask(path, urls, survey)
         return survey
@@ -151,7 +155,10 @@ class Reports:
         return has_timed_out and self._settings.dial_timeout < self._patient.dial_timeout
 
     def _member_urls(self) -> list[str]:
-        return [url for member in self.members.values() for url in urls_of(member)]
+        return [url for member in self.members.values() for url in self._urls_to_ask(member)]
+
+    def _urls_to_ask(self, member: rpc_pb2.Member) -> list[str]:
+        return safe_urls(self._settings, urls_of(member))
 
     def _await_member_names(self) -> None:
         await_names(self._patient, self._member_urls(), share=HALF)

@@ -17,6 +17,7 @@ from raftkv.cli.clients import HALF, await_names, caller_of
 from raftkv.cli.exits import AlreadyReported, Failure
 from raftkv.cli.lab.reaching import advice_after
 from raftkv.cli.lazy import LazyGroup, takes
+from raftkv.cli.listed_urls import ONLY_PLAIN, safe_urls
 from raftkv.cli.options import Integer, Settings, given, settings_of, shared_flag
 from raftkv.errors import PermissionDenied, RequestError
 from raftkv.pb import paths
@@ -148,7 +149,10 @@ def endpoints_of(ctx: click.Context) -> Settings:
         members = call(settings, paths.MEMBER_LIST).members
     except RequestError as error:
         raise Failure(f"failed to fetch endpoints from etcd cluster member list: {error.message}") from None
-    addresses = tuple(url for member in members for url in member.clientURLs)
+    for member in members:
+        if member.clientURLs and not safe_urls(settings, member.clientURLs):
+            raise Failure(f"cannot ask {member.name}: {ONLY_PLAIN}")
+    addresses = tuple(safe_urls(settings, (url for member in members for url in member.clientURLs)))
     if not addresses:
         raise Failure("no member of the cluster has client URLs; without --cluster, the given endpoints are used")
     return replace(settings, endpoints=addresses)

@@ -78,6 +78,8 @@ def _out_of_reach(cluster: Cluster) -> Iterator[Finding]:
 
 def _access_remedy(member: Member) -> str:
     trouble = member.trouble.lower()
+    if "only http://" in trouble:
+        return f"give {member.name} a certificate, and an https:// URL in --advertise-client-urls"
     if any(word in trouble for word in ("certificate", "tls", "ssl")):
         return f"check the certificate of {member.name} (--cert-file), and those given here: --cacert, --cert, --key"
     if any(word in trouble for word in ("user", "auth", "permission")):

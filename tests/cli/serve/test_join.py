@@ -217,3 +217,14 @@ def test_nodes_that_start_together_with_the_first_one_respect_its_number_of_vote
         node.wait_for("the cluster decides whether this member votes")
     with raftkv.connect(url) as kv:
         wait_for(lambda: sum(not member.is_learner for member in kv.members()) == voters, timeout_s=30)
+
+
+@pytest.mark.long
+def test_a_node_with_a_plain_and_a_tls_port_joins_at_a_plain_one_and_votes(servers, tmp_path):
+    cert, key = Authority(tmp_path / "ca").issue("n2", hosts=["127.0.0.1"])
+    urls = "http://127.0.0.1:{},https://127.0.0.1:{}".format(*servers.ports(2))
+    flags = ("--listen-client-urls", urls, f"--cert-file={cert}", f"--key-file={key}")
+
+    joined = start(servers, "n2", "--join", f"http://{start(servers, 'n1').ready().endpoint}", *flags)
+
+    assert joined.wait_for("is a voting member now")
