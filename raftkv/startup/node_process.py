@@ -135,7 +135,9 @@ async def run(
                         server = await start_server(
                             config, origin, answers=answers_of, data_lost=data_lost, is_url_chosen=is_url_chosen
                         )
-                    return await _run_until(signalled, server, join, systemd, accompany, promotes_itself=promotes_itself)
+                    return await _run_until(
+                        signalled, server, join, systemd, accompany, promotes_itself=promotes_itself
+                    )
                 except REPAIRABLE as error:
                     if signalled.is_set():
                         raise

@@ -13,7 +13,7 @@ from raftkv.node import Node
 from raftkv.pb import store_pb2
 from raftkv.server import Server
 from raftkv.server.readiness import voters_kept
-from raftkv.startup.join import CALL_S, client_to_join
+from raftkv.startup.join import CALL_S, client_to_join, uses_tls
 from raftkv.state.machine import MemberTable
 from raftkv.state.machine.successors import has_lost_vote
 
@@ -62,15 +62,14 @@ async def _promote(server: Server, join: str, *, promotes_itself: bool) -> None:
         if promotes_itself:
             await server.members.change(store_pb2.MemberChange(promote=own), timeout_s=CALL_S)
         else:  # An additional vote goes through the API, which checks the login and writes the audit log.
-            async with client_to_join(server.config, await _with_own_urls(server.config, join)) as client:
+            async with client_to_join(server.config, _with_own_urls(server.config, join)) as client:
                 await client.promote_member(own)
         log.info("has caught up, and is a voting member now")
 
 
-async def _with_own_urls(config: ServerConfig, join: str) -> str:
+def _with_own_urls(config: ServerConfig, join: str) -> str:
     """Add the client URLs of this node that fit those in `join`, whose members might be gone by now."""
-    async with client_to_join(config, join) as client:
-        has_tls = any(map(is_tls, client.endpoints))
+    has_tls = config.peer_tls.derived is not None or uses_tls(config, join)
     return ",".join((join, *(url for url in config.client_urls if is_tls(url) == has_tls)))
 
 

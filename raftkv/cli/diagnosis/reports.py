@@ -19,6 +19,7 @@ from raftkv.diagnosis.why.timeline import Record, record_in
 from raftkv.errors import USER_NAME_EMPTY, Code, RequestError, Unimplemented
 from raftkv.net.blocking_channel import NO_ANSWER
 from raftkv.net.caller import Caller, NoConnection, ask_all
+from raftkv.net.endpoints import PLAIN, SECURE
 from raftkv.pb import paths, report_pb2, rpc_pb2
 
 ANSWER_WAIT_S = 2.0
@@ -158,6 +159,8 @@ class Reports:
         return [url for member in self.members.values() for url in self._urls_to_ask(member)]
 
     def _urls_to_ask(self, member: rpc_pb2.Member) -> list[str]:
+        if self._settings.has_secret and not member.clientURLs:  # Its peer port uses TLS, whatever the URL says.
+            return [url.replace(PLAIN, SECURE) for url in urls_of(member)]
         return safe_urls(self._settings, urls_of(member))
 
     def _await_member_names(self) -> None:
