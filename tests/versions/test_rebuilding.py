@@ -1,4 +1,4 @@
-"""A member whose disk was emptied copies the data from members of another version."""
+"""Members of two versions rebuild an emptied member, and forward changes of the members to each other."""
 
 from __future__ import annotations
 
@@ -6,8 +6,17 @@ import shutil
 
 import pytest
 
+from raftkv.cli.main import run
 from tests.support import wait_for
-from tests.versions.clusters import assert_same_data, connect, identities, restart_with, voters, wait_for_log
+from tests.versions.clusters import (
+    assert_same_data,
+    connect,
+    identities,
+    make_leader,
+    restart_with,
+    voters,
+    wait_for_log,
+)
 from tests.versions.conftest import StartCluster
 from tests.versions.releases import Version
 
@@ -37,3 +46,30 @@ def test_a_member_with_an_emptied_disk_is_rebuilt_by_members_of_another_version(
     former_cluster_id, former_member_id = before.pop("n3")
     assert (cluster_id, after) == (former_cluster_id, before)
     assert member_id != former_member_id
+
+
+@pytest.mark.parametrize("leader", ["n1", "n2"], ids=["a current leader", "a leader of the release"])
+def test_with_users_a_follower_forwards_a_change_to_a_leader_of_another_version(
+    leader: str, released: Version, today: Version, start_cluster: StartCluster
+) -> None:
+    cluster = start_cluster(released)
+    restart_with(cluster, today, "n1")
+    make_leader(cluster, leader)
+    for words in ("user add root:secret", "user grant-role root root", "auth enable"):
+        assert run(["--endpoints", cluster.endpoint(leader), *words.split()]) == 0
+    follower = "n2" if leader == "n1" else "n1"
+
+    added = run(
+        [
+            "--endpoints",
+            cluster.endpoint(follower),
+            "--user=root:secret",
+            "member",
+            "add",
+            "n4",
+            "--learner",
+            "--peer-urls=http://127.0.0.1:1",
+        ]
+    )
+
+    assert added == 0
