@@ -35,6 +35,14 @@ def of_all(name: str, values: str, labels: str = "") -> Series:
     return {f'{name}{{job="raftkv",instance="n{number}"{labels}}}': values for number in (1, 2, 3)}
 
 
+def client_certificate(member: str, *, days: int, is_ending: bool) -> Series:
+    labels = f'{{job="raftkv",instance="{member}",name="shop"}}'
+    return {
+        f"raftkv_client_certificate_end_timestamp_seconds{labels}": f"{days * 86400}x200",
+        f"raftkv_client_certificate_ending{labels}": f"{is_ending:d}x200",
+    }
+
+
 def histogram(name: str, seconds: float, labels: str = "") -> Series:
     """A histogram of ten events a minute that all take this long."""
     found = {}
@@ -236,6 +244,15 @@ SICK: dict[str, tuple[Mapping[str, str], set[str]]] = {
     "a certificate ends": (
         of_all("raftkv_certificate_end_timestamp_seconds", f"{9 * 86400}x200", ',flag="--cert-file",file="a.pem"'),
         {"raftkvCertificateEndsSoon"},
+    ),
+    "a client's certificate ends": (
+        client_certificate("n1", days=9, is_ending=True),
+        {"raftkvClientCertificateEndsSoon"},
+    ),
+    "a client's certificate lasts a day": (client_certificate("n1", days=1, is_ending=False), set()),
+    "a client was renewed at another member": (
+        client_certificate("n1", days=9, is_ending=True) | client_certificate("n2", days=90, is_ending=False),
+        set(),
     ),
     "a clock is ahead": ({f"raftkv_clock_timestamp_seconds{{{N1}}}": "5+60x200"}, {"raftkvClocksApart"}),
 }

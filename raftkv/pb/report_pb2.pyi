@@ -2,6 +2,7 @@ from raftkv.pb import backup_pb2 as _backup_pb2
 from raftkv.pb import peer_pb2 as _peer_pb2
 from raftkv.pb import rpc_pb2 as _rpc_pb2
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from collections.abc import Iterable as _Iterable, Mapping as _Mapping
@@ -14,7 +15,7 @@ class NodeRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class NodeReport(_message.Message):
-    __slots__ = ("header", "name", "version", "clock", "started_at", "members", "voters", "outgoing_voters", "leader", "leader_since", "commit_index", "applied_index", "followers", "severity", "reasons", "alarms", "links", "machine", "settings", "storage", "certificates", "load", "memories", "drill", "last_term", "last_index", "tie_breaker", "spares", "refusals", "held", "claim", "other_histories", "outvoted", "pacing", "lags", "backups", "surroundings")
+    __slots__ = ("header", "name", "version", "clock", "started_at", "members", "voters", "outgoing_voters", "leader", "leader_since", "commit_index", "applied_index", "followers", "severity", "reasons", "alarms", "links", "machine", "settings", "storage", "certificates", "load", "memories", "drill", "last_term", "last_index", "tie_breaker", "spares", "refusals", "held", "claim", "other_histories", "outvoted", "pacing", "lags", "backups", "surroundings", "exposure", "client_certificates", "empty_passwords")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -52,6 +53,9 @@ class NodeReport(_message.Message):
     LAGS_FIELD_NUMBER: _ClassVar[int]
     BACKUPS_FIELD_NUMBER: _ClassVar[int]
     SURROUNDINGS_FIELD_NUMBER: _ClassVar[int]
+    EXPOSURE_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
+    EMPTY_PASSWORDS_FIELD_NUMBER: _ClassVar[int]
     header: _rpc_pb2.ResponseHeader
     name: str
     version: str
@@ -89,7 +93,60 @@ class NodeReport(_message.Message):
     lags: _containers.RepeatedCompositeFieldContainer[Lag]
     backups: _containers.RepeatedCompositeFieldContainer[_backup_pb2.Status]
     surroundings: Surroundings
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., clock: _Optional[float] = ..., started_at: _Optional[float] = ..., members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., voters: _Optional[_Iterable[int]] = ..., outgoing_voters: _Optional[_Iterable[int]] = ..., leader: _Optional[int] = ..., leader_since: _Optional[float] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., followers: _Optional[_Iterable[_Union[Follower, _Mapping]]] = ..., severity: _Optional[str] = ..., reasons: _Optional[_Iterable[str]] = ..., alarms: _Optional[_Iterable[_Union[_rpc_pb2.AlarmMember, _Mapping]]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., machine: _Optional[_Union[Machine, _Mapping]] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., storage: _Optional[_Union[Storage, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., memories: _Optional[_Union[Memories, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., spares: _Optional[_Union[Spares, _Mapping]] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., held: _Optional[str] = ..., claim: _Optional[_Union[_peer_pb2.Claim, _Mapping]] = ..., other_histories: _Optional[_Iterable[_Union[OtherHistory, _Mapping]]] = ..., outvoted: _Optional[_Iterable[int]] = ..., pacing: _Optional[_Union[Pacing, _Mapping]] = ..., lags: _Optional[_Iterable[_Union[Lag, _Mapping]]] = ..., backups: _Optional[_Iterable[_Union[_backup_pb2.Status, _Mapping]]] = ..., surroundings: _Optional[_Union[Surroundings, _Mapping]] = ...) -> None: ...
+    exposure: Exposure
+    client_certificates: _containers.RepeatedCompositeFieldContainer[ClientCertificate]
+    empty_passwords: EmptyPasswords
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., clock: _Optional[float] = ..., started_at: _Optional[float] = ..., members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., voters: _Optional[_Iterable[int]] = ..., outgoing_voters: _Optional[_Iterable[int]] = ..., leader: _Optional[int] = ..., leader_since: _Optional[float] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., followers: _Optional[_Iterable[_Union[Follower, _Mapping]]] = ..., severity: _Optional[str] = ..., reasons: _Optional[_Iterable[str]] = ..., alarms: _Optional[_Iterable[_Union[_rpc_pb2.AlarmMember, _Mapping]]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., machine: _Optional[_Union[Machine, _Mapping]] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., storage: _Optional[_Union[Storage, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., memories: _Optional[_Union[Memories, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., spares: _Optional[_Union[Spares, _Mapping]] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., held: _Optional[str] = ..., claim: _Optional[_Union[_peer_pb2.Claim, _Mapping]] = ..., other_histories: _Optional[_Iterable[_Union[OtherHistory, _Mapping]]] = ..., outvoted: _Optional[_Iterable[int]] = ..., pacing: _Optional[_Union[Pacing, _Mapping]] = ..., lags: _Optional[_Iterable[_Union[Lag, _Mapping]]] = ..., backups: _Optional[_Iterable[_Union[_backup_pb2.Status, _Mapping]]] = ..., surroundings: _Optional[_Union[Surroundings, _Mapping]] = ..., exposure: _Optional[_Union[Exposure, _Mapping]] = ..., client_certificates: _Optional[_Iterable[_Union[ClientCertificate, _Mapping]]] = ..., empty_passwords: _Optional[_Union[EmptyPasswords, _Mapping]] = ...) -> None: ...
+
+class Exposure(_message.Message):
+    __slots__ = ("ports", "is_insecure", "has_users")
+    PORTS_FIELD_NUMBER: _ClassVar[int]
+    IS_INSECURE_FIELD_NUMBER: _ClassVar[int]
+    HAS_USERS_FIELD_NUMBER: _ClassVar[int]
+    ports: _containers.RepeatedCompositeFieldContainer[Port]
+    is_insecure: bool
+    has_users: bool
+    def __init__(self, ports: _Optional[_Iterable[_Union[Port, _Mapping]]] = ..., is_insecure: _Optional[bool] = ..., has_users: _Optional[bool] = ...) -> None: ...
+
+class Port(_message.Message):
+    __slots__ = ("url", "is_for_peers", "protection", "is_open")
+    class Protection(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        NONE: _ClassVar[Port.Protection]
+        TLS: _ClassVar[Port.Protection]
+        CERTIFICATE: _ClassVar[Port.Protection]
+    NONE: Port.Protection
+    TLS: Port.Protection
+    CERTIFICATE: Port.Protection
+    URL_FIELD_NUMBER: _ClassVar[int]
+    IS_FOR_PEERS_FIELD_NUMBER: _ClassVar[int]
+    PROTECTION_FIELD_NUMBER: _ClassVar[int]
+    IS_OPEN_FIELD_NUMBER: _ClassVar[int]
+    url: str
+    is_for_peers: bool
+    protection: Port.Protection
+    is_open: bool
+    def __init__(self, url: _Optional[str] = ..., is_for_peers: _Optional[bool] = ..., protection: _Optional[_Union[Port.Protection, str]] = ..., is_open: _Optional[bool] = ...) -> None: ...
+
+class ClientCertificate(_message.Message):
+    __slots__ = ("name", "ends_at", "is_ending")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ENDS_AT_FIELD_NUMBER: _ClassVar[int]
+    IS_ENDING_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    ends_at: float
+    is_ending: bool
+    def __init__(self, name: _Optional[str] = ..., ends_at: _Optional[float] = ..., is_ending: _Optional[bool] = ...) -> None: ...
+
+class EmptyPasswords(_message.Message):
+    __slots__ = ("users", "count", "unchecked")
+    USERS_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    UNCHECKED_FIELD_NUMBER: _ClassVar[int]
+    users: _containers.RepeatedScalarFieldContainer[str]
+    count: int
+    unchecked: int
+    def __init__(self, users: _Optional[_Iterable[str]] = ..., count: _Optional[int] = ..., unchecked: _Optional[int] = ...) -> None: ...
 
 class Surroundings(_message.Message):
     __slots__ = ("remembered_names", "silent_files", "logs")

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from raftkv.config import ServerConfig
 from raftkv.net.listeners.exchange import Answer
 from raftkv.net.listeners.http2_protocol import Traffic
+from raftkv.net.listeners.seen_certificates import SeenCertificates
 from raftkv.net.listeners.uploads import ClientMemory
 from raftkv.node import Node
 from raftkv.node.health.watchdogs import DiskSpace
@@ -52,6 +53,7 @@ class Sources:
     backups: BackupService
     transport: PeerTransport
     client_traffic: Traffic
+    client_certificates: SeenCertificates
     memory: ClientMemory
     stopping: asyncio.Event
 

@@ -22,6 +22,7 @@ def ssl_error(reason: str) -> ssl.SSLError:
         ("TLSV13_ALERT_CERTIFICATE_REQUIRED", "it requires a client certificate from a CA that it trusts"),
         ("SSLV3_ALERT_BAD_CERTIFICATE", "it requires a client certificate from a CA that it trusts"),
         ("TLSV1_ALERT_UNKNOWN_CA", "it requires a client certificate from a CA that it trusts"),
+        ("SSLV3_ALERT_CERTIFICATE_EXPIRED", "the client certificate has expired, or that of its CA"),
         ("SSLV3_ALERT_HANDSHAKE_FAILURE", "or supports none of the ciphers offered here"),
         ("TLSV1_ALERT_PROTOCOL_VERSION", "it refused the TLS handshake: protocol version"),
         ("WRONG_VERSION_NUMBER", "it does not use TLS"),

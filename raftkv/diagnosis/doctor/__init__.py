@@ -15,6 +15,7 @@ whose data the others refuse, and `split_brain.py` two histories that both serve
 a continuous backup, and `capacity.py` the memory limits and quotas. `symptoms.py` names what is wrong with a member that runs.
 `zone_loss.py` reports on a cluster in several zones, and `zone_advice.py` chooses the step that lets it survive each.
 `surroundings.py` names a member that continues without its name servers, certificate files or log.
+`protection.py` names open ports, empty passwords, and the certificates of clients that are about to expire.
 
 `raftkv doctor`, `raftkv top` and the page at `/` show the findings. A rolling restart checks the findings before it
 stops each node. All functions of the doctor are pure, and take plain values.

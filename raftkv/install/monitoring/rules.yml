@@ -342,6 +342,19 @@ groups:
           summary: "{{ $labels.flag }} {{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
           description: "After that, new connections fail. Replace the file. If systemd's LoadCredential= passes it, also restart the member."
           mend: "replace the file; if systemd's LoadCredential= passes it, also restart the member"
+      - alert: raftkvClientCertificateEndsSoon
+        # A later certificate of the same name, at any member, shows that the client was renewed.
+        expr: >-
+          (
+            max by (cluster, namespace, job, name) (raftkv_client_certificate_end_timestamp_seconds * raftkv_client_certificate_ending)
+            >= max by (cluster, namespace, job, name) (raftkv_client_certificate_end_timestamp_seconds)
+          ) - time()
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the certificate of the client {{ $labels.name }} ends in {{ $value | humanizeDuration }}"
+          description: "After that, its next connection fails. The alert ends with the first connection that uses a new certificate."
+          mend: "renew the client's certificate"
       - alert: raftkvDependencyFails
         expr: raftkv_remembered_names + raftkv_silent_files + raftkv_logs_failing > 0
         for: 5m

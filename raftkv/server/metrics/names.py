@@ -102,6 +102,8 @@ OUR_HELP = {
     "raftkv_logs_failing": "Log outputs, including the audit log, that block or cannot be written.",
     "raftkv_log_lines_dropped_total": "Lines that this member has dropped instead of waiting for a log output.",
     "raftkv_certificate_end_timestamp_seconds": "Expiry time of this member's certificates, by flag and file.",
+    "raftkv_client_certificate_end_timestamp_seconds": "Latest expiry time of clients' certificates, by common name.",
+    "raftkv_client_certificate_ending": "Whether that certificate is in use, and near its end or beyond.",
     "raftkv_queue_jobs": "Jobs by state. Queues without their own label (see --metrics-names) are added up.",
     "raftkv_queue_oldest_waiting_seconds": "Age of the oldest waiting job; 0 if none waits.",
     "raftkv_queue_longest_running_seconds": "Time for which this member has seen the same job run; 0 if none runs.",
