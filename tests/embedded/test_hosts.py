@@ -23,7 +23,7 @@ import sys, raftkv
 
 directory, hosts, address, cluster, *flags = sys.argv[1:]
 try:
-    with raftkv.member(directory, join=hosts, address=address, cluster=cluster, linger=0, flags=flags) as kv:
+    with raftkv.member(directory, join=hosts, address=address, cluster=cluster, linger=0, flags=flags, insecure=True) as kv:
         print("ready", flush=True)
         for line in sys.stdin:
             print(eval(line), flush=True)

@@ -226,7 +226,7 @@ def test_unusable_certificates_stop_the_start_with_one_line(servers: Servers, ca
         f"--key-file: {key} is not the key of the certificate in --cert-file {certificate}"
     )
     assert servers.start(*url).refusal(2) == (
-        f"--listen-client-urls: {https(port)} needs a certificate: --cert-file and --key-file, or --auto-tls"
+        f"--listen-client-urls: {https(port)} needs a certificate: --secret-file, --cert-file and --key-file, or --auto-tls"
     )
 
 
