@@ -1,6 +1,8 @@
 """A web application with the same settings on all of its hosts, and no database server.
 
     pip install gunicorn
+    raftkv secret create cluster.secret    # once; copy it to each host
+    export SECRET=cluster.secret
     HOSTS=10.0.0.1,10.0.0.2,10.0.0.3 gunicorn --workers 4 --bind 0.0.0.0:8000 web_application:app
 
     curl -X PUT -d blue http://10.0.0.1:8000/mode
@@ -22,7 +24,9 @@ import raftkv
 
 SETTINGS = "settings/"
 
-kv = raftkv.member(os.environ.get("DIRECTORY", "data"), join=os.environ.get("HOSTS", ""))
+kv = raftkv.member(
+    os.environ.get("DIRECTORY", "data"), join=os.environ.get("HOSTS", ""), secret=os.environ.get("SECRET")
+)
 # A dictionary with the settings of all hosts. Reading needs no request. If most hosts are down, a new worker begins with
 # the settings that this host has.
 settings = kv.mirror(SETTINGS, allow_stale=True)
