@@ -41,6 +41,8 @@ OLDEST_GIVE_WAY: Final = 14
 """From this cluster version on, sessions and tokens fit the smallest member, because the oldest ones are removed."""
 NAMED_SENDERS: Final = 14
 """A member that supports this cluster version identifies itself when it forwards a membership change."""
+EMPTY_REVISIONS: Final = 14
+"""From this cluster version on, a full store can add a revision without changes, to compact its last deletions."""
 CLUSTER_VERSION_MIN: Final = 12
 """The highest cluster version of `OLDEST_RELEASE`. A leader raises a lower one before it appends any other command.
 

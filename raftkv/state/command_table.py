@@ -134,6 +134,7 @@ COMMANDS: Final[Mapping[str, ClientCommand | MemberCommand]] = {
     "sign_in": MemberCommand(changes_data=False),
     "tokens_used": MemberCommand(changes_data=False),
     "settings": MemberCommand(changes_data=False),
+    "compact_past": MemberCommand(changes_data=False),
     "jump": MemberCommand(changes_data=False),
 }
 CLIENT_COMMANDS: Final = {name: row for name, row in COMMANDS.items() if isinstance(row, ClientCommand)}

@@ -128,6 +128,7 @@ JUDGES: Final[Mapping[str, Judge | None]] = MappingProxyType(
         "raise_version": None,
         "sign_in": None,
         "tokens_used": None,
+        "compact_past": None,
     }
 )
 """The permission check for each kind of command. It is None for the kinds that only members create. While

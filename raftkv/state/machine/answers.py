@@ -96,6 +96,8 @@ def apply_command(
                 return claim(store, command.claim)
             case "compaction":
                 return commands.compact(store, command.compaction, wanted=wanted)
+            case "compact_past":
+                return commands.compact_past(store, command.compact_past)
             case "range":
                 return rpc_pb2.RangeResponse.FromString(read_range(store, command.range)) if wanted else None
             case "lease_renew":

@@ -43,6 +43,7 @@ T = TypeVar("T", bound=Hashable)
 HARMLESS: Final = frozenset(
     {
         "alarm",
+        "compact_past",
         "compaction",
         "delete_range",
         "lease_renew",

@@ -1,7 +1,7 @@
 """Schedules the work that the state machine defers, in slices between the jobs of the apply thread.
 
-In the order of their priority, the slices delete expired sessions and write the tombstones of large deletions, and
-remove compacted records. None of them changes the result of a read or of a log entry, so each member follows its own
+In the order of their priority, the slices delete expired sessions and write the tombstones of large deletions,
+remove compacted records, and pack their pages. None of them changes the result of a read or of a log entry, so each member follows its own
 schedule.
 """
 
@@ -14,6 +14,7 @@ from raftkv.state.machine.compaction_pace import CompactionPace
 from raftkv.state.machine.config import StoreLimits
 from raftkv.state.machine.records import Records, delete_expired_sessions
 from raftkv.state.machine.unflushed import Unflushed
+from raftkv.state.mvcc.compaction.packer import Effort
 from raftkv.state.mvcc.lmdb_library import lmdb_errors
 from raftkv.state.mvcc.store import DELETIONS_AT_A_TIME, Store
 
@@ -41,6 +42,7 @@ class Upkeep:
         """The records are replaced whenever the state is loaded, even during a retry."""
         self._store = store
         self._compactor = store.compactor
+        self._packer = store.packer
         self._limits = limits
         self._unflushed = unflushed
         self._records = current_records
@@ -57,9 +59,12 @@ class Upkeep:
         self._written_last = records
         self._pace.wrote(records, size_bytes)
 
-    def space_measured(self, *, has_spare: bool) -> None:
-        """Report whether there is so much space that compacted records may wait. Any thread may call this."""
+    def space_measured(self, *, has_spare: bool, effort: Effort | None = Effort.LOW) -> None:
+        """Report whether there is so much space that compacted records may wait, and how tightly pages must be packed.
+        Any thread may call this.
+        """
         self._has_spare_space = has_spare
+        self._packer.effort = effort
 
     def hasten_commit(self) -> None:
         """Make a commit due, because writes wait for freed space, which only counts from the next commit on."""
@@ -71,8 +76,29 @@ class Upkeep:
         return self._records().sessions.has_expired or bool(self._store.deferred_deletions)
 
     def compact_due(self) -> bool:
-        """Whether the database contains compacted records that can be removed now."""
-        return self._compactor.is_due()
+        """Whether the database contains compacted records that can be removed now, or pages to pack."""
+        return self._compactor.is_due() or self._packer.is_due()
+
+    @property
+    def is_packed(self) -> bool:
+        """Whether the last commit shows all the space that packing frees. Any thread may ask."""
+        return not (self._packer.is_due() or self._packer.awaits_commit)
+
+    def hasten_packing(self) -> bool:
+        """Pack some pages, or make the commit due that packing waits for. Returns `is_packed`."""
+        if not self.pack_some() and self._packer.awaits_commit:
+            self.hasten_commit()
+        return self.is_packed
+
+    def pack_some(self) -> bool:
+        """Pack the next pages, and return whether the pass goes on."""
+        packer = self._packer
+        pages_before, work_before = packer.pages_packed, packer.work_done
+        has_more = self._retry_when_full("pack", packer.pack_some)
+        if packer.pages_packed > pages_before:
+            self._unflushed.note_change(pages=packer.pages_packed - pages_before)
+        self._pace.looked_at(packer.work_done - work_before)
+        return has_more
 
     def do_some(self) -> bool:
         """Process some expired sessions and deferred deletions or, if there are none, remove some compacted records.
@@ -100,7 +126,9 @@ class Upkeep:
         return self._compact_slice() and self._should_compact()
 
     def _should_compact(self) -> bool:
-        return self.compact_due() and not self._round_waits()
+        if self._compactor.is_due():
+            return not self._round_waits()
+        return self._packer.is_due() and not (self._pace.is_busy and self._has_spare_space)
 
     def _round_waits(self) -> bool:
         """Return whether the round that is due should wait for further compactions (`compaction_pace`)."""
@@ -114,8 +142,8 @@ class Upkeep:
         return store.records_written < self._round_begins_at
 
     def _compact_slice(self) -> bool:
-        if not self.compact_due():
-            return False
+        if not self._compactor.is_due():
+            return self.pack_some()
         records = self._limits.compact_records
         pages_before, work_before = self._compactor.pages_swept, self._compactor.work_done
         has_more = self._retry_when_full("compact", lambda: self._compactor.compact_some(records=records))

@@ -37,7 +37,7 @@ uncommitted ones.
     creation_order  keys by create revision, for the queues behind locks
     derived         keeps the caches and the free jobs current
     free_jobs       the free jobs of queues      sorted_keys     a large sorted set
-    compaction      physical removal             hashing         HashKV
+    compaction      removal and packing          hashing         HashKV
     history         changes for watches          bulk_deletions  key ranges of large deletions
     lmdb_file       reads LMDB's file itself     checking        checks a whole state before it is opened
     leases          leases and their keys        offline_summary a summary of a file that no process has open

@@ -34,6 +34,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import cached_property
+from math import ceil
 from pathlib import Path
 
 import lmdb
@@ -105,8 +106,8 @@ class Reader:
 
 @dataclass(frozen=True, slots=True)
 class Use:
-    """The size of the databases. Free pages, which LMDB uses again, do not count, and neither do the additional pages
-    of keys with more than a few dozen versions.
+    """The size of the databases. Free pages, which LMDB uses again, do not count. Before LMDB 0.9.36, neither
+    do the additional pages of keys with more than a few dozen versions.
 
     Attributes:
         stored_bytes: size of the pages in the data file.
@@ -328,14 +329,22 @@ class Environment:
 
     def use(self, txn: lmdb.Transaction[bytes], index_txn: lmdb.Transaction[bytes]) -> Use:
         """Measure the databases that these transactions show."""
-        stored = [self._stored_index, self.meta, self.leases, self.lease_deadlines, self.lease_keys]
+        stored, attached = [self._stored_index, self.meta, self.leases, self.lease_deadlines], [self.lease_keys]
         if (long := self._long_keys) is not None:
-            stored += long.index, long.order, long.lease_keys
-        stats = [txn.stat(database) for database in stored]
+            stored += long.index, long.order
+            attached.append(long.lease_keys)
+        stats, values = [txn.stat(database) for database in stored], txn.stat(self.revisions)
+        index_bytes = self.index.estimate_bytes(index_txn)
+        # The count of these pages keeps those of ended leases for ever, even in copies (`_mdb_cursor_del` in mdb.c).
+        # An attached key takes about as much as an entry of the index.
+        key_pages = index_bytes / max(1, values["entries"]) / self.page_bytes
+        for one in map(txn.stat, attached):
+            pages = min(one["leaf_pages"], ceil(key_pages * one["entries"]))
+            stats.append({**one, "leaf_pages": pages, "branch_pages": 0})
         return Use(
-            stored_bytes=sum(map(bytes_of, [*stats, txn.stat(self.revisions)])),
+            stored_bytes=sum(map(bytes_of, [*stats, values])),
             memory_bytes=self.index.memory_bytes(index_txn),
-            index_bytes=self.index.estimate_bytes(index_txn),
+            index_bytes=index_bytes,
             scattered_pages=sum(max(1, one["leaf_pages"], one["entries"] // VERSIONS_PER_PAGE_MIN) for one in stats),
         )
 

@@ -25,6 +25,7 @@ from __future__ import annotations
 import os
 import struct
 from array import array
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from itertools import groupby, islice
@@ -41,6 +42,7 @@ _OVERFLOW_HEADER: Final = struct.Struct("<QHHI")  # header of a large value: pag
 _NODE: Final = struct.Struct("<HHHH")  # node header: lower and upper half of the data's size, flags, length of the key
 _NODE_BYTES: Final = _NODE.size
 _unpack_node = _NODE.unpack_from
+_POINTER_BYTES: Final = 2
 _NUMBER: Final = struct.Struct("<Q")
 _TREE: Final = struct.Struct("<IHHQQQQQ")
 _META: Final = struct.Struct(
@@ -102,6 +104,22 @@ class Page:
         self._pointers = _pointers(data)[0]
         self.keys = [data[at + _NODE_BYTES : at + _NODE_BYTES + _unpack_node(data, at)[3]] for at in self._pointers]
 
+    def node_for(self, key: bytes) -> int:
+        """Return the node of a branch below which a key belongs. LMDB does not use the first key of a branch."""
+        return bisect_right(self.keys, key, 1) - 1
+
+    def sizes(self) -> tuple[list[int], int]:
+        """Return the space that each node takes in a leaf, and the number of pages that its large values take."""
+        sizes, large_pages = [], 0
+        for at in self._pointers:
+            low, high, flags, key_bytes = _unpack_node(self._data, at)
+            size = low | high << 16
+            if flags == _BIG:
+                large_pages += (_HEADER_BYTES + size - 1) // len(self._data) + 1
+                size = _NUMBER.size
+            sizes.append(_POINTER_BYTES + _NODE_BYTES + key_bytes + size + 1 & ~1)
+        return sizes, large_pages
+
     def child(self, node: int) -> int:
         low, middle, high, _ = _unpack_node(self._data, self._pointers[node])
         return int(low | middle << 16 | high << 32)
@@ -118,6 +136,17 @@ class Page:
         return self._pointers[node] + _NODE_BYTES + len(self.keys[node])
 
 
+def leaf_room_bytes(page_bytes: int) -> int:
+    return page_bytes - _HEADER_BYTES
+
+
+def leaf_bytes(key_bytes: int, value_bytes: int, page_bytes: int) -> int:
+    """Return the space that a record will take in its leaf. If two do not fit, the value gets pages of its own."""
+    size = _POINTER_BYTES + _NODE_BYTES + key_bytes
+    size += value_bytes if 2 * (size + value_bytes) <= page_bytes - _HEADER_BYTES else _NUMBER.size
+    return size + 1 & ~1
+
+
 def fetch(descriptor: int, offset: int, size: int) -> None:
     """Ask the kernel to read a part of a file into its cache."""
     if hasattr(os, "posix_fadvise"):  # macOS lacks it.
@@ -127,7 +156,7 @@ def fetch(descriptor: int, offset: int, size: int) -> None:
 
 class PageFile:
     """An LMDB file that no process writes to. Read each tree only once: a page that is read twice counts as damage.
-    `prefetch` only needs that no commit is in progress.
+    `prefetch` and `compaction.pages` only need that no commit is in progress.
     """
 
     def __init__(self, path: Path, meta: Meta | None = None, *, has_directory: bool = True) -> None:
@@ -293,6 +322,16 @@ class PageFile:
     def unchecked_page(self, number: int) -> Page:
         """Raises: CorruptionError, StorageError, struct.error."""
         return Page(self._read(min(number, self.meta.last_page) * self._page_bytes, self._page_bytes))
+
+    def unchecked_tree(self, name: bytes) -> Tree:
+        """Return the header of a named database; all of them fit on one page. Also raises ValueError."""
+        main = self.unchecked_page(self.meta.main.root)
+        return main.subtree(main.keys.index(name))
+
+    def free_bytes(self, number: int) -> int:
+        """Return the unused space of a branch or a leaf that was not checked. Raises as `unchecked_page` does."""
+        *_, lower, upper = _HEADER.unpack(self._read(number * self._page_bytes, _HEADER_BYTES))
+        return int(upper - lower)
 
     def _fetch(self, block: int) -> None:
         if block * _BLOCK_BYTES < self.used_bytes:  # A damaged page can name a block beyond the end.

@@ -7,7 +7,7 @@ check nothing and report no errors.
 from __future__ import annotations
 
 import struct
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -52,7 +52,7 @@ def _nodes(file: PageFile, places: Sequence[_Place]) -> Iterator[tuple[Page, int
         page = file.unchecked_page(number)
         start = 0
         while page.keys and start < len(keys):
-            after = bisect_right(page.keys, keys[start], 1)  # LMDB does not use the first key of a branch.
+            after = page.node_for(keys[start]) + 1
             end = bisect_left(keys, page.keys[after], start + 1) if after < len(page.keys) else len(keys)
             yield page, after - 1, keys[start:end]
             start = end

@@ -132,7 +132,7 @@ def test_a_batch_with_an_invalid_put_is_not_plain(others):
 
 @pytest.mark.parametrize("kind", [None, *sorted(set(COMMANDS) - door.WRITES)])
 def test_a_command_that_begins_as_a_put_counts_as_the_kind_with_which_it_ends(kind):
-    last = store_pb2.Command(**{kind: 99 if kind == "raise_version" else {}} if kind else {})
+    last = store_pb2.Command(**{kind: 99 if kind in ("raise_version", "compact_past") else {}} if kind else {})
     hidden = PUT.SerializeToString() + last.SerializeToString() if kind else b""
     parsed = door.parse(batch(*[PUT] * 8, hidden))
 

@@ -38,8 +38,8 @@ def may(table: UserTable, command: store_pb2.Command) -> bool:
 @pytest.mark.parametrize("operation", sorted(JUDGES))
 def test_commands_without_a_user_are_refused_except_those_of_members(table: UserTable, operation: str) -> None:
     command = Command()
-    if operation == "raise_version":
-        command.raise_version = 1
+    if operation in ("raise_version", "compact_past"):
+        setattr(command, operation, 1)
     else:
         getattr(command, operation).SetInParent()
 

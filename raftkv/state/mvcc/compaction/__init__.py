@@ -11,7 +11,10 @@ once, and not once for each record on it. The duration depends on the number of 
 not on the number of keys. If these writes are a large part of the store, one *scan* of the index replaces the walk and
 the pruning (`scan`).
 
-Changes at the compact revision itself stay until the next compaction, because a watch can still begin there.
+Changes at the compact revision itself stay until the next compaction, because a watch can still begin there. A full
+store gets no later write, so its leader adds an empty revision (`commands.compact_past`).
+
+After the commit of a sweep, the values that are left on sparse pages are *packed* onto fewer ones.
 
 After a restart, the index again has all values that the sweep had not reached, and the round is repeated. The sweep
 deletes a tombstone after the versions before it, so no deleted key returns.
@@ -22,4 +25,6 @@ Nodes make different progress, but this does not affect the results of reads and
     compactor   `Compactor`: the progress, and the parts of a round
     rounds      the work that remains of a round
     scan        finds obsolete entries in the index
+    packer      decides when pages are packed
+    pages       finds sparse pages, and writes their records again
 """

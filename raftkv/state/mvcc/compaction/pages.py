@@ -1,0 +1,131 @@
+"""Finds sparse pages of the database `revisions`, and writes their records onto fewer pages.
+
+LMDB merges a page only when it is less than a quarter full, and does not tell how full one is. So the search reads the
+last commit from the file. Its result is only a hint: the records are taken from the open transaction.
+
+Source: LMDB 0.9, mdb.c: `mdb_rebalance`, `mdb_page_split`. If they change, pages are less full, but no record differs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import repeat, takewhile
+from typing import Final, NamedTuple
+
+import lmdb
+
+from raftkv.state.mvcc.lmdb_file import PageFile, Pair, leaf_bytes, leaf_room_bytes
+
+RUN_RECORDS_MAX: Final = 500
+RUN_PAGES_MAX: Final = 64
+"""A run ends at either limit. Writing it then takes about 2 ms. With shorter runs, more room is lost at their ends."""
+PLACEHOLDER_SHARE: Final = 0.4
+"""Two placeholders fit on a page, but not three. One keeps its page from being merged."""
+
+
+class Leaf(NamedTuple):
+    """A page with the records from `low` to before `high`."""
+
+    number: int
+    low: bytes
+    high: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """Neighbouring leaves. `is_sparse` says whether they are worth writing again."""
+
+    low: bytes
+    high: bytes
+    is_sparse: bool
+    pages: int
+
+
+def leaves_from(file: PageFile, position: bytes, *, before: int = 0) -> Iterator[Leaf]:
+    """Yield the leaves from the one for this key on, or from up to `before` earlier ones, without reading them. The last
+    leaf still grows, and is left out.
+    """
+
+    def below(number: int, depth: int, low: bytes, high: bytes) -> Iterator[Leaf]:
+        page = file.unchecked_page(number)
+        bounds = [low, *page.keys[1:], high]
+        first = page.node_for(position) - (0 if depth > 2 else before)
+        for node in range(max(0, first), len(page.keys)):
+            if depth > 2:
+                yield from below(page.child(node), depth - 1, bounds[node], bounds[node + 1])
+            elif bounds[node + 1]:
+                yield Leaf(page.child(node), bounds[node], bounds[node + 1])
+
+    tree = file.unchecked_tree(b"revisions")
+    return below(tree.root, tree.depth, b"", b"") if tree.depth > 1 else iter(())
+
+
+def first_run(file: PageFile, leaves: Sequence[Leaf], gain_min: float) -> Run:
+    """Return a run that begins with the first leaf. It is sparse if packing frees `gain_min` of its pages.
+
+    A large value is copied, too, so its own pages count among those of the run.
+    """
+    free_bytes_min = gain_min * file.meta.page_bytes
+    if dense := list(takewhile(lambda leaf: file.free_bytes(leaf.number) < free_bytes_min, leaves)):
+        return Run(dense[0].low, dense[-1].high, is_sparse=False, pages=len(dense))
+    page_room = leaf_room_bytes(file.meta.page_bytes)
+    best, best_gain = None, 0.0
+    room = packed = pages = records = 0
+    for count, leaf in enumerate(leaves, start=1):
+        sizes, large_pages = file.unchecked_page(leaf.number).sizes()
+        for size in sizes:
+            if size > room:
+                packed, room = packed + 1, page_room
+            room -= size
+        pages += 1 + large_pages
+        records += len(sizes)
+        # The room on the last page is lost, so a run that fills it is preferred to a slightly longer one.
+        gain = count - packed + 4 * (1 - room / page_room)
+        if count - packed >= gain_min * pages and gain > best_gain:
+            best, best_gain = Run(leaves[0].low, leaf.high, is_sparse=True, pages=pages), gain
+        if records >= RUN_RECORDS_MAX or pages >= RUN_PAGES_MAX:
+            break
+    # The second half might begin a run with the following leaves.
+    return best or Run(leaves[0].low, leaves[(count - 1) // 2].high, is_sparse=False, pages=count)
+
+
+def rewrite(txn: lmdb.Transaction[bytes], database: lmdb._Database, run: Run, page_bytes: int) -> int:
+    """Write the records of a run onto as few pages as their order allows, and return their number.
+
+    Plain inserts would leave room for one more record on each page, which is half a page if they are large. So the first
+    record of each page is written as a placeholder, which gets a page of its own, and then the pages are filled.
+
+    After an error, the transaction must be aborted.
+    """
+    with txn.cursor(database) as cursor:
+        is_there = cursor.set_range(run.low)
+        records: list[Pair] = list(takewhile(lambda one: one[0] < run.high, cursor)) if is_there else []
+        if not records:
+            return 0
+        entries = txn.stat(database)["entries"]
+        placeholder = bytes(int(PLACEHOLDER_SHARE * page_bytes))
+        firsts = _first_records(records, page_bytes)
+        first, *others = firsts
+        cursor.put(first, placeholder)  # Otherwise, the emptied pages would take records from the page before the run.
+        are_gone = all(map(txn.delete, (key for key, _ in records[1:]), repeat(b""), repeat(database)))
+        # In descending order, each split leaves one placeholder behind, and the last two share the first page.
+        spacer = first + b"\0"
+        cursor.putmulti([(key, placeholder) for key in (*reversed(others), spacer)])
+        txn.delete(spacer, db=database)
+        cursor.putmulti(firsts.items())
+        cursor.putmulti(one for one in records if one[0] not in firsts)
+    assert are_gone, f"a record from {run.low!r} on was not found"
+    assert txn.stat(database)["entries"] == entries, f"packing from {run.low!r} has changed the records"
+    return len(records)
+
+
+def _first_records(records: Sequence[Pair], page_bytes: int) -> dict[bytes, bytes]:
+    firsts, room = {}, 0
+    for key, value in records:
+        size = leaf_bytes(len(key), len(value), page_bytes)
+        if size > room:
+            room = leaf_room_bytes(page_bytes)
+            firsts[key] = value
+        room -= size
+    return firsts
