@@ -184,6 +184,16 @@ SICK: dict[str, tuple[Mapping[str, str], set[str]]] = {
         of_all("etcd_mvcc_db_total_size_in_use_in_bytes", f"{GIB * 97 // 100}x200"),
         {"etcdDatabaseQuotaLowSpace"},
     ),
+    "history fills the store": (
+        of_all("etcd_mvcc_db_total_size_in_use_in_bytes", f"{GIB * 95 // 100}x200")
+        | of_all("raftkv_removable_history_bytes", f"{GIB // 5}x200"),
+        set(),
+    ),
+    "data has displaced the history": (
+        of_all("etcd_mvcc_db_total_size_in_use_in_bytes", f"{GIB * 95 // 100}x200")
+        | of_all("raftkv_removable_history_bytes", f"{GIB // 20}x200"),
+        {"etcdDatabaseQuotaLowSpace"},
+    ),
     "memory allows little more": (
         of_all("etcd_server_quota_backend_bytes", f"{GIB // 9}x200"),
         {"etcdDatabaseQuotaLowSpace"},

@@ -468,7 +468,7 @@ def test_a_run_stops_before_its_history_causes_an_alarm_or_a_compaction(measure,
 
         result = measure(at(kv), *FLOOD, *flags)
         wait_for(lambda: kv.status().db_size_in_use > 33_000 * result["calls"]["put"]["count"])
-        too_large = raftkv(*SMALL, at(kv), *FLOOD, *flags, "--keys=250")
+        too_large = raftkv(*SMALL, at(kv), *FLOOD, *flags, "--keys=400")
 
         assert (reason in result["stopped_early"], result["errors"]) == (True, {})
         assert (too_large.code, b"this run may write" in too_large.err) == (1, True)
@@ -487,7 +487,7 @@ def test_check_perf_ends_early_only_if_it_could_fill_the_store(raftkv, system):
         assert (b"Throughput" in large.out, kv.maintenance.alarms(), kv.count(prefix="")) == (True, (), 0)
 
 
-@pytest.mark.parametrize(("flags", "count", "share"), [(SHIPPED, 426, b"79 %"), (["--limit-history"], 45, b"10 %")])
+@pytest.mark.parametrize(("flags", "count", "share"), [(SHIPPED, 508, b"94 %"), (["--limit-history"], 45, b"10 %")])
 def test_check_perf_warns_that_it_displaces_history_and_gives_its_verdict(raftkv, flags, count, share):
     with store("raftkv", *flags, QUOTA) as (_, kv):
         line = (at(kv), "check", "perf", "--duration=1s")
@@ -538,7 +538,7 @@ def test_runs_in_a_row_do_not_spend_the_same_room(raftkv):
 )
 def test_the_line_of_the_production_guide_displaces_old_history_only_with_consent(raftkv, quota_mb, size):
     with store("raftkv", *SHIPPED, f"--quota-backend-bytes={quota_mb}MB") as (_, kv):
-        revisions = [kv.put("app", bytes(60_000)).revision for _ in range(int(0.78 * quota_mb * 2**20 / 61_440))]
+        revisions = [kv.put("app", bytes(60_000)).revision for _ in range(int(0.93 * quota_mb * 2**20 / 61_440))]
         line = ("bench", at(kv), "--rate=500", "-w=json", *size)
 
         unbounded, unconfirmed = raftkv(*line, "--yes"), raftkv(*line, "--space=100MB")

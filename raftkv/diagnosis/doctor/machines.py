@@ -22,6 +22,8 @@ SYNC_SLOW_S: Final = 0.1
 SYNCS_MIN: Final = 100
 """Minimum number of syncs that are needed to judge the speed of a disk."""
 QUOTA_FULL: Final = 0.9
+KEYS_FILL: Final = 0.85
+"""With more current data, a compaction alone might not get the database below `QUOTA_FULL`, where the alarm ends."""
 FREE_SHARE_MIN: Final = 0.05
 FREE_BYTES_MIN: Final = 1 << 30
 """The doctor warns if a disk has fewer free bytes than this, and also less than `FREE_SHARE_MIN` of its size."""
@@ -93,15 +95,29 @@ def _is_compacted(report: NodeReport) -> bool:
     return report.load.compact_revision >= report.header.revision
 
 
+def space_remedy(report: NodeReport) -> str:
+    """Return what makes room in an almost full database. Deleting keys is only advised if they fill it."""
+    storage, revision = report.storage, report.header.revision
+    more = "restart the members, one by one, with a larger --quota-backend-bytes"
+    if storage.database_bytes_in_use * (1 - storage.history_share) > KEYS_FILL * storage.quota_bytes:
+        then = "" if report.settings.compacts else " and run raftkv compaction with the new revision"
+        return f"delete keys that are not needed{then}, or {more}"
+    if _is_compacted(report):  # The server refuses to compact the same revision again.
+        return f"the history is compacted already, and is being removed; if this stays for minutes, {more}"
+    return f"raftkv compaction {revision} --physical --command-timeout 10m"
+
+
 def _space(report: NodeReport) -> Iterator[Finding]:
     storage = report.storage
-    if storage.quota_bytes and storage.database_bytes_in_use > QUOTA_FULL * storage.quota_bytes:
-        make_room = "delete keys that are not needed, or raise --quota-backend-bytes"
+    size = storage.database_bytes_in_use
+    # Below the quota, history that gives way to writes is no reason to act.
+    lasting = size * (1 - storage.history_share) if report.settings.compacts and size < storage.quota_bytes else size
+    if storage.quota_bytes and lasting > QUOTA_FULL * storage.quota_bytes:
         yield Finding(
             check="space",
             what=f"the database of {report.name} uses {storage.database_bytes_in_use / storage.quota_bytes:.0%} of its quota",
             why="when the quota is exceeded, all members refuse puts",
-            mend=make_room if _is_compacted(report) else f"raftkv compaction {report.header.revision}, or {make_room}",
+            mend=space_remedy(report),
         )
     wanted = min(FREE_BYTES_MIN, FREE_SHARE_MIN * storage.total_bytes)
     if storage.total_bytes and storage.free_bytes < wanted:

@@ -11,6 +11,7 @@ from raftkv.diagnosis.doctor.absence import broken_links, link_remedy, reason, r
 from raftkv.diagnosis.doctor.capacity import MORE_MEMORY, memory_share
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
+from raftkv.diagnosis.doctor.machines import space_remedy
 from raftkv.diagnosis.doctor.symptoms import crash_loop, lag_with_cause, slow_link
 from raftkv.errors import NOT_CAUGHT_UP
 from raftkv.pb import rpc_pb2
@@ -155,24 +156,14 @@ def _no_space(cluster: Cluster, node: NodeId) -> tuple[str, str]:
     ):
         return "a larger index would not fit into the memory of a quorum", MORE_MEMORY.format(name="the voters")
     if is_any_full or is_unknown:
-        return f"the database of {name} exceeds its quota", _space_remedy(cluster)
+        fullest = max(cluster.reports, key=lambda report: report.storage.database_bytes_in_use)
+        return f"the database of {name} exceeds its quota", space_remedy(fullest)
     if member is not None and member.report is None:
         return (
             f"{name} raised this alarm and is gone; the other members have enough space",
             "raftkv alarm disarm; otherwise the leader clears the alarm within five minutes",
         )
     return f"the alarm of {name} is active, although the members have enough space", "raftkv alarm disarm"
-
-
-def _space_remedy(cluster: Cluster) -> str:
-    # The server refuses to compact the same revision again, and no put creates a new one during this alarm.
-    if any(report.load.compact_revision >= cluster.revision for report in cluster.reports):
-        return (
-            "the history is compacted already: if the alarm stays for minutes, delete keys that are not needed, or "
-            "restart the members, one by one, with a larger --quota-backend-bytes"
-        )
-    wait = "--command-timeout 10m"
-    return f"raftkv compaction {cluster.revision} --physical {wait} && raftkv defrag --cluster {wait}"
 
 
 def _cut(cluster: Cluster) -> Iterator[Finding]:

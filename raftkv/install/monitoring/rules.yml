@@ -119,19 +119,23 @@ groups:
           description: "Slow commits delay ranges and large transactions. Give the member a faster disk, or one of its own."
           mend: "a faster disk, or one of its own"
       # The quota metric is lower than the flag if the memory or the disks allow less. A cache keeps a store at up to 80 %.
+      # History keeps it at up to 95 %, but gives way to writes, so the warning leaves it out.
       - alert: etcdDatabaseQuotaLowSpace
         expr: >-
-          100 * last_over_time(etcd_mvcc_db_total_size_in_use_in_bytes[5m]) / last_over_time(etcd_server_quota_backend_bytes[5m]) > 85
+          100 * (
+            last_over_time(etcd_mvcc_db_total_size_in_use_in_bytes[5m]) - last_over_time(raftkv_removable_history_bytes[5m])
+            or last_over_time(etcd_mvcc_db_total_size_in_use_in_bytes[5m])
+          ) / last_over_time(etcd_server_quota_backend_bytes[5m]) > 85
         for: 2m
         labels: { severity: warning }
         annotations: &space_words
           summary: "the database of {{ $labels.instance }} has {{ $value | humanize }} % of what quota, memory and disk allow; beyond that, puts fail"
           description: >-
-            At 100 %, the alarm NOSPACE stops new data. raftkv doctor names the limit. Raise it, or delete keys.
-          mend: "raftkv doctor names the limit; raise it, or delete keys"
+            At 100 %, the alarm NOSPACE stops new data. raftkv doctor names the limit, and what frees space.
+          mend: "raftkv doctor names the limit, and what frees space"
       - alert: etcdDatabaseQuotaLowSpace
         expr: >-
-          100 * last_over_time(etcd_mvcc_db_total_size_in_use_in_bytes[5m]) / last_over_time(etcd_server_quota_backend_bytes[5m]) > 95
+          100 * last_over_time(etcd_mvcc_db_total_size_in_use_in_bytes[5m]) / last_over_time(etcd_server_quota_backend_bytes[5m]) > 97
         for: 1m
         labels: { severity: critical }
         annotations: *space_words

@@ -4,7 +4,7 @@ Servers report their size up to a second late, which is enough to fill a small q
 advance, and pays a high estimate for each write. It also stops if the reported size reaches a *ceiling*, because an
 application can write at the same time.
 
-A busy store stays at 75 to 80 % of its limit. A run there *displaces* the oldest
+A busy store stays at 93 to 95 % of its limit, or at 75 to 80 % with evictable keys. A run there *displaces* the oldest
 history, which needs the user's own budget, and consent.
 """
 
@@ -17,12 +17,14 @@ from raftkv.lab.bench.workloads import WORKLOADS, Plan
 from raftkv.wording import size_text
 
 FULL_SHARE: Final = 0.7
-"""At 80 % of its limit, raftkv can drop history and evictable keys."""
+"""From 80 % of its limit on, raftkv can drop history and evictable keys."""
+COMPACTING_SHARE: Final = 0.94
+"""Without evictable keys, it drops history only above this share."""
 HALVING_SHARE: Final = 0.1
 """`--limit-history` without a retention can halve the history at any size from 11 % on; see `server/space/plan.py`."""
-URGENT_SHARE: Final = 0.88
-"""Above this share, raftkv drops half of its history, and not only the oldest."""
-DISPLACING_SHARE: Final = 0.86
+URGENT_SHARE: Final = 0.99
+"""Above this share, raftkv can drop half of its history, and not only the oldest."""
+DISPLACING_SHARE: Final = 0.97
 """The ceiling of a run that displaces history. It leaves room for the writes that are not reported yet."""
 EVICTING_SHARE: Final = 0.79
 """The same beside evictable keys. From 80 % on, they give way if there is little history, which no client can count."""
@@ -103,7 +105,7 @@ def displacing_allowance(
     state = _state(size_bytes, limit_bytes)
     if wanted_bytes is None:
         advice = "say how much, as in --space 100MB"
-        return Allowance(0, FULL_SHARE, f"{state}, so a run would displace its oldest history; {advice}")
+        return Allowance(0, FULL_SHARE, f"{state}, so a run can displace its oldest history; {advice}")
     if might_evict:
         ceiling_share = EVICTING_SHARE
         room_bytes = int(EVICTING_SHARE * limit_bytes) - size_bytes
@@ -111,7 +113,7 @@ def displacing_allowance(
     else:
         ceiling_share = DISPLACING_SHARE
         room_bytes = int(URGENT_SHARE * limit_bytes) - size_bytes
-        risk = f"above {100 * URGENT_SHARE:.0f} %, it would drop half of its history; use fewer --keys or a low --rate"
+        risk = f"above {100 * URGENT_SHARE:.0f} %, it could drop half of its history; use fewer --keys or a low --rate"
         if _is_slow_enough(plan, costs, room_bytes, limit_bytes):
             room_bytes = wanted_bytes
     if room_bytes < wanted_bytes:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 
 from raftkv.errors import RequestError
 from raftkv.lab.bench.allowance import (
+    COMPACTING_SHARE,
     EVICTING_SHARE,
     HALVING_SHARE,
     SIZE_DELAY_S,
@@ -88,7 +89,9 @@ async def history_share(target: Target, observer: Observer) -> float:
     if observer.histories & {"short", "limited"}:
         async with replace(target, namespace=None).client() as whole_store:
             if await might_have_other_keys(whole_store, ROOT):
-                return HALVING_SHARE if "short" in observer.histories else EVICTING_SHARE
+                if "short" in observer.histories:
+                    return HALVING_SHARE
+                return EVICTING_SHARE if await _might_have_evictable_keys(target) else COMPACTING_SHARE
     return 1.0
 
 

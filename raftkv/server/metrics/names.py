@@ -65,6 +65,7 @@ OUR_HELP = {
     "raftkv_build_info": "This member's version of raftkv, as a label; the value is 1.",
     "raftkv_clock_timestamp_seconds": "Current time on this member's clock.",
     "raftkv_disk_room_bytes": "Free space on the disk of the data directory, above the limit of the watchdog.",
+    "raftkv_removable_history_bytes": "Estimated history that would give way to writes; 0 below 80 % of the limit.",
     "raftkv_voters": "Number of voting members.",
     "raftkv_learners": "Number of non-voting members.",
     "raftkv_spares": "Learners that could replace a lost voter now. Reported only by the leader, if the cluster keeps a number of voters.",

@@ -5,6 +5,7 @@
                  history: counts what                 └─► eviction   deletes the oldest evictable keys
                  a compaction would free
 
-`plan` has all thresholds. Compaction by age or by revisions is in `background/compaction.py`.
+`plan` has the thresholds, and `capacity` tells the state machine how tightly to pack its pages.
+Compaction by age or by revisions is in `background/compaction.py`.
 `client_room` measures how much memory clients may use.
 """

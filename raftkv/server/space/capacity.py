@@ -23,6 +23,7 @@ from raftkv.raft import RoleName
 from raftkv.server.profiles import Profiles, profile_of
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import StateMachine
+from raftkv.state.mvcc.compaction.packer import Effort
 from raftkv.system.memory_limit import index_bytes_max, memory_limit_bytes
 
 MEMORY_POLL_INTERVAL_S: Final = 10.0
@@ -30,6 +31,10 @@ MEMORY_POLL_INTERVAL_S: Final = 10.0
 RESERVE_SHARE: Final = 0.1
 RESERVE_BYTES_MIN: Final = 32 << 20
 """The database can exceed a small quota by several commits before the alarm is raised."""
+PACK_TIGHTLY_AT: Final = 0.97
+"""A store that only history fills stays below this share of its limit, and so does not pay for the highest effort."""
+PACKING_BYTES: Final = 16 << 20
+"""Packing writes up to two commits before it can reuse the pages that it has freed."""
 
 
 class OwnProfile:
@@ -85,6 +90,8 @@ class Capacity:
         self._last_limit_bytes = 0.0
         self.has_spare_space = False
         """Whether the database could double within the limits, and on this member."""
+        self.history_bytes = 0.0
+        """An estimate of the history that would give way to writes. It is 0 in a store that is far from its limit."""
         self.expects_room = False
         """Whether history gives way to all writes, and the keeper has not yet failed to make room in this way."""
 
@@ -105,7 +112,7 @@ class Capacity:
     @property
     def limit_bytes(self) -> float:
         """The size of the database above which new data is refused, because of the quota or the memory."""
-        return min(self.quota_bytes, self._fitting_bytes(self.memory_bytes))
+        return self.allowed_bytes()
 
     @property
     def share(self) -> float:
@@ -117,7 +124,11 @@ class Capacity:
 
         `sizes` are those of the database and of its index; by default, at the last commit. The result is never 0.
         """
-        return max(1, min(self.quota_bytes, self.room_bytes, self._fitting_bytes(self.memory_bytes, sizes)))
+        return max(1, min(self.room_bytes, self.allowed_bytes(sizes)))
+
+    def allowed_bytes(self, sizes: tuple[int, int] | None = None) -> float:
+        """Like `usable_bytes`, whatever the disks."""
+        return min(self.quota_bytes, self._fitting_bytes(self.memory_bytes, sizes))
 
     def gain_bytes(self, size_bytes: int, index_bytes: int) -> float:
         """Return how much of `usable_bytes` the removal of some data frees. If memory is short, only its index counts."""
@@ -126,13 +137,22 @@ class Capacity:
             return size_bytes
         return usable_bytes * index_bytes / index_bytes_max(self.memory_bytes)
 
-    def look(self) -> None:
-        """Update `has_spare_space`, and the limit that keeps `is_full` cheap. Call this regularly."""
+    def look(self, *, has_alarm: bool = False) -> None:
+        """Update `has_spare_space`, the effort of packing, and the limit that keeps `is_full` cheap. Call it regularly."""
         own = self._profiles.own()
         self._last_limit_bytes = self.limit_bytes
         limit_bytes = min(self._last_limit_bytes, own.room_bytes, self._fitting_bytes(own.memory_bytes))
         self.has_spare_space = own.room_bytes < inf and 2 * self._machine.bytes_in_use < limit_bytes
-        self._machine.upkeep.space_measured(has_spare=self.has_spare_space)
+        effort = self._effort(own.room_bytes, limit_bytes, has_alarm=has_alarm)
+        self._machine.upkeep.space_measured(has_spare=self.has_spare_space, effort=effort)
+
+    def _effort(self, room_bytes: float, limit_bytes: float, *, has_alarm: bool) -> Effort | None:
+        size_bytes = self._machine.bytes_in_use
+        if room_bytes <= self._machine.bytes_at_commit < size_bytes + PACKING_BYTES:
+            return None  # The disk is almost full, and the file has few free pages.
+        if has_alarm or size_bytes > PACK_TIGHTLY_AT * limit_bytes:
+            return Effort.HIGH
+        return Effort.LOW if self.has_spare_space else Effort.MEDIUM
 
     def is_full(self) -> bool:
         """Return whether this member refuses new data even without an alarm. Only the leader does, because the database

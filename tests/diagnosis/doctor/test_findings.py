@@ -406,16 +406,35 @@ def test_the_99th_percentile_of_latencies_is_computed_from_histograms() -> None:
     assert quantile_s([10, 0, 0, 0, 0, 0, 0, 0, 0, 2], 0.99) == 0.0
 
 
-@pytest.mark.long
-def test_no_compaction_is_recommended_if_all_history_is_compacted() -> None:
+@pytest.mark.parametrize(
+    ("history_share", "compacts", "is_compacted", "advice"),
+    [
+        (0.02, True, False, "delete keys that are not needed, or restart"),
+        (0.02, False, True, "delete keys that are not needed and run raftkv compaction"),
+        (0.3, False, False, "raftkv compaction 50 "),
+        (0.97, False, True, "the history is compacted already"),
+    ],
+)
+def test_deleting_keys_is_advised_only_if_they_fill_the_store(
+    history_share: float, compacts: bool, is_compacted: bool, advice: str
+) -> None:
     reports = healthy()
-    every("storage", history_share=0.97, database_bytes_in_use=300 << 20, quota_bytes=310 << 20)(reports)
-    every("settings", compacts=False)(reports)
-    every("load", compact_revision=reports["n1"].header.revision)(reports)
+    every("storage", history_share=history_share, database_bytes_in_use=300 << 20, quota_bytes=310 << 20)(reports)
+    every("settings", compacts=compacts)(reports)
+    every("load", compact_revision=is_compacted * reports["n1"].header.revision)(reports)
 
     (mend,) = {finding.mend for finding in examine(cluster_of(reports))}
 
-    assert mend == "delete keys that are not needed, or raise --quota-backend-bytes"
+    assert mend.startswith(advice)
+    assert ("delete" in mend) == ("delete" in advice)
+
+
+def test_history_that_gives_way_may_almost_fill_the_store() -> None:
+    reports = healthy()
+    every("storage", history_share=0.2, database_bytes_in_use=95 << 20, quota_bytes=100 << 20)(reports)
+    every("settings", compacts=True)(reports)
+
+    assert examine(cluster_of(reports)) == []
 
 
 def test_history_that_is_compacted_or_small_is_no_finding() -> None:
@@ -472,18 +491,17 @@ def test_doctor_does_not_wait_for_a_dead_member_to_catch_up(match_index: int) ->
 def test_doctor_does_not_suggest_to_compact_a_full_database_twice() -> None:
     reports = healthy()
     over_quota(reports)
+    every("storage", history_share=0.9)(reports)
     ((what, before),) = alarm_advice(cluster_of(reports))
 
     every("load", compact_revision=50)(reports)
     ((_, after),) = alarm_advice(cluster_of(reports))
 
     assert mentions(what, "NOSPACE", "n2", "quota")
-    assert (
-        before
-        == "raftkv compaction 50 --physical --command-timeout 10m && raftkv defrag --cluster --command-timeout 10m"
-    )
-    assert mentions(after, "delete keys", "--quota-backend-bytes")
+    assert before == "raftkv compaction 50 --physical --command-timeout 10m"
+    assert mentions(after, "--quota-backend-bytes")
     assert "raftkv compaction" not in after
+    assert "delete keys" not in after
 
 
 def test_doctor_suggests_to_disarm_the_alarm_of_a_dead_member_only_if_the_others_have_space() -> None:
@@ -497,7 +515,7 @@ def test_doctor_suggests_to_disarm_the_alarm_of_a_dead_member_only_if_the_others
 
     assert mentions(what, "NOSPACE", "n2", "gone")
     assert mend.startswith("raftkv alarm disarm")
-    assert mend_if_full.startswith("raftkv compaction")
+    assert mend_if_full.startswith("delete keys")
 
 
 def test_doctor_suggests_to_disarm_an_alarm_that_a_client_has_raised() -> None:

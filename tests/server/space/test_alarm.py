@@ -31,10 +31,11 @@ class First:
         node: Any = SimpleNamespace(raft=raft, members=members, name_of=str)
         machine: Any = SimpleNamespace(
             bytes_in_use=500 * MIB,
+            bytes_at_commit=500 * MIB,
             index_bytes=200 * MIB,
             applied_term=1,
             records=SimpleNamespace(alarms=alarms),
-            upkeep=SimpleNamespace(space_measured=lambda has_spare: None),
+            upkeep=SimpleNamespace(space_measured=lambda has_spare, effort: None),
         )
         self.capacity = Capacity(node, machine, profiles)
         self.capacity.look()

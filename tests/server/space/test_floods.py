@@ -27,8 +27,10 @@ async def measured(sizes, profiles):
         stopped=SimpleNamespace(done=lambda: not left),
         read_local=lambda *_, **__: asyncio.sleep(0, (left.pop(0), 0, True)),
     )
-    machine = SimpleNamespace(compact_revision=0, bytes_in_use=0)
-    capacity = SimpleNamespace(look=lambda: None, usable_bytes=lambda *_: 100, share=0)
+    machine = SimpleNamespace(revision=1, compact_revision=0, bytes_in_use=0)
+    capacity = SimpleNamespace(
+        look=lambda **_: None, usable_bytes=lambda *_: 100, allowed_bytes=lambda *_: 100, share=0
+    )
     alarm = SimpleNamespace(leads=False, is_raised=False, warn=lambda: None, change=lambda _: asyncio.sleep(0))
     keeper = SpaceKeeper(node, machine, capacity, profiles, alarm)
     await keeper.keep_measuring()

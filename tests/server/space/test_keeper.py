@@ -2,8 +2,9 @@
 
 import re
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
+from itertools import islice
 from urllib.request import urlopen
 
 import pytest
@@ -30,6 +31,11 @@ def compacted(kv):
     return max(0, kv.hash_kv().compact_revision)
 
 
+def metric(endpoint, name):
+    with urlopen(f"http://{endpoint}/metrics", timeout=WAIT_S) as response:
+        return float(re.search(rf"^{name} (.+)$", response.read().decode(), re.MULTILINE)[1])
+
+
 def test_a_deletion_in_a_nearly_full_store_stays_in_the_history_until_writes_need_its_room():
     with raftkv.testing.cluster(1, flags=FLAGS) as cluster, cluster.connect(timeout=WAIT_S) as kv:
 
@@ -38,7 +44,7 @@ def test_a_deletion_in_a_nearly_full_store_stays_in_the_history_until_writes_nee
                 kv.increment("visits")
                 time.sleep(POLL_INTERVAL_S)
 
-        revision = [kv.put(f"{number % 3}/{number}", PERCENT).revision for number in range(84)][-1]
+        revision = [kv.put(f"{number % 3}/{number}", PERCENT).revision for number in range(97)][-1]
         let_the_keeper_measure()
 
         kv.delete(prefix="0/")
@@ -85,12 +91,84 @@ def test_without_flags_history_stays_while_there_is_room_and_never_stops_writes(
         assert (kv.get("own").version, kv.maintenance.alarms()) == (300, ())
 
 
+def test_old_values_stay_in_a_store_that_is_nine_tenths_full_and_later_only_the_oldest_go():
+    with raftkv.testing.cluster(1, flags=FLAGS[:1]) as cluster, cluster.connect(timeout=WAIT_S) as kv:
+        revisions = [kv.put(f"own/{number % 70}", PERCENT).revision for number in range(93)]
+        wait_for(lambda: metric(cluster.endpoints[0], "raftkv_removable_history_bytes") > 0.1 * QUOTA, "an estimate")
+        wait_for(lambda: kv.status().db_size_in_use > 0.9 * QUOTA, "a commit")
+        assert not compacted(kv)
+
+        for number in range(23, 29):
+            kv.put(f"own/{number}", PERCENT)
+        wait_for(lambda: compacted(kv) and kv.status().db_size_in_use < 0.95 * QUOTA, "a compaction")
+
+        assert revisions[70] < compacted(kv) < revisions[80]
+
+
+@pytest.mark.parametrize(("count", "is_compacted"), [(40, False), (500, True)], ids=["3 MiB", "40 MiB"])
+def test_a_full_disk_takes_only_a_large_history(count, is_compacted):
+    flags = [f"--watchdog-disk-free={1 << 50}"]  # The disk seems full.
+    with raftkv.testing.cluster(1, flags=flags) as cluster, cluster.connect(timeout=WAIT_S) as kv:
+        for _ in range(count):
+            kv.put("own", PERCENT)
+        wait_for(lambda: compacted(kv) or kv.status().db_size_in_use > count * len(PERCENT), "a commit")
+        time.sleep(2 * POLL_INTERVAL_S)
+
+        wait_for(lambda: bool(compacted(kv)) is is_compacted, "the expected history")
+
+
+def fill(kv, rows_of, lease=0):
+    """Write batches until the store is full."""
+    with suppress(raftkv.ResourceExhausted):
+        for batch in range(1000):
+            kv.put_many(rows_of(batch), lease=lease)
+    wait_for(kv.maintenance.alarms, "the alarm")
+
+
+@pytest.mark.parametrize("way", ["deletion", "lease", "kept history"])
+def test_the_end_of_all_keys_in_one_revision_ends_the_alarm(way):
+    flags = [f"--quota-backend-bytes={QUOTA // 8}", *(["--limit-history=false"] if way == "kept history" else [])]
+    with raftkv.testing.cluster(3, flags=flags) as cluster, cluster.connect(timeout=WAIT_S) as kv:
+        lease = kv.lease(600)
+        fill(
+            kv, lambda batch: {f"own/{batch}/{at:032}": "0123456789" for at in range(100)}, lease.id * (way == "lease")
+        )
+        count, deleted_at = kv.count(prefix=""), kv.status().revision + 1
+        with kv.watch(prefix="", revision=deleted_at) as early:
+            if way == "lease":
+                lease.revoke()
+            else:
+                kv.delete(prefix="own/")
+            if way == "kept history":
+                kv.compact(deleted_at)
+            wait_for(lambda: not kv.maintenance.alarms(), "the end of the alarm")
+
+            assert kv.put("later", "").revision == deleted_at + 2
+            with suppress(raftkv.Compacted):  # Its outbox can be too small for the events.
+                assert [len(list(batch)) for batch in islice(early, 2)] == [count, 1]
+        with pytest.raises(raftkv.Compacted), kv.watch(prefix="", revision=deleted_at) as late:
+            next(late)
+        with kv.watch(prefix="", revision=deleted_at + 1) as resumed:
+            assert next(resumed).revision == deleted_at + 2
+        assert len({kv.hash_kv(deleted_at + 2, endpoint=one).hash for one in cluster.endpoints}) == 1
+
+
+def test_lasting_values_among_heartbeats_fill_most_of_the_quota():
+    def rows_of(batch):
+        return dict((f"beat/{at}", bytes(300)) if at % 10 else (f"own/{batch}/{at}", bytes(600)) for at in range(100))
+
+    flags = [f"--quota-backend-bytes={QUOTA // 2}"]
+    with raftkv.testing.cluster(1, flags=flags) as cluster, cluster.connect(timeout=WAIT_S) as kv:
+        fill(kv, rows_of)
+
+        assert 600 * kv.count(prefix="own/") > 0.55 * QUOTA / 2
+
+
 def test_the_quota_metric_and_the_history_follow_the_memory_limit(tmp_path):
     def share():
-        with urlopen(f"http://{cluster.endpoint('n1')}/metrics", timeout=WAIT_S) as response:
-            values = dict(re.findall(r"^(\w+) (.+)$", response.read().decode(), re.MULTILINE))
-        return float(values["etcd_mvcc_db_total_size_in_use_in_bytes"]) / float(
-            values["etcd_server_quota_backend_bytes"]
+        endpoint = cluster.endpoint("n1")
+        return metric(endpoint, "etcd_mvcc_db_total_size_in_use_in_bytes") / metric(
+            endpoint, "etcd_server_quota_backend_bytes"
         )
 
     with LocalCluster.temporary(nodes=1, proxy=False) as cluster:
@@ -104,7 +182,7 @@ def test_the_quota_metric_and_the_history_follow_the_memory_limit(tmp_path):
             wait_for(lambda: 0.4 < share() < 0.8, "a commit")
             assert not compacted(kv)
 
-            for _ in range(210):
+            for _ in range(330):
                 write()
 
             wait_for(lambda: compacted(kv), "a compaction")

@@ -16,6 +16,7 @@ from tests.server.profiles import profiles_of
 CACHE, ALARM = {"has_evictable": True}, {"has_alarm": True}
 KEPT, LIMITED, SHORT = ({"history": one} for one in (History.KEPT, History.LIMITED, History.SHORT))
 FOLLOWS = {"leads": False}
+COMPACTED = {"is_compacted": True}
 BURST = LIMITED | {"expects_room": True}
 
 
@@ -29,18 +30,29 @@ def facts_of(size, more):
 
 CASES = {
     "room is left": (790, CACHE | LIMITED | counted(700), Action.NONE),
-    "no flag": (810, counted(700), Action.COMPACT),
-    "a deletion can be undone": (855, counted(280) | {"live_bytes": 850}, Action.NONE),
-    "later writes need its room": (880, counted(280) | {"live_bytes": 850}, Action.COMPACT),
-    "a deletion in a full store": (1001, ALARM | counted(280) | {"live_bytes": 1000}, Action.COMPACT | Action.HALVE),
+    "history stays while writes have room": (925, counted(700), Action.NONE),
+    "it is counted ahead": (940, {}, Action.COUNT),
+    "but stays": (940, counted(700), Action.NONE),
+    "no flag": (955, counted(700), Action.COMPACT),
+    "a short history goes early": (810, SHORT | counted(700), Action.COMPACT),
+    "a deletion can be undone": (965, counted(280) | {"live_bytes": 960}, Action.NONE),
+    "later writes need its room": (980, counted(280) | {"live_bytes": 960}, Action.COMPACT),
+    "a deletion in a full store": (1001, ALARM | counted(280) | {"live_bytes": 1000}, Action.COMPACT),
+    "the operator has compacted all but the deletions": (
+        1400,
+        KEPT | COMPACTED | ALARM | counted(1400),
+        Action.COMPACT,
+    ),
+    "kept deletions stop no write": (990, KEPT | COMPACTED | counted(990), Action.NONE),
+    "kept history evicts nothing": (1010, KEPT | COMPACTED | ALARM | CACHE | counted(0, 500), Action.NONE),
     "the gain is counted first": (810, CACHE, Action.COUNT),
     "history goes before keys": (810, CACHE | counted(50, 500), Action.COMPACT),
     "too little history": (810, CACHE | counted(10, 500), Action.EVICT),
     "nothing to gain for a cache": (890, CACHE | counted(5, 5), Action.NONE),
     "nothing to gain for the flag": (950, SHORT | counted(5), Action.NONE),
     "nothing to gain in a full store": (1010, ALARM | counted(5), Action.NONE),
-    "a small gain ends the alarm": (904, ALARM | counted(5), Action.COMPACT | Action.HALVE),
-    "writes outrun the count": (890, LIMITED | counted(30), Action.COMPACT | Action.HALVE),
+    "a small gain ends the alarm": (904, ALARM | counted(5), Action.COMPACT),
+    "writes outrun the count": (890, CACHE | counted(30), Action.COMPACT | Action.HALVE),
     "followers leave it to the leader": (890, CACHE | FOLLOWS, Action.NONE),
     "all history is kept": (1010, KEPT | CACHE | ALARM, Action.NONE),
     "growth since a start": (120, SHORT, Action.HALVE),
@@ -48,7 +60,7 @@ CASES = {
     "full": (1001, KEPT, Action.RAISE_ALARM),
     "full, with history": (1001, LIMITED, Action.RAISE_ALARM | Action.COUNT),
     "a burst": (1001, BURST, Action.COUNT),
-    "a burst at a follower": (1001, BURST | FOLLOWS | counted(500), Action.COMPACT | Action.HALVE),
+    "a burst at a follower": (1001, BURST | FOLLOWS | counted(500), Action.COMPACT),
     "a follower below its limit": (999, BURST | FOLLOWS, Action.NONE),
     "a follower after the alarm": (1001, BURST | FOLLOWS | ALARM, Action.NONE),
     "a full follower": (1001, FOLLOWS, Action.NONE),
@@ -73,9 +85,33 @@ def test_evictable_writes_slow_down_only_while_a_compaction_is_overdue(least, si
     assert facts_of(size, CACHE | FOLLOWS | {"least_bytes": least}).room_for_small_bytes == room
 
 
-@pytest.mark.parametrize("flags", [SHORT, LIMITED])
+@pytest.mark.parametrize(
+    ("size", "more", "wanted"), [(955, {}, 25), (1100, {}, 170), (1000, ALARM, 110), (810, CACHE, 47.5)]
+)
+def test_only_the_history_is_counted_that_writes_need(size, more, wanted):
+    assert facts_of(size, more).wanted_bytes == pytest.approx(wanted)
+
+
+@pytest.mark.parametrize(
+    ("size_mib", "allowed_mib", "history_mib", "least_mib", "action"),
+    [
+        pytest.param(2, 2048, 1, 0, Action.NONE, id="a small store"),
+        pytest.param(500, 2048, 20, 0, Action.NONE, id="little history"),
+        pytest.param(500, 2048, 40, 500, Action.COMPACT, id="much history"),
+        pytest.param(500, 2048, 40, 470, Action.COMPACT | Action.HALVE, id="a flood"),
+        pytest.param(8, 8.2, 1, 0, Action.COMPACT, id="the quota is near, too"),
+    ],
+)
+def test_a_full_disk_costs_history_only_if_that_frees_much(size_mib, allowed_mib, history_mib, least_mib, action):
+    sizes = {"size": size_mib, "limit": size_mib, "allowed": allowed_mib, "history": history_mib, "least": least_mib}
+
+    assert next_action(Facts(leads=True, **{f"{name}_bytes": mib * 2**20 for name, mib in sizes.items()})) == action
+
+
 @pytest.mark.parametrize("live", [0, 500, 850])
-@pytest.mark.parametrize("growth", [1, 3, 70])
+@pytest.mark.parametrize(
+    ("flags", "growth"), [(SHORT, 1), (SHORT, 3), (SHORT, 70), (CACHE, 70), (LIMITED, 1), (LIMITED, 45)]
+)
 def test_a_limited_history_never_fills_the_store(flags, live, growth):
     history = least = 0
     for _ in range(1000):
@@ -84,7 +120,7 @@ def test_a_limited_history_never_fills_the_store(flags, live, growth):
         while action := next_action(
             facts := facts_of(live + history, flags | counted(history) | {"least_bytes": least})
         ):
-            history -= max(facts.gain_bytes_min * (Action.COMPACT in action), history / 2 * (Action.HALVE in action))
+            history -= max(facts.wanted_bytes * (Action.COMPACT in action), history / 2 * (Action.HALVE in action))
             least = live + history
 
 

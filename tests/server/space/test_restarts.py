@@ -58,6 +58,9 @@ def test_a_member_can_restart_at_each_stage_of_a_store_that_fills_up():
             assert state() == (55, 0, 0)
 
             restart(cluster, *FLAGS, "--limit-history", f"--watchdog-disk-free={1 << 50}")  # The disk seems full.
+            assert state() == (55, 0, 0)
+
+            restart(cluster, f"--quota-backend-bytes={QUOTA * 6 // 10}", *FLAGS[1:])
             wait_for(lambda: compacted(kv), "an eviction")
             assert kv.count(prefix="cache/") > 20
 
