@@ -51,6 +51,7 @@ BLOCKS: Final = {
     "throughput": Block(("throughput",), tables.throughput),
     "mixes": Block(("mixes",), tables.mixes),
     "keys": Block(("keys",), tables.keys),
+    "usable-space": Block(("usable-space",), tables.usable_space),
     "jobs": Block(("jobs",), tables.jobs),
     "fires": Block(("fires",), tables.fires),
     "service": Block(("service",), tables.service),

@@ -121,6 +121,7 @@ PARTS: Final = {
     "jobs": Part(20, "job_queue --finished=0 --backlog=0 --repeats=1", "--seconds=2", "--seconds=0.2"),
     "fires": Part(15, "disaster fires --with-backup --seconds=1 --count=1", "--rate=2000", "--rate=100"),
     "keys": Part(85, "growth --against=etcd --seconds=1", "--keys=300000", "--keys=1000", repeats=1),
+    "usable-space": Part(120, f"usable_space {_BOTH}", "--quota-mib=8", "--quota-mib=1", repeats=1),
     "service": Part(390, "service --against=etcd --repeats=1", "", "--fault=wrapper-killed --ttl=5", repeats=1),
     "backlog": Part(
         170,

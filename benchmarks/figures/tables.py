@@ -20,6 +20,7 @@ from benchmarks.hiccups.rows import ROWS
 from benchmarks.mixes.report import mean_ratio
 from benchmarks.mixes.rig import MIXES
 from benchmarks.soak import report
+from benchmarks.usable_space import PATTERNS, usable_percent
 
 Json = Mapping[str, Any]
 Cell = str | float | tuple[float | None, ...] | None
@@ -286,6 +287,13 @@ def keys(results: Json) -> Rows:
     yield "mapped memory, MiB", *(row["nodes"][0]["mapped_mib"] for row in rows)
     yield "files, MiB", *(row["nodes"][0]["disk_mib"] for row in rows)
     yield "start after kill -9, s", *(row["start_s"]["after SIGKILL"] for row in rows)
+
+
+def usable_space(results: Json) -> Rows:
+    rows = results["usable-space"]["rows"]
+    yield f"lasting values, in a quota of {results['usable-space']['quota_mib']} MiB", *(f"{one}, %" for one in SYSTEMS)
+    for pattern, (title, _) in PATTERNS.items():
+        yield title, *(usable_percent(_where(rows, system=one, pattern=pattern)[0]) for one in SYSTEMS)
 
 
 def jobs(results: Json) -> Rows:

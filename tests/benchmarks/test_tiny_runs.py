@@ -38,6 +38,7 @@ TINY = [
     "tie_breaker --rounds=2",
     "timeline --requests=5",
     "tracing --calls=100 --rounds=1",
+    "usable_space --quota-mib=1 --pattern=heartbeats --pattern=overwrites",
     "watch --watchers=2 --puts=5 --repeats=1",
     "work --kind=get --requests=2",
 ]
