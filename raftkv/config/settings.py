@@ -244,11 +244,12 @@ class ServerConfig:
 
     @property
     def requires_authentication(self) -> bool:
-        """Whether the member keeps authentication on. While a cluster moves to a secret, a plain port with `--insecure`
-        still serves the clients that have no login.
+        """Whether the member keeps authentication on. While a cluster moves to a secret, an open port with `--insecure`
+        still serves the clients that have no login. Loopback does not count, or a leftover flag would go unnoticed.
         """
-        has_plain_port = any(map(is_plain, self.listen_client_urls + self.listen_client_http_urls))
-        return self.tls.derived is not None and not (self.insecure and has_plain_port)
+        plain = filter(is_plain, self.listen_client_urls + self.listen_client_http_urls)
+        has_open_port = not all(is_loopback(host_of(url)) for url in plain)
+        return self.tls.derived is not None and not (self.insecure and has_open_port)
 
     @property
     def has_retention(self) -> bool:

@@ -48,7 +48,7 @@ class Settings:
         linger_s: seconds for which the member keeps running after its last worker has disconnected.
         flags: additional flags of `raftkv serve`.
         backup: archive and flags of `raftkv backup run`; empty: no backup.
-        secret_created_ms: identifies the lines of the secret, whose text is only in the environment; empty: no secret.
+        secret_fingerprints: identify the lines of the secret, whose text is only in the environment; empty: no secret.
         insecure: whether ports may be open to the network.
     """
 
@@ -58,7 +58,7 @@ class Settings:
     linger_s: float = 10.0
     flags: tuple[str, ...] = ()
     backup: tuple[str, ...] = ()
-    secret_created_ms: tuple[int, ...] = ()
+    secret_fingerprints: tuple[str, ...] = ()
     insecure: bool = False
 
     def as_json(self) -> dict[str, Any]:
@@ -83,7 +83,7 @@ class Settings:
             "backup": (running.backup[:1], self.backup[:1]),
         }
         found = [f"{name} is {used!r}, not {wanted!r}" for name, (used, wanted) in values.items() if used != wanted]
-        if running.secret_created_ms != self.secret_created_ms:
+        if running.secret_fingerprints != self.secret_fingerprints:
             found.append("the secret differs")
         # The values of flags might contain passwords.
         return found if running.flags == self.flags else [*found, "flags differ"]

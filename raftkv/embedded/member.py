@@ -260,7 +260,7 @@ def _supervisor(
         linger_s=linger_s,
         flags=_words(flags),
         backup=_backup_arguments(backup),
-        secret_created_ms=() if checked is None else checked.created_ms,
+        secret_fingerprints=() if checked is None else checked.fingerprints,
         insecure=insecure,
     )
     return Supervisor(Home.create(directory), settings, login, checked)

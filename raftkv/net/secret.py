@@ -1,18 +1,22 @@
 """The secret of a cluster: its text, and how it is read. `secret_certificates.py` derives certificates from it.
 
-    raftkv-secret-1-  base32 of:  creation time in ms (9 bytes) | random (32 bytes) | CRC-32 of both (4 bytes)
+    raftkv-secret-1-  base32 of:  fingerprint of its predecessor (9 bytes) | random (32 bytes) | CRC-32 of both (4 bytes)
 
-A file has one such line, and two during a rotation. No error of this module quotes a secret.
+A file has one such line, and two during a rotation. The older one vouches for the newer one for ever, so they must never
+be confused. A line therefore names its predecessor; a creation time would depend on clocks.
+
+No error of this module quotes a secret.
 """
 
 from __future__ import annotations
 
 import base64
+import hashlib
 import os
 import secrets
-import time
 import zlib
 from dataclasses import dataclass, field
+from itertools import pairwise, permutations
 from typing import Final
 
 from raftkv.errors import ConfigError
@@ -24,10 +28,10 @@ VARIABLE: Final = "RAFTKV_SECRET"
 ROOT: Final = "root"
 """The user of members and of commands with the secret."""
 FILE_BYTES_MAX: Final = 64 * 1024
-_TIME_BYTES: Final = 9
+_FINGERPRINT_BYTES: Final = 9
 """With this size, the text needs no padding."""
 _RANDOM_BYTES: Final = 32
-_SEED_BYTES: Final = _TIME_BYTES + _RANDOM_BYTES
+_SEED_BYTES: Final = _FINGERPRINT_BYTES + _RANDOM_BYTES
 _CREATE: Final = "raftkv secret create FILE makes one"
 
 
@@ -36,14 +40,14 @@ class Secret:
     """The secret of a cluster.
 
     Attributes:
-        seeds: the creation time and the random bytes of each line, the newest first.
+        seeds: the bytes of each line without its checksum, the newest first.
     """
 
     seeds: tuple[bytes, ...] = field(repr=False)
 
     @classmethod
     def create(cls) -> Secret:
-        return cls((_new_seed(after_ms=0),))
+        return cls((secrets.token_bytes(_SEED_BYTES),))
 
     @classmethod
     def parse(cls, text: str | bytes, where: str) -> Secret:
@@ -56,7 +60,10 @@ class Secret:
             raise ConfigError(f"{where}: is empty; {_CREATE}")
         if len(seeds) > 2:
             raise ConfigError(f"{where}: has {len(seeds)} secrets; allowed: one, or two during a rotation")
-        return cls(tuple(sorted(seeds, reverse=True)))
+        for ordered in permutations(seeds):
+            if all(newer.startswith(_fingerprint(older)) for newer, older in pairwise(ordered)):
+                return cls(ordered)
+        raise ConfigError(f"{where}: has two unrelated secrets; keep the one in use, and run raftkv secret add FILE")
 
     @classmethod
     def read(cls, path: str | os.PathLike[str], name: str) -> Secret:
@@ -83,21 +90,21 @@ class Secret:
         return "".join(f"{PREFIX}{one}\n" for one in encoded)
 
     @property
-    def created_ms(self) -> tuple[int, ...]:
-        """The creation times, the newest first. They tell secrets apart, and need no protection."""
-        return tuple(int.from_bytes(seed[:_TIME_BYTES], "big") for seed in self.seeds)
+    def fingerprints(self) -> tuple[str, ...]:
+        """A text for each line that tells secrets apart, and needs no protection."""
+        return tuple(_fingerprint(seed).hex() for seed in self.seeds)
 
     def with_successor(self) -> Secret:
-        """Return the newest line with a new one, which counts as newer even if this host's clock is behind."""
-        return Secret((_new_seed(after_ms=self.created_ms[0]), self.seeds[0]))
+        """Return the newest line with a new one."""
+        present = self.seeds[0]
+        return Secret((_fingerprint(present) + secrets.token_bytes(_RANDOM_BYTES), present))
 
     def newest(self) -> Secret:
         return Secret(self.seeds[:1])
 
 
-def _new_seed(*, after_ms: int) -> bytes:
-    created_ms = max(time.time_ns() // 1_000_000, after_ms + 1)
-    return created_ms.to_bytes(_TIME_BYTES, "big") + secrets.token_bytes(_RANDOM_BYTES)
+def _fingerprint(seed: bytes) -> bytes:
+    return hashlib.sha256(b"raftkv fingerprint " + seed).digest()[:_FINGERPRINT_BYTES]
 
 
 def _checksum(seed: bytes) -> bytes:

@@ -57,13 +57,14 @@ def _why_refused(port: Port, config: ServerConfig, last_run: Protection) -> str:
 
 
 def record_exposure(config: ServerConfig) -> None:
-    """Record the protection of this run in the data directory, before a port opens."""
+    """Record the protection of this run in the data directory, before a port opens. Only `--insecure` lowers it."""
     ports = network_ports(config)
     if not ports and config.tls.derived is None:
         return  # A run on loopback, as for maintenance, keeps the record.
-    wanted = MARKS.get(_protection(ports, config))
-    if wanted == MARKS.get(_recorded(config.data_dir)):
+    present, last_run = _protection(ports, config), _recorded(config.data_dir)
+    if present == last_run or (present < last_run and not config.insecure):
         return
+    wanted = MARKS.get(present)
     try:
         if wanted is not None:
             (config.data_dir / wanted).touch()

@@ -61,8 +61,9 @@ def test_an_open_cluster_moves_to_a_secret_while_its_clients_change_to_logins(si
     secure = ",".join(f"https://127.0.0.1:{port}" for port in ports.values())
 
     def with_both_ports(member):
-        urls = f"http://{member.endpoint},https://127.0.0.1:{ports[member.name]}"
-        return site.with_secret, "--insecure", f"--listen-client-urls={urls}"
+        own = f"https://127.0.0.1:{ports[member.name]}"
+        urls = f"--listen-client-urls=http://0.0.0.0:{member.client_port},{own}", f"--advertise-client-urls={own}"
+        return site.with_secret, "--insecure", *urls
 
     with raftkv.connect(site.endpoints) as old, writing(old) as written:
         restart_a_majority_first(site, with_both_ports)

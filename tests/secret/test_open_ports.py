@@ -109,6 +109,7 @@ def test_an_open_port_that_nobody_chose_or_that_undoes_a_protection_needs_insecu
         (["{secret}"], "{plain}", True),
         (["{secret} {plain}", ""], "{plain}", True),
         (["{mutual} {mutual_peers}"], "{tls} {mutual_peers}", True),
+        (["{mutual} {mutual_peers}", "{mutual_peers}"], "{tls} {mutual_peers}", True),
         (["{tls}"], "{plain}", True),
         (["{tls} {mutual_peers}"], "{tls} {plain_peers}", True),
         (["{secret} {plain}"], "", False),
@@ -128,6 +129,13 @@ def test_a_member_requires_at_least_what_it_required_in_its_last_run(settings, r
             check_exposure(settings(line))
     else:
         assert check_exposure(settings(line)) is None
+
+
+@pytest.mark.parametrize(("host", "is_required"), [("127.0.0.1", True), ("0.0.0.0", False)])
+def test_only_an_open_port_lets_insecure_leave_authentication_as_it_was(settings, host, is_required):
+    line = f"{{secret}} --insecure --listen-client-urls=https://0.0.0.0:1,http://{host}:2"
+
+    assert settings(line).requires_authentication == is_required
 
 
 def files_in(directory):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import hmac
 import ssl
-import time
 
 import pytest
 from cryptography import x509
@@ -79,15 +78,13 @@ def test_a_secret_is_read_as_editors_and_shells_save_it(content):
     assert Secret.parse(content, "file") == KNOWN
 
 
-def test_the_newer_line_signs_in_either_order_even_after_the_clock_has_gone_back(monkeypatch):
-    old = Secret.create()
-    monkeypatch.setattr(time, "time_ns", lambda: 0)
-    first, second = old.with_successor().text.split()
+def test_the_added_line_is_the_newer_one_in_either_order():
+    first, second = KNOWN.with_successor().text.split()
 
     found = [Secret.parse(text, "file") for text in (f"{first}\n{second}", second + first)]
 
     assert found[0] == found[1]
-    assert (found[0].seeds[1], found[0].newest().text.strip()) == (old.seeds[0], second)
+    assert (first, found[0].newest().text.strip()) == (LINE, second)
 
 
 @pytest.mark.parametrize(
@@ -101,8 +98,9 @@ def test_the_newer_line_signs_in_either_order_even_after_the_clock_has_gone_back
         (f"{PREFIX}aaaaaaa=", "incomplete or has a wrong character"),
         (PREFIX, "incomplete or has a wrong character"),
         (KNOWN.with_successor().text + KNOWN.with_successor().text, "has 3 secrets"),
+        (f"{LINE}\n{Secret.create().text}", "two unrelated secrets; keep the one in use, and run raftkv secret add"),
     ],
-    ids=lambda value: value[:24],
+    ids=lambda value: value[:17],
 )
 def test_a_damaged_secret_is_refused_without_being_quoted(text, reason):
     with pytest.raises(ConfigError, match=f"^file: .*{reason}") as refusal:
@@ -121,6 +119,8 @@ def test_a_damaged_secret_is_refused_without_being_quoted(text, reason):
         ("--secret-file=missing", "--secret-file: missing: No such file"),
         (f"RAFTKV_SECRET={LINE} --cert-file=c --key-file=k", "--cert-file: cannot be combined with a secret"),
         (f"RAFTKV_SECRET={LINE} --peer-auto-tls", "--peer-auto-tls: cannot be combined with a secret"),
+        ("RAFTKV_SECRET_FILE=", r"\$RAFTKV_SECRET_FILE: is empty"),
+        (f"ETCD_SECRET={LINE}", r"\$ETCD_SECRET is unknown, but has a secret"),
         ("RAFTKV_SECRETFILE=x", "did you mean --secret-file"),
     ],
     ids=lambda value: value[:24],
@@ -143,14 +143,17 @@ def test_a_secret_gives_tls_to_client_urls_and_keeps_peer_and_metrics_urls():
 
 
 def test_the_certificate_of_a_node_has_its_urls_and_whitelisted_names():
-    config = configured(f"RAFTKV_SECRET={LINE} --advertise-client-urls=http://db.test:1 --host-whitelist=bücher.test,*")
+    config = configured(
+        f"RAFTKV_SECRET={LINE} --advertise-client-urls=http://db.test:1 --host-whitelist=bücher.test,*,[::2],a:1"
+    )
 
     certificate = x509.load_pem_x509_certificates(config.tls.derived.own)[0]
 
     names = {
         str(one.value) for one in certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     }
-    assert names >= {"db.test", "xn--bcher-kva.test", "localhost", "127.0.0.1"}
+    assert names >= {"db.test", "xn--bcher-kva.test", "localhost", "127.0.0.1", "::2"}
+    assert not names & {"*", "a:1"}
 
 
 def server_with(own, trusted=None):
@@ -182,8 +185,10 @@ def test_a_client_accepts_a_member_at_any_address_but_no_login_or_command_as_a_s
             shake_hands(login.context(), server_with(impostor))
 
 
-def test_a_client_checks_the_host_name_if_it_trusts_any_other_ca(tmp_path):
-    bundle = authorities_pem(KNOWN, "member") + Authority(tmp_path).file.read_bytes()
+@pytest.mark.parametrize("is_ca", [True, False])
+def test_a_client_checks_the_host_name_if_it_trusts_any_other_certificate(tmp_path, is_ca):
+    other = Authority(tmp_path)
+    bundle = authorities_pem(KNOWN, "member") + (other.file if is_ca else other.issue("pinned")[0]).read_bytes()
 
     with pytest.raises(ssl.SSLCertVerificationError, match="mismatch"):
         shake_hands(ClientTls(ca_cert=bundle).context(), server_with(member_pem(KNOWN, ["elsewhere.test"])))

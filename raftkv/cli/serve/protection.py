@@ -14,6 +14,7 @@ from raftkv.config import ServerConfig
 from raftkv.config.serve_flags import CLIENT_TLS, PEER_TLS
 from raftkv.errors import ConfigError
 from raftkv.net.addresses import is_plain, is_tls
+from raftkv.net.secret import PREFIX as SECRET_PREFIX
 from raftkv.net.tls_config import TlsConfig
 
 _TLS_FIELDS: Final = ("client_cert_auth", "trusted_ca_file", "cert_file", "auto_tls")
@@ -70,6 +71,8 @@ def refuse_misspelt(unknown: Given, used: Iterable[Given]) -> None:
 
     The name of `unknown` has the form of a flag.
     """
+    if SECRET_PREFIX in unknown.value:
+        raise ConfigError(f"{unknown.where} is unknown, but has a secret; allowed: $RAFTKV_SECRET, or --secret-file")
     name = _OTHER_NAMES.get(unknown.name, unknown.name)
     near = get_close_matches(name, PROTECTING, n=1, cutoff=TYPO_SIMILARITY)
     if lost := first_lost([Given(flag, unknown.value) for flag in near], used):
