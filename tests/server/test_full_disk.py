@@ -8,6 +8,7 @@ The disk is a small file system in memory, which only root may mount; without ro
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -107,3 +108,14 @@ def test_a_full_disk_stops_the_node_and_loses_no_acknowledged_write(
     assert set(acknowledged) <= found
     assert len(acknowledged) >= 10
     api.close()
+
+
+def test_history_alone_leaves_room_on_a_small_disk(make_disk: MakeDisk, servers_on_disks: Servers) -> None:
+    disk = make_disk(220 * MEGABYTE)
+    api = Api(servers_on_disks.start(data_dir=disk / "data").ready().endpoint)
+
+    answers = [api.put(b"k", bytes(MEGABYTE // 4), timeout_s=10.0) for _ in range(1500)]
+
+    api.close()
+    assert not [one for one in answers if isinstance(one, Failed)]
+    assert shutil.disk_usage(disk).free > 16 * MEGABYTE

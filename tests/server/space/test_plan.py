@@ -99,13 +99,25 @@ def test_only_the_history_is_counted_that_writes_need(size, more, wanted):
         pytest.param(500, 2048, 20, 0, Action.NONE, id="little history"),
         pytest.param(500, 2048, 40, 500, Action.COMPACT, id="much history"),
         pytest.param(500, 2048, 40, 470, Action.COMPACT | Action.HALVE, id="a flood"),
-        pytest.param(8, 8.2, 1, 0, Action.COMPACT, id="the quota is near, too"),
+        pytest.param(8, 8.2, 1, 8, Action.COMPACT, id="the quota is near, too"),
     ],
 )
 def test_a_full_disk_costs_history_only_if_that_frees_much(size_mib, allowed_mib, history_mib, least_mib, action):
     sizes = {"size": size_mib, "limit": size_mib, "allowed": allowed_mib, "history": history_mib, "least": least_mib}
 
     assert next_action(Facts(leads=True, **{f"{name}_bytes": mib * 2**20 for name, mib in sizes.items()})) == action
+
+
+@pytest.mark.parametrize(
+    ("allowed", "action"), [(1 << 30, Action.NONE), (2 << 30, Action.COMPACT)], ids=["quota", "disk"]
+)
+def test_a_disk_needs_a_larger_margin_than_a_quota(allowed, action):
+    limit = 1 << 30
+    facts = Facts(
+        size_bytes=0.82 * limit, limit_bytes=limit, allowed_bytes=allowed, history_bytes=limit / 2, leads=True
+    )
+
+    assert next_action(facts) == action
 
 
 @pytest.mark.parametrize("live", [0, 500, 850])
