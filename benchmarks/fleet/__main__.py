@@ -20,14 +20,17 @@ from benchmarks.harness.runner import Result, benchmark, fields, option
 from benchmarks.harness.systems import COMMANDS, note, turns
 from raftkv.cli.options import FiniteRange
 from raftkv.errors import RequestError
+from raftkv.lab.cluster import SERVE
 from raftkv.lab.errors import LabError
 
-SYSTEMS: Final = ("raftkv", "release", "etcd")
+SYSTEMS: Final = ("raftkv", "secret", "release", "etcd")
 Cell = dict[str, Any]
 
 
-async def _play(scenario: Scenario, shape: Shape, command: Sequence[str], limit_s: float, logs: Path | None) -> Outcome:
-    async with running_fleet(shape, command) as fleet:
+async def _play(
+    scenario: Scenario, shape: Shape, command: Sequence[str], limit_s: float, logs: Path | None, *, has_secret: bool
+) -> Outcome:
+    async with running_fleet(shape, command, has_secret=has_secret) as fleet:
         try:
             return await fleet.measure(scenario.fault, limit_s=limit_s, with_writes=scenario.fault is not stay_idle)
         finally:
@@ -86,7 +89,7 @@ def main(
     """Measure how soon many clients are served after a fault, on a cluster with history, mutual TLS and users.
 
     The exit status is 1 if raftkv leaves a client unserved, has a needless election, or loses a lease while a quorum
-    runs. It needs etcdctl, and the column `release` a full clone.
+    runs. It needs etcdctl, and the column `release` a full clone. The column `secret` is raftkv with a secret.
 
     \b
     python -m benchmarks.fleet --scenario failover --column raftkv --column etcd
@@ -104,10 +107,14 @@ def main(
             for turn, system in turns(systems, repeats):
                 cell = {"scenario": name, "system": system, "title": title_of(name, shape.clients, shape.history)}
                 note(f"{system}: {cell['title']}")
-                command = release if system == "release" else COMMANDS[system]
+                command = release if system == "release" else COMMANDS.get(system, SERVE)
                 own_logs = logs and logs / f"{name}-{system}-{turn + 1}"
                 try:
-                    figures = asdict(asyncio.run(_play(SCENARIOS[name], shape, command, limit_s, own_logs)))
+                    figures = asdict(
+                        asyncio.run(
+                            _play(SCENARIOS[name], shape, command, limit_s, own_logs, has_secret=system == "secret")
+                        )
+                    )
                 except (TimeoutError, LabError, RequestError) as error:
                     figures = {"failure": str(error) or "the members or clients were not ready in time"}
                 note(f"  {fields(figures)}")

@@ -28,6 +28,7 @@ from raftkv.pb import paths, rpc_pb2
 from raftkv.system.process import ProcessRef, family_of
 from tests.rigs.gauges import cpu_seconds, heap_bytes
 from tests.rigs.production import PASSWORD, Site, production
+from tests.rigs.production_secret import production_with_secret
 from tests.rigs.scratch import scratch_directory
 
 SERVED_SHARE: Final = 0.99
@@ -263,7 +264,7 @@ async def _beside(work: Awaitable[None]) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def running_fleet(
-    shape: Shape, command: Sequence[str] = SERVE, *, flags: Sequence[str] = ()
+    shape: Shape, command: Sequence[str] = SERVE, *, flags: Sequence[str] = (), has_secret: bool = False
 ) -> AsyncIterator[Fleet]:
     """Start three members with `command` and `flags`, and yield when all clients are up.
 
@@ -273,7 +274,8 @@ async def running_fleet(
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     async with AsyncExitStack() as stack:
-        site = stack.enter_context(production(command, flags=flags, parent=scratch_directory()))
+        installed = production_with_secret if has_secret else production
+        site = stack.enter_context(installed(command, flags=flags, parent=scratch_directory()))
         bystander = Bystander(site)
         await stack.enter_async_context(_beside(bystander.channel.run()))
         await bystander.insist(paths.PUT, rpc_pb2.PutRequest(key=MARK_KEY, value=mark_value(0)))

@@ -18,10 +18,12 @@ from benchmarks.harness.systems import COMMANDS, note, turns
 from benchmarks.mixes.report import Cell, cells_of, lines
 from benchmarks.mixes.rig import CALLERS_MAX, MIXES, Load, Turn, built_program, running_load
 from raftkv.cli.options import FiniteRange
+from raftkv.lab.cluster import SERVE
 from tests.rigs.production import production
+from tests.rigs.production_secret import production_with_secret
 from tests.rigs.scratch import scratch_directory
 
-SYSTEMS: Final = ("raftkv", "release", "etcd")
+SYSTEMS: Final = ("raftkv", "secret", "release", "etcd")
 
 
 @contextmanager
@@ -29,8 +31,9 @@ def _running_loads(systems: Sequence[str]) -> Iterator[dict[str, Load]]:
     with built_program() as program, ExitStack() as stack:
         loads = {}
         for system in systems:
-            command = stack.enter_context(release_command()) if system == "release" else COMMANDS[system]
-            site = stack.enter_context(production(command, parent=scratch_directory()))
+            command = stack.enter_context(release_command()) if system == "release" else COMMANDS.get(system, SERVE)
+            installed = production_with_secret if system == "secret" else production
+            site = stack.enter_context(installed(command, parent=scratch_directory()))
             loads[system] = stack.enter_context(running_load(program, site))
             wait_until_quiet(site.cluster)
             note(f"{system}: the members are the processes {' '.join(map(str, loads[system].member_pids))}")
@@ -62,6 +65,7 @@ def main(
     The clusters of all columns run side by side, and get the load in turns. A ratio compares a turn with that of the
     last column in the same round. All figures are medians of the rounds. The exit status is 1 if raftkv fails a call
     or gives a wrong answer. It needs Debian's golang-go and golang-etcd-server-dev, and `release` a full clone.
+    The column `secret` is raftkv with a secret instead of its own certificates.
 
     \b
     python -m benchmarks.mixes --column raftkv --column release --column etcd

@@ -11,6 +11,7 @@ from tests.application import running
 from tests.application.context import PATIENCE_S, Context
 from tests.application.history import require
 from tests.rigs.production import Site
+from tests.rigs.production_secret import SecretSite
 
 
 async def _wait_until_serving(site: Site, run: Context) -> None:
@@ -25,6 +26,16 @@ async def restart(site: Site, run: Context) -> None:
     for choose in (lambda: cluster.names[0], cluster.wait_for_leader):
         await asyncio.to_thread(cluster.restart, await asyncio.to_thread(choose))
         await _wait_until_serving(site, run)
+
+
+async def rotate_secret(site: SecretSite, run: Context) -> None:
+    """Take the three steps of the manual, with two rounds of restarts."""
+    for step in ("add", "retire"):
+        await _command(site, "secret", step, str(site.secret_file))
+        for name in site.cluster.names:
+            await asyncio.to_thread(site.cluster.restart, name)
+            await _wait_until_serving(site, run)
+        site.replace_logins()
 
 
 async def compact(_site: Site, run: Context) -> None:
@@ -68,4 +79,5 @@ async def _command(site: Site, *arguments: str, stdin: bytes = b"") -> bytes:
     return done.stdout
 
 
-MAINTENANCE = {work.__name__: work for work in (restart, compact, defragment, save_snapshot, export_and_import)}
+ROUTINE = {work.__name__: work for work in (restart, compact, defragment, save_snapshot, export_and_import)}
+MAINTENANCE = ROUTINE | {"rotate_secret": rotate_secret}

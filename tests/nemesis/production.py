@@ -1,7 +1,8 @@
 """`python -m tests.nemesis.production`: run `tests.application` on the installation of the production guide.
 
-The members have mutual TLS, users and the small thresholds. Rounds with an even number have only maintenance, during
-which no call may fail, and no lock, lease or watch may end. The others also have faults. The data and logs of a failed
+The members have a secret, logins and the small thresholds. Rounds with an even number have only maintenance, during
+which no call may fail, and no lock, lease or watch may end. The others also have faults. Two rounds in five rotate the secret.
+The data and logs of a failed
 round stay below .raftkv/nemesis/.
 """
 
@@ -18,6 +19,7 @@ import time
 import traceback
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 from tests.application.context import PATIENCE_S, Context, Setting
@@ -25,9 +27,10 @@ from tests.application.history import require
 from tests.application.running import draw_features, run_application
 from tests.nemesis.__main__ import HOME, ROUNDS_PER_CLUSTER, say
 from tests.nemesis.faults import Nemesis
-from tests.nemesis.maintenance import MAINTENANCE
+from tests.nemesis.maintenance import MAINTENANCE, ROUTINE
 from tests.nemesis.threads import work_in_thread
-from tests.rigs.production import PASSWORD, Site, production
+from tests.rigs.production import Site
+from tests.rigs.production_secret import SecretSite, production_with_secret
 from tests.small_limits import serve_command
 from tests.storage_faults.start_caches import fill_until_cached
 
@@ -43,19 +46,16 @@ FLAGS = ("--snapshot-count=100", "--corrupt-check-time=15s")
 
 
 @contextmanager
-def small_site(parent: Path, command: Sequence[str] = serve_command()) -> Iterator[Site]:
+def small_site(parent: Path, command: Sequence[str] = serve_command()) -> Iterator[SecretSite]:
     """Run an installation whose members have a start cache."""
-    with production(command, flags=FLAGS, parent=parent, proxy=True) as site:
+    with production_with_secret(command, flags=FLAGS, parent=parent, proxy=True) as site:
         fill_until_cached(site.cluster, **site.files("root"))
         yield site
 
 
-def play(site: Site, seed: str, actions: Sequence[str], features: Sequence[str]) -> Context:
+def play(site: SecretSite, seed: str, actions: Sequence[str], features: Sequence[str]) -> Context:
     """Run a round with these names of faults and maintenance. Raises Violation, or the error of an action."""
     is_calm = set(actions) <= set(MAINTENANCE)
-
-    def credentials(user: str) -> dict[str, str]:
-        return site.files(user) | ({"user": user, "password": PASSWORD} if "login" in features else {})
 
     async def disturb(run: Context) -> None:
         is_over = threading.Event()
@@ -80,7 +80,7 @@ def play(site: Site, seed: str, actions: Sequence[str], features: Sequence[str])
     setting = Setting(
         seed=seed,
         endpoints=site.endpoints,
-        credentials=credentials,
+        credentials=partial(site.credentials, with_password="login" in features),
         features=features,
         is_calm=is_calm,
         # A client with one endpoint waits for the start of its member, which is slow on a busy host.
@@ -106,10 +106,12 @@ def check_members(nemesis: Nemesis) -> None:
             require(not is_alarming, "no member reports a bug or damage", name, line)
 
 
-def _passes(site: Site, seed: str, number: int) -> bool:
+def _passes(site: SecretSite, seed: str, number: int) -> bool:
     name, began = f"{seed}-{number}", time.monotonic()
     rng = random.Random(name)
-    actions = [*rng.sample(FAULTS, 2 * (number % 2)), *rng.sample(list(MAINTENANCE), 3 - number % 2)]
+    actions = [*rng.sample(FAULTS, 2 * (number % 2)), *rng.sample(list(ROUTINE), 3 - number % 2)]
+    if number % 5 in (2, 3):
+        actions[-1] = "rotate_secret"
     rng.shuffle(actions)
     features = draw_features(rng) + [THREADS] * (number % 4 in (1, 2))
     say(f"{name}: {', '.join(actions)}; with {', '.join(features)}")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.application.running import FEATURES
-from tests.nemesis.maintenance import MAINTENANCE
+from tests.nemesis.maintenance import ROUTINE
 from tests.nemesis.production import THREADS, play, small_site
 from tests.sim.checkers import Violation
 from tests.small_limits import START_CACHE
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.long
 
 def test_maintenance_fails_no_call_and_ends_no_lock_lease_or_watch(tmp_path: Path) -> None:
     with small_site(tmp_path) as site:
-        run = play(site, "calm", list(MAINTENANCE), ["namespace", "watches", "leases", "locks", "jobs", THREADS])
+        run = play(site, "calm", list(ROUTINE), ["namespace", "watches", "leases", "locks", "jobs", THREADS])
 
     assert len(run.checks) > 50
 
