@@ -8,10 +8,13 @@ from __future__ import annotations
 import os
 import socket
 import struct
+import sys
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+TCP_NOTSENT_LOWAT: Final[int | None] = 25 if sys.platform == "linux" else getattr(socket, "TCP_NOTSENT_LOWAT", None)
+"""From linux/tcp.h, because portable builds of Python lack this name."""
 _RETRANSMITS_AT: Final = 2
 _LAST_DATA_MS_AT: Final = 52
 _LAST_ACK_MS_AT: Final = 56
@@ -19,6 +22,9 @@ _RTT_US_AT: Final = 68
 _ACKED_BYTES_AT: Final = 120
 _MIN_RTT_US_AT: Final = 148
 _BYTES: Final = 152
+_SO_MEMINFO: Final = 55
+_MEMINFO: Final = struct.Struct("=I16xI")
+"""SK_MEMINFO_RMEM_ALLOC and SK_MEMINFO_WMEM_QUEUED. Source: linux/sock_diag.h."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +46,17 @@ class TcpInfo:
     acked_bytes: int = 0
     acked_s: float = 0.0
     timeout_count: int = 0
+
+
+def queued_bytes(connection: Any) -> int:
+    """Return the kernel's memory for the data that waits in a socket, in both directions; 0 if it does not tell.
+
+    This includes the overhead of packets, which can be a third.
+    """
+    if connection is not None and sys.platform == "linux":
+        with suppress(OSError, ValueError, struct.error):
+            return sum(_MEMINFO.unpack(connection.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO.size)))
+    return 0
 
 
 def tcp_info(connection: Any) -> TcpInfo:

@@ -14,20 +14,17 @@ import asyncio
 import math
 import random
 import socket
-import sys
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from raftkv.net.tcp_info import tcp_info
+from raftkv.net.tcp_info import TCP_NOTSENT_LOWAT, tcp_info
 from raftkv.pb import peer_pb2
 from raftkv.raft.types import NodeId
 from raftkv.transport.events import PeerProgress, RoundTripMeasured, TransportEvent
 from raftkv.transport.peer_stream import PeerStream
 
-TCP_NOTSENT_LOWAT: Final[int | None] = 25 if sys.platform == "linux" else getattr(socket, "TCP_NOTSENT_LOWAT", None)
-"""From linux/tcp.h, because portable builds of Python lack this name."""
 PING_EVERY_S: Final = 1.0
 SAMPLES_KEPT: Final = 3
 """The round trip is the shortest of this many samples, because a node that stalls for a moment answers a ping late."""

@@ -16,6 +16,7 @@ import pytest
 import raftkv.aio
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net.grpc_messages import framed
+from raftkv.net.http2 import frames
 from raftkv.pb import paths, rpc_pb2
 from tests.rigs.gauges import heap_bytes
 from tests.rigs.memory_loads import (
@@ -130,6 +131,29 @@ def test_what_stays_open_costs_only_its_user_connections(member: Member, load: s
         wait_for(lambda: member.bystander.metric(CLOSED) > closed, "a closed connection")
 
     assert set(re.findall("closed a connection of user '(.*)'", member.log.read_text())) == {"root"}
+
+
+def _queued_bytes(member: Member) -> list[int]:
+    """Return the unsent data of each of the member's sockets, also of those that it has closed."""
+    port = int(member.root.endpoint.rpartition(":")[2])
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    return [int(row[4].partition(":")[0], 16) for row in rows if row[1].endswith(f":{port:04X}")]
+
+
+def test_paused_watchers_cannot_fill_the_limit_with_socket_buffers(member: Member) -> None:
+    closed = member.bystander.metric(CLOSED)
+    with unharmed(member), ExitStack() as stack, member.bystander.caller() as caller:
+        for _ in range(800):
+            watcher = member.root.watch_without_reading(stack, b"paused")
+            watcher.sendall(frames.window_update(0, 1 << 30) + frames.window_update(1, 1 << 30))
+        wait_for(lambda: member.bystander.metric("etcd_debugging_mvcc_watcher_total") > 800, "the watches")
+
+        for _ in range(20):
+            caller.call(paths.PUT, key=b"paused", value=bytes(20_000))
+
+        wait_for(lambda: member.bystander.metric(CLOSED) > closed, "a closed connection")
+        wait_for(lambda: sum(_queued_bytes(member)) + heap_bytes(member.pid) < LIMIT_BYTES, "room", timeout_s=10)
+        assert max(_queued_bytes(member)) < 256 << 10
 
 
 def test_swaps_whose_responses_do_not_fit_together_wait_for_room(member: Member) -> None:

@@ -30,6 +30,7 @@ class Client:
     held_mib: float = 0.02
     leaked_mib: float = 0
     passed_mib: float = 0
+    socket_mib: float = 0
     is_closed: bool = False
 
     def party(self) -> Party:
@@ -37,6 +38,9 @@ class Client:
 
     def weigh(self) -> Weight:
         return Weight(int(self.held_mib * MIB), int(self.passed_mib * MIB))
+
+    def socket_bytes(self) -> int:
+        return int(self.socket_mib * MIB)
 
     def evict(self) -> None:
         self.is_closed = True
@@ -89,6 +93,70 @@ def test_light_connections_are_closed_newest_first() -> None:
 
     assert closed == clients[-len(closed) :]
     assert 100 < len(closed) < 200
+
+
+@pytest.mark.parametrize("hosts", [1, 50, 5000])
+@pytest.mark.parametrize("each_mib", [0.03, 0.5])
+def test_light_newcomers_go_before_an_old_gateway_and_an_old_holder(hosts: int, each_mib: float) -> None:
+    newcomers = [Client(f"host {number % hosts}", each_mib) for number in range(int(160 / each_mib))]
+
+    closed = Member(Client("host 0", 3), Client("host 0"), Client("gateway", 3), Client("holder"), *newcomers).check()
+
+    assert newcomers[-1] in closed
+    assert set(closed) <= set(newcomers[len(newcomers) // 8 :])
+
+
+def test_a_heavy_client_goes_before_newer_light_ones() -> None:
+    heavy = Client("old", 10)
+
+    assert Member(heavy, *(Client(f"host {number}", 0.1) for number in range(1470))).check() == [heavy]
+
+
+@pytest.mark.parametrize("has_one_party", [True, False])
+def test_many_clients_that_hold_most_together_go_before_newer_light_ones(has_one_party: bool) -> None:
+    holding = [Client(f"old {number}", 3) for number in range(50)]
+    clients = [*holding, *(Client(f"new {number}") for number in range(500))]
+    for client in clients:
+        client.user = "ann" if has_one_party else client.user
+
+    assert Member(*clients).check() == holding[-4:]
+
+
+def test_a_crowd_of_light_hosts_gets_one_line_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
+    with caplog.at_level(logging.WARNING):
+        Member(*(Client(f"host {number}", 0.125) for number in range(1280))).check()
+
+    assert ["1,280 connections hold about 160 MiB, so the newest" in line for line in caplog.messages] == [True]
+
+
+def test_unread_data_in_sockets_makes_the_budget_smaller_until_it_is_read() -> None:
+    client = Client("ann", socket_mib=100)
+    member = Member(client)
+    before = member.budget.measure()
+
+    member.backstop.note(100 * MIB)
+    assert member.budget.measure().excess_bytes == before.excess_bytes + 100 * MIB
+    client.socket_mib = 0
+
+    assert member.check() == []
+    assert member.budget.measure() == before
+
+
+def test_unread_data_in_sockets_costs_its_clients_their_connections() -> None:
+    paused = [Client("ann", socket_mib=0.2) for _ in range(800)]
+    member = Member(*paused, Client("bob"))
+
+    member.backstop.note(160 * MIB)
+
+    assert {client.user for client in member.check()} == {"ann"}
+
+
+def test_little_traffic_causes_no_measurement_of_the_sockets() -> None:
+    member = Member(Client("ann", socket_mib=10))
+
+    member.backstop.note(10 * MIB)
+
+    assert member.budget.socket_bytes == 0
 
 
 def test_memory_that_is_about_to_return_costs_no_further_connection() -> None:

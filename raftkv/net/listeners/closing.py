@@ -1,4 +1,4 @@
-"""Closes connections with TLS as quickly as connections without TLS.
+"""Closes connections: one with TLS as quickly as one without, and one that is not read together with its data.
 
 With TLS, asyncio waits up to half a minute for the client to close its side of the TLS session, which gRPC clients do
 not do. RFC 8446 §6.1 does not require either side to wait for the other. The server only needs to know that the client
@@ -11,6 +11,8 @@ import asyncio
 import fcntl
 import struct
 import termios
+from contextlib import suppress
+from socket import SO_LINGER, SOL_SOCKET
 from typing import Any, Final
 
 POLL_INTERVAL_S: Final = 0.02
@@ -24,8 +26,15 @@ def close(transport: asyncio.Transport) -> None:
         _look_soon(transport)
 
 
+def discard_at_close(transport: asyncio.Transport) -> None:
+    """Let the kernel reset the connection when it is closed. Otherwise, it would keep the unread data for a minute."""
+    with suppress(OSError, ValueError):  # It is closed already.
+        if (socket := transport.get_extra_info("socket")) is not None:
+            socket.setsockopt(SOL_SOCKET, SO_LINGER, struct.pack("ii", 1, 0))
+
+
 def undelivered_bytes(transport: asyncio.Transport) -> int:
-    """Return how much of the written data the client's host has not acknowledged. The kernel can hold megabytes."""
+    """Return how much of the written data the client's host has not acknowledged."""
     try:
         return transport.get_write_buffer_size() + _unsent_in_kernel(transport.get_extra_info("socket"))
     except (OSError, ValueError):

@@ -382,6 +382,32 @@ async def test_a_server_that_stops_while_a_stream_opens_ends_it() -> None:
     assert caught.value.outcome is Outcome.NOT_APPLIED
 
 
+async def test_responses_that_wait_for_a_paused_client_have_a_weight_until_it_reads() -> None:
+    work, is_reading = Work(), asyncio.Event()
+    work.answer_bytes = 30_000
+    await work.allow(b"all")
+    batches = BatchStreams(work)
+
+    class Caller:
+        connection, deadline, identity, metadata = "paused", None, None, ()
+
+        async def write(self, message: bytes, **_options: float) -> None:
+            if message:
+                await is_reading.wait()
+
+    async def requests() -> AsyncIterator[bytes]:
+        for number in range(1, 12):
+            yield store_pb2.NumberedRequest(number=number).SerializeToString()
+
+    stream = asyncio.create_task(batches.serve(requests(), Caller(), by_nobody(HOLD_S)))
+    await eventually(lambda: batches.kept_bytes("paused") >= 300_000)
+    assert batches.kept_bytes("other") == 0
+    is_reading.set()
+    await asyncio.wait_for(stream, 30.0)
+
+    assert batches.kept_bytes("paused") == 0
+
+
 async def test_a_stopping_server_refuses_new_batch_streams() -> None:
     async with serving(Work()) as (_, batches, channel):
         batches.stop()
