@@ -61,7 +61,7 @@ def founding_note(name: str, node: NodeId, members: Iterable[rpc_pb2.Member]) ->
         what=f"with an empty disk, the flags of {name} could create a second cluster",
         why="they name no other member, so behind a cut link it would acknowledge writes that are lost later",
         mend=f"add --join {quote(urls)} to the command of {name}, for its next start. "
-        "If the cluster has users, also set RAFTKV_USER and RAFTKV_PASSWORD to one with the role root",
+        "If the cluster has users and no secret, also set RAFTKV_USER and RAFTKV_PASSWORD to one with the role root",
     )
 
 
