@@ -16,7 +16,7 @@ help: ## Show this list
 setup: $(STAMP) ## Create .venv and install raftkv with its pinned dependencies
 
 $(STAMP): requirements.lock
-$(DEMO_STAMP): requirements-demo.lock
+$(DEMO_STAMP): raftkv/install/server.lock
 $(STAMP) $(DEMO_STAMP): pyproject.toml
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --require-hashes -r $(filter %.lock,$^)
@@ -143,10 +143,10 @@ proto: $(STAMP) ## Generate raftkv/pb from proto/
 	$(BIN)/python proto/generate.py .
 
 PIN := $(BIN)/pip-compile --quiet --generate-hashes --allow-unsafe --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-trusted-host
-lock: $(STAMP) ## Update the pinned dependencies in requirements.lock, and the part of them that the demo needs
+lock: $(STAMP) ## Update the pinned dependencies in requirements.lock, and the part of them that a node needs
 	$(PIN) --extra cli --extra server --extra dev --extra docs --output-file requirements.lock pyproject.toml
-	cp requirements.lock requirements-demo.lock
-	$(PIN) --extra server --build-deps-for editable --constraint requirements.lock --no-annotate --no-header --output-file requirements-demo.lock pyproject.toml
+	cp requirements.lock raftkv/install/server.lock
+	$(PIN) --extra server --build-deps-for editable --constraint requirements.lock --no-annotate --no-header --output-file raftkv/install/server.lock pyproject.toml
 
 reference: $(STAMP) ## Generate docs/reference from the help texts of the commands
 	$(BIN)/python docs/site/commands.py

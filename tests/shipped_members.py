@@ -1,4 +1,4 @@
-"""Start three members from a file in cluster/, and empty two of their disks while the third member is down.
+"""Start three members from a shipped file, and empty two of their disks while the third member is down.
 
 python -m tests.shipped_members FILE DIRECTORY, in a network and mount namespace of its own: `tests/test_cluster_files.py`
 starts it there. The members share that namespace, so each gets its own address for 0.0.0.0, and its own /var/lib/raftkv.
@@ -22,8 +22,11 @@ from tests.server.gateway.http import Http
 from tests.support import wait_for
 
 CLUSTER = Path(__file__).parent.parent / "cluster"
+SYSTEMD = CLUSTER.parent / "raftkv/install/systemd"
 ADDRESSES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 WAIT_S = 60.0
+MANIFEST = list(yaml.safe_load_all((CLUSTER / "kubernetes/raftkv.yaml").read_text()))
+(CONTAINER,) = MANIFEST[-1]["spec"]["template"]["spec"]["containers"]
 
 
 def image_variables():
@@ -32,13 +35,35 @@ def image_variables():
 
 
 def systemd_variables():
-    lines = (CLUSTER / "systemd/raftkv.env").read_text().splitlines()
+    lines = (SYSTEMD / "raftkv.env").read_text().splitlines()
     return dict(line.split("=", 1) for line in lines if line and not line.startswith("#"))
 
 
+def create_secret(directory):
+    subprocess.run([sys.executable, "-m", "raftkv", "secret", "create", directory / "cluster.secret"], check=True)
+    return directory / "cluster.secret"
+
+
+def root_login(secret, endpoint):
+    """Wait for a member, and return a new login file with all rights."""
+    flags = [f"--secret-file={secret}", f"--endpoints={endpoint}", "--dial-timeout=1m", "--command-timeout=1m"]
+    with secret.with_name("root.login").open("w") as file:
+        command = [sys.executable, "-m", "raftkv", *flags, "login", "create", "test", "--role=root"]
+        subprocess.run(command, stdout=file, check=True)
+    return secret.with_name("root.login")
+
+
+def pod_variables(number=0):
+    """The variables of a pod in the namespace shop."""
+    values = {one["name"]: one["value"] for one in CONTAINER["env"] if "value" in one}
+    variables = {name: value.replace("$(NAMESPACE)", "shop") for name, value in values.items()}
+    return variables | {"POD": f"raftkv-{number}", "NAMESPACE": "shop"}
+
+
 def _unit(number):
-    (command,) = re.findall(r"^ExecStart=\S*/(.*)", (CLUSTER / "systemd/raftkv.service").read_text(), re.MULTILINE)
-    return command.split(), systemd_variables() | {"RAFTKV_NAME": f"n{number + 1}"}
+    (command,) = re.findall(r"^ExecStart=\S*/(.*)", (SYSTEMD / "raftkv.service").read_text(), re.MULTILINE)
+    drop_in = dict(re.findall(r"^Environment=(\w+)=(.*)", (SYSTEMD / "secret.conf").read_text(), re.MULTILINE))
+    return command.split(), drop_in | systemd_variables() | {"RAFTKV_NAME": f"n{number + 1}"}
 
 
 def _service(number):
@@ -48,11 +73,7 @@ def _service(number):
 
 
 def _pod(number):
-    *_, stateful_set = yaml.safe_load_all((CLUSTER / "kubernetes/raftkv.yaml").read_text())
-    (container,) = stateful_set["spec"]["template"]["spec"]["containers"]
-    variables = {one["name"]: one["value"] for one in container["env"] if "value" in one}
-    variables |= {"POD": f"raftkv-{number}", "NAMESPACE": "shop"}
-    return [*container["command"], *container["args"]], image_variables() | variables
+    return [*CONTAINER["command"], *CONTAINER["args"]], image_variables() | pod_variables(number)
 
 
 STARTS = {"systemd/raftkv.env": _unit, "container/compose.yaml": _service, "kubernetes/raftkv.yaml": _pod}
@@ -63,6 +84,7 @@ class Members:
     def __init__(self, file, directory):
         self._start = STARTS[file]
         self._directory = directory
+        self.secret = create_secret(directory)
         self.processes = {}
 
     def volume(self, number):
@@ -73,6 +95,8 @@ class Members:
             command, variables = self._start(number)
             for shared, own in (("0.0.0.0", ADDRESSES[number]), ("/var/lib/raftkv", str(self.volume(number)))):
                 variables = {name: value.replace(shared, own) for name, value in variables.items()}
+            given = {"RAFTKV_SECRET_FILE": str(self.secret), "RAFTKV_SECRET": self.secret.read_text()}
+            variables |= {name: value for name, value in given.items() if name in variables}
             variables["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
             variables["PYTHONPATH"] = str(CLUSTER.parent)
             self.volume(number).mkdir(exist_ok=True)
@@ -91,14 +115,15 @@ class Members:
         return next(line for line in log.read_text().splitlines() if text in line)
 
 
-def connect(number):
-    return raftkv.connect(f"{ADDRESSES[number]}:2379", timeout=WAIT_S)
+def connect(number, login):
+    return raftkv.connect(f"{ADDRESSES[number]}:2379", login=login, timeout=WAIT_S)
 
 
 def lose_a_majority(members, *, has_probes):
     """Raises AssertionError if a second cluster appears, or the advice in the log does not lead back to the data."""
     members.start(0, 1, 2)
-    with connect(2) as kv:
+    login = root_login(members.secret, f"{ADDRESSES[2]}:2379")
+    with connect(2, login) as kv:
         kv.put("k", "v")
         wait_for(lambda: all(one.client_urls for one in kv.members()), "three members", timeout_s=WAIT_S)
         last = next(one.name for one in kv.members() if socket.gethostbyname(_host(one.peer_urls[0])) == ADDRESSES[2])
@@ -120,10 +145,10 @@ def lose_a_majority(members, *, has_probes):
 
     members.kill(2)
     members.start(2, RAFTKV_FORCE_NEW_CLUSTER="true")
-    with connect(2) as kv:
+    with connect(2, login) as kv:
         assert kv.get("k").text == "v"
         kv.add_member(advice[0].rpartition("--peer-urls=")[2])
-    with connect(0) as kv:
+    with connect(0, login) as kv:
         assert kv.get("k").text == "v"
 
 

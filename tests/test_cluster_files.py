@@ -1,4 +1,4 @@
-"""The files in cluster/ for systemd, containers and Kubernetes start the documented nodes, as far as this can be tested
+"""The shipped files for systemd, containers and Kubernetes start the documented nodes, as far as this can be tested
 without them.
 """
 
@@ -22,10 +22,17 @@ from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
 from tests.needs import needs, require
 from tests.server.process import servers_in
-from tests.shipped_members import STARTS, image_variables, systemd_variables
+from tests.shipped_members import (
+    MANIFEST,
+    STARTS,
+    SYSTEMD,
+    create_secret,
+    image_variables,
+    pod_variables,
+    systemd_variables,
+)
 
 CLUSTER = Path(__file__).parent.parent / "cluster"
-MANIFEST = list(yaml.safe_load_all((CLUSTER / "kubernetes/raftkv.yaml").read_text()))
 COMPOSE = yaml.safe_load((CLUSTER / "container/compose.yaml").read_text())
 
 NAMESPACES = ("unshare", "--user", "--map-root-user", "--net", "--mount")
@@ -45,9 +52,9 @@ def configured(monkeypatch: pytest.MonkeyPatch, variables: dict[str, str], *flag
     return config
 
 
-def pod_variables() -> dict[str, str]:
-    (container,) = MANIFEST[-1]["spec"]["template"]["spec"]["containers"]
-    return {one["name"]: one["value"] for one in container["env"] if "value" in one}
+@pytest.fixture(scope="module")
+def secret(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return create_secret(tmp_path_factory.mktemp("secret"))
 
 
 SHIPPED = {
@@ -61,7 +68,7 @@ SHIPPED = {
 @pytest.mark.parametrize("variables", SHIPPED.values(), ids=SHIPPED)
 def test_history_does_not_stop_writes_with_the_shipped_settings(tmp_path: Path, variables: dict[str, str]) -> None:
     """One member with a small quota gets all variables of a file, except its addresses. It writes three quotas."""
-    settings = {name: value for name, value in variables.items() if not re.search("URLS|CLUSTER|DATA_DIR", name)}
+    settings = {name: value for name, value in variables.items() if not re.search("URL|CLUSTER|DATA_DIR|SECRET", name)}
     with servers_in(tmp_path) as servers:
         node = servers.start("--quota-backend-bytes", "8MB", environment=settings).ready()
         with raftkv.connect(node.endpoint, timeout=30) as kv:
@@ -80,8 +87,8 @@ def test_a_stopping_pod_serves_until_it_has_left_the_service() -> None:
     assert 0 < int(seconds) <= spec["terminationGracePeriodSeconds"] / 2
 
 
-def test_the_example_environment_file_configures_a_member(monkeypatch: pytest.MonkeyPatch) -> None:
-    config = configured(monkeypatch, systemd_variables())
+def test_the_example_environment_file_configures_a_member(monkeypatch: pytest.MonkeyPatch, secret: Path) -> None:
+    config = configured(monkeypatch, systemd_variables() | {"RAFTKV_SECRET_FILE": str(secret)})
 
     assert (config.name, sorted(config.initial_cluster)) == ("n1", ["n1", "n2", "n3"])
     assert config.auto_compaction_s == 86_400
@@ -91,9 +98,9 @@ def test_the_example_environment_file_configures_a_member(monkeypatch: pytest.Mo
 @pytest.mark.parametrize("name", ["raftkv.service", "raftkv-backup.service"])
 def test_systemd_accepts_every_line_of_the_unit(tmp_path: Path, name: str) -> None:
     unit = tmp_path / name
-    unit.write_text((CLUSTER / "systemd" / name).read_text().replace("/opt/raftkv/bin/raftkv", "/bin/true"))
+    unit.write_text((SYSTEMD / name).read_text().replace("/opt/raftkv/bin/raftkv", "/bin/true"))
     (tmp_path / f"{name}.d").mkdir()
-    shutil.copy(CLUSTER / "systemd/hardened.conf", tmp_path / f"{name}.d")
+    shutil.copy(SYSTEMD / "hardened.conf", tmp_path / f"{name}.d")
 
     done = subprocess.run(
         ["systemd-analyze", "verify", str(unit)],
@@ -108,21 +115,25 @@ def test_systemd_accepts_every_line_of_the_unit(tmp_path: Path, name: str) -> No
 
 def test_the_hardened_systemd_unit_leaves_proc_readable() -> None:
     """The host id that `raftkv doctor` compares, and the metrics `process_*`, come from files outside /proc/PID."""
-    lines = (CLUSTER / "systemd/hardened.conf").read_text().splitlines()
+    lines = (SYSTEMD / "hardened.conf").read_text().splitlines()
 
     assert not [line for line in lines if line.startswith("ProcSubset=") and line != "ProcSubset=all"]
 
 
 @pytest.mark.parametrize("name", ["n1", "n2", "n3"])
-def test_the_members_of_the_compose_file_form_one_cluster(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
-    config = configured(monkeypatch, image_variables() | COMPOSE["services"][name]["environment"])
+def test_the_members_of_the_compose_file_form_one_cluster(
+    monkeypatch: pytest.MonkeyPatch, name: str, secret: Path
+) -> None:
+    variables = COMPOSE["services"][name]["environment"] | {"RAFTKV_SECRET": secret.read_text()}
+
+    config = configured(monkeypatch, image_variables() | variables)
 
     assert config.name == name
     assert set(config.initial_cluster) == set(COMPOSE["services"])
 
 
 @pytest.fixture
-def pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
+def pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, secret: Path) -> Any:
     """Start a pod's container and return the configuration of its node."""
     (container,) = MANIFEST[-1]["spec"]["template"]["spec"]["containers"]
     program = tmp_path / "bin/raftkv"
@@ -131,9 +142,8 @@ def pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     program.chmod(0o755)
 
     def start(number: int) -> ServerConfig:
-        variables = pod_variables() | {
-            "POD": f"raftkv-{number}",
-            "NAMESPACE": "shop",
+        variables = pod_variables(number) | {
+            "RAFTKV_SECRET_FILE": str(secret),
             "RAFTKV_DATA_DIR": str(tmp_path / f"data{number}"),
         }
         path = f"{program.parent}:{os.environ['PATH']}"
@@ -167,7 +177,7 @@ def test_a_later_pod_joins_under_its_own_host_name(pod: Any) -> None:
 
 @pytest.mark.long
 def test_pods_advertise_names_that_other_namespaces_can_resolve(pod):
-    assert pod(1).client_urls == ("http://raftkv-1.raftkv-peers.shop.svc:2379",)
+    assert pod(1).client_urls == ("https://raftkv-1.raftkv-peers.shop.svc:2379",)
 
 
 def require_namespaces() -> None:
@@ -179,7 +189,7 @@ def require_namespaces() -> None:
 @pytest.mark.long
 def test_pods_scale_up_and_down_and_up_again_after_one_has_lost_its_volume(tmp_path: Path) -> None:
     require_namespaces()
-    command = [*NAMESPACES, sys.executable, "-m", "tests.pods", str(tmp_path), "http"]
+    command = [*NAMESPACES, sys.executable, "-m", "tests.pods", str(tmp_path), "scale"]
 
     done = subprocess.run(command, capture_output=True, text=True, timeout=300)
 
@@ -188,9 +198,9 @@ def test_pods_scale_up_and_down_and_up_again_after_one_has_lost_its_volume(tmp_p
 
 @pytest.mark.long
 @pytest.mark.before_release
-def test_pods_use_tls_with_the_certificates_of_the_manual(tmp_path):
+def test_pods_with_their_own_certificates_move_to_a_secret(tmp_path):
     require_namespaces()
-    command = [*NAMESPACES, sys.executable, "-m", "tests.pods", str(tmp_path), "https"]
+    command = [*NAMESPACES, sys.executable, "-m", "tests.pods", str(tmp_path), "move"]
 
     done = subprocess.run(command, capture_output=True, text=True, timeout=300)
 
@@ -210,14 +220,40 @@ def test_a_majority_with_empty_disks_waits_for_the_member_with_the_data(tmp_path
     assert done.returncode == 0, "\n".join([done.stderr, *(log.read_text() for log in tmp_path.glob("*.log"))])
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("has_data", [False, True], ids=["new", "old"])
+@pytest.mark.parametrize("file", STARTS)
+def test_a_member_of_a_shipped_file_refuses_to_start_without_its_secret(tmp_path, file, has_data):
+    require_namespaces()
+    data = tmp_path / "data"
+    if has_data:
+        with servers_in(tmp_path) as servers:
+            servers.start("--data-dir", str(data)).ready()
+    before = {path: path.stat().st_mtime_ns for path in data.rglob("*.mdb")}
+    command, shipped = STARTS[file](0)
+    variables = {name: value.replace("https:", "http:") for name, value in shipped.items() if "SECRET" not in name}
+    variables |= {"RAFTKV_DATA_DIR": str(data), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+
+    done = subprocess.run([*NAMESPACES, *command], env=variables, capture_output=True, text=True, timeout=60)
+
+    assert done.returncode == 2
+    assert "raftkv secret create" in done.stderr
+    assert bool(before) == has_data
+    assert before == {path: path.stat().st_mtime_ns for path in data.rglob("*.mdb")}
+
+
 def test_every_file_that_starts_members_is_tested_with_empty_disks():
     """A new file needs an entry in `shipped_members.STARTS`."""
     starts_members = re.compile(r"\braftkv\W+serve\b|initial.cluster|\bimage:|\bExecStart=", re.IGNORECASE)
-    used_by_starts = {"container/Dockerfile", "systemd/raftkv.service", "systemd/install.sh"}
+    used_by_starts = {"container/Dockerfile", "systemd/raftkv.service", "install/__main__.py"}
     backups = {"kubernetes/backup.yaml", "systemd/raftkv-backup.service"}
-    files = [path for path in CLUSTER.rglob("*") if path.is_file() and "__pycache__" not in path.parts]
+    files = [
+        path
+        for path in (*CLUSTER.rglob("*"), *SYSTEMD.glob("*"), *SYSTEMD.parent.glob("*.py"))
+        if path.is_file() and "__pycache__" not in path.parts
+    ]
 
-    found = {str(path.relative_to(CLUSTER)) for path in files if starts_members.search(path.read_text())}
+    found = {"/".join(path.parts[-2:]) for path in files if starts_members.search(path.read_text())}
 
     assert found == STARTS.keys() | used_by_starts | backups
 

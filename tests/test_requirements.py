@@ -13,8 +13,8 @@ def pins(name):
     return set(re.findall(r"^\S+==\S+", (ROOT / name).read_text(), re.MULTILINE))
 
 
-def test_the_demo_runs_on_the_versions_that_the_tests_use():
-    assert set() < pins("requirements-demo.lock") < pins("requirements.lock")
+def test_the_demo_and_installations_run_on_the_versions_that_the_tests_use():
+    assert set() < pins("raftkv/install/server.lock") < pins("requirements.lock")
 
 
 def test_lmdb_versions_that_crash_a_node_are_excluded() -> None:

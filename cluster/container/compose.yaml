@@ -1,4 +1,5 @@
 # Three members, of which one may fail: docker compose -f cluster/container/compose.yaml up --build
+# It needs the secret of the cluster: export RAFTKV_SECRET=$(cat cluster.secret)
 name: raftkv
 
 x-member: &member
@@ -12,6 +13,8 @@ x-member: &member
   security_opt: ["no-new-privileges:true"]
 
 x-cluster: &cluster
+  # With RAFTKV_INSECURE: "true" instead, whatever reaches a container can read and change all keys.
+  RAFTKV_SECRET: ${RAFTKV_SECRET:?set it to the content of a file from raftkv secret create}
   RAFTKV_INITIAL_CLUSTER: n1=http://n1:2380,n2=http://n2:2380,n3=http://n3:2380
   # Keep one day of history, or less if the store is almost full.
   RAFTKV_AUTO_COMPACTION_RETENTION: "24"

@@ -1,12 +1,11 @@
-# The continuous backup of the cluster in raftkv.yaml. It needs a secret with the address of the archive:
+# The continuous backup of the cluster in raftkv.yaml. It needs a login, and the address of the archive:
 #
+#   kubectl exec raftkv-0 -- raftkv login create backup --role raftkv-backup > backup.login
+#   kubectl create secret generic raftkv-backup-login --from-file backup.login
 #   kubectl create secret generic raftkv-backup --from-literal ARCHIVE=s3://BUCKET/NAME \
 #       --from-literal AWS_ACCESS_KEY_ID=... --from-literal AWS_SECRET_ACCESS_KEY=... --from-literal AWS_REGION=...
 #
-# Every entry of the secret becomes a variable, such as AWS_ENDPOINT_URL, or RAFTKV_USER with authentication.
-# With TLS, add RAFTKV_CACERT=/etc/raftkv/certs/ca.pem, and likewise RAFTKV_CERT (client.pem) and RAFTKV_KEY (client.key):
-#
-#   kubectl create secret generic raftkv-backup-tls --from-file certs/saver
+# Every entry of the secret raftkv-backup becomes a variable, such as AWS_ENDPOINT_URL.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -39,6 +38,7 @@ spec:
           env:
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - {name: RAFTKV_LOGIN, value: /etc/raftkv/backup.login}
             - name: RAFTKV_ENDPOINTS
               value: raftkv-0.raftkv-peers.$(NAMESPACE).svc:2379,raftkv-1.raftkv-peers.$(NAMESPACE).svc:2379,raftkv-2.raftkv-peers.$(NAMESPACE).svc:2379
           command: [raftkv, backup, run, $(ARCHIVE), --work-dir, /var/lib/raftkv/standby]
@@ -53,12 +53,12 @@ spec:
           volumeMounts:
             - {name: work, mountPath: /var/lib/raftkv}
             - {name: tmp, mountPath: /tmp}
-            - {name: certificates, mountPath: /etc/raftkv/certs, readOnly: true}
+            - {name: login, mountPath: /etc/raftkv, readOnly: true}
       volumes:
         # A new pod restores the standby from the archive. Entries that wait for the archive are lost with the pod.
         - name: work
           emptyDir: {}
         - name: tmp
           emptyDir: {}
-        - name: certificates
-          secret: {secretName: raftkv-backup-tls, optional: true, defaultMode: 0440}
+        - name: login
+          secret: {secretName: raftkv-backup-login, defaultMode: 0440}

@@ -21,7 +21,7 @@ def run(
     about: str | None,
     *,
     install: Callable[[], Installed],
-    check: Callable[[str, list[str], Installed], bool],
+    check: Callable[[str, list[str], Installed, bool], bool],
     faults: Iterable[str],
     usual: Sequence[str],
 ) -> int:
@@ -31,7 +31,7 @@ def run(
         module: its name for `python -m`.
         about: its docstring.
         install: installs the programs.
-        check: returns whether they continued on that store through those faults.
+        check: returns whether they continued on that store through those faults, with or without a secret.
         faults: all faults.
         usual: the faults that are injected by default.
     """
@@ -41,12 +41,13 @@ def run(
     parser.add_argument(
         "--fault", action="append", choices=list(faults), help=f"may be given again; by default {', '.join(usual)}"
     )
+    parser.add_argument("--secret", action="store_true", help="give raftkv a secret, and its client a login")
     arguments = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # So that all processes end with this one.
     try:
         programs = install()
         results = {
-            system: check(system, arguments.fault or list(usual), programs)
+            system: check(system, arguments.fault or list(usual), programs, arguments.secret and system == "raftkv")
             for system in arguments.on or sorted(installed, reverse=True)
         }
     except (FetchError, RaftkvError, OSError) as error:

@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 import re
 import shlex
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -18,6 +17,7 @@ import pytest
 from tests.docs.page import ROOT, TUTORIAL, Page
 from tests.docs.shell import examples, shell
 from tests.needs import missing, needs
+from tests.wheels import copy_source
 
 pytestmark = needs("unshare", "nsenter", "ip")
 
@@ -58,10 +58,7 @@ def environment(tmp_path):
 
 @pytest.fixture
 def checkout(tmp_path):
-    shutil.copytree(ROOT / "raftkv", tmp_path / "raftkv/raftkv", ignore=shutil.ignore_patterns("__pycache__"))
-    for name in ("pyproject.toml", "README.md", "LICENSE"):
-        shutil.copy(ROOT / name, tmp_path / "raftkv")
-    return tmp_path / "raftkv"
+    return copy_source(tmp_path / "raftkv")
 
 
 def lose_a_zone(bash):
@@ -92,9 +89,16 @@ def test_a_newcomer_installs_raftkv_and_uses_it_from_another_shell(checkout, env
 
     with shell(checkout.parent, environment, inside) as hosts:
         run(hosts, create.partition("&&")[2])
+        run(hosts, block(GETTING_STARTED, "secret create").text)
         own, shared = block(GETTING_STARTED, "--initial-cluster").text.strip().split("--initial-cluster ")
         for number in "123":
             on_host = own.replace("n1", f"n{number}").replace("10.0.0.1", f"10.0.0.{number}")
             run(hosts, f"{on_host} --initial-cluster {shared} 2> {number}.log &")
-        run(hosts, " && ".join(f"{WAIT} --endpoints 10.0.0.{number}:2379" for number in "123"))
+        run(
+            hosts,
+            " && ".join(f"{WAIT} --secret-file cluster.secret --endpoints 10.0.0.{number}:2379" for number in "123"),
+        )
         assert "10.0.0.3:2379" in "".join(run(hosts, block(GETTING_STARTED, "endpoint status").text))
+        create_login, put = block(GETTING_STARTED, "login create").lines
+        run(hosts, f"{create_login} && unset RAFTKV_SECRET_FILE RAFTKV_ENDPOINTS")
+        assert run(hosts, put) == ["OK"]

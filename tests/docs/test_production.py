@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import time
 from pathlib import Path
 
@@ -16,7 +17,7 @@ from tests.docs.shell import Example, Shell, examples
 from tests.needs import needs
 
 pytestmark = [
-    needs("ip", "mount", "nsenter", "openssl", "promtool", "ps", "systemd-analyze", "unshare"),
+    needs("ip", "mount", "nsenter", "curl", "promtool", "ps", "systemd-analyze", "unshare"),
     pytest.mark.skipif(os.geteuid() != 0, reason="only root can boot hosts in namespaces"),
 ]
 
@@ -49,7 +50,7 @@ def output(bash: Shell, command: str) -> list[str]:
 def test_the_production_guide_leads_from_empty_hosts_to_a_restored_cluster(tmp_path: Path) -> None:
     with deadline(600), backup_host(tmp_path) as bash:
         for block in (one for one in PRODUCTION.blocks if one.language == "console"):
-            if "do set_up" in block.text:
+            if "scp -q $WHEEL" in block.text:
                 output(bash, "replace-hosts")
             for step in examples(block):
                 follow(bash, step)
@@ -59,18 +60,26 @@ def test_the_production_guide_leads_from_empty_hosts_to_a_restored_cluster(tmp_p
         assert output(bash, "raftkv member list | grep -c ', started, .*, false$'") == ["3"]
         assert output(bash, "ssh n3 grep ZONE /etc/raftkv/raftkv.env") == ["RAFTKV_ZONE=munich"]
         assert output(bash, "stat -c '%U %a' /etc/raftkv; ssh n1 \"stat -c '%U %a' /etc/raftkv\"") == ["root 700"] * 2
-        _, refusal = bash.run("raftkv --cert certs/shop/client.pem --key certs/shop/client.key get other")
+        _, refusal = bash.run("raftkv --login shop.login get other")
         assert "permission denied" in refusal[-1]
 
-        # What a browser does with the operator's file and password.
-        curl = "curl -sS --noproxy '*' --cacert certs/operator/ca.pem --cert-type P12 --cert operator.p12:$PASSWORD"
-        curl += " https://10.0.0.1:2379"
-        login = """-d '{"name": "operator", "password": "'$PASSWORD'"}'"""
-        token = json.loads("".join(output(bash, f"{curl}/v3/auth/authenticate {login}; echo")))["token"]
-        folder = f"""{curl}/page/folder -H 'Authorization: {token}' -d '{{"name": "c2hvcC8="}}'; echo"""  # shop/
+        _, refusal = bash.run("env -u RAFTKV_SECRET_FILE raftkv get shop/mode")
+        assert refusal[-1].startswith("Error")
+
+        # What a browser does with the operator's login.
+        curl = "curl -sS --noproxy '*' --cacert operator.login --cert operator.login https://10.0.0.1:2379"
+        folder = f"""{curl}/page/folder -d '{{"name": "c2hvcC8="}}'; echo"""  # shop/
         assert json.loads("".join(output(bash, folder)))["entries"]
 
-        # A second installation keeps the settings, and the doctor's advice fits certificates that systemd has copied.
-        output(bash, "raftkv cert renew --valid-for 5d && set_up n2 && ssh n2 systemctl restart raftkv")
+        # An upgrade keeps the settings and the secret.
+        output(bash, "ssh n2 python3 $WHEEL/raftkv/install && ssh n2 systemctl restart raftkv")
         output(bash, "ssh n2 grep ^RAFTKV_ENABLE_DRILLS /etc/raftkv/raftkv.env")
-        follow(bash, Example(0, "raftkv doctor | grep 'unit, and restart the member'  # repeat until", ()))
+        output(bash, "raftkv --login shop.login --endpoints 10.0.0.2:2379 get shop/mode")
+
+
+def test_eight_single_commands_lead_to_a_running_backup() -> None:
+    commands = [step.command for block in PRODUCTION.blocks if block.language == "console" for step in examples(block)]
+    count = commands.index("systemctl enable --quiet --now raftkv-backup") + 1
+
+    assert count <= 8
+    assert not [one for one in commands[:count] if re.search(r"&&|\||\n|;(?! do)", one)]

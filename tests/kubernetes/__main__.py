@@ -3,6 +3,7 @@ and restarted. On raftkv, the whole store is then destroyed twice: a snapshot is
 
     make kubernetes                                       on raftkv, then on etcd if it is installed
     make kubernetes ARGS="--on raftkv --fault kill"       one of them; --help lists the faults
+    make kubernetes ARGS="--on raftkv --secret"           with a secret and a login, instead of own certificates
 
 Kubernetes' programs on the PATH are used. Otherwise they are installed from conda-forge (needs micromamba) below
 .raftkv/downloads.
@@ -27,6 +28,7 @@ from tests.compat.systems import COMMANDS
 from tests.kubernetes.control_plane import ApiError, ControlPlane, install
 from tests.kubernetes.going_back import check_restore, check_take_over
 from tests.kubernetes.load import Load, add_machine, deploy, placed
+from tests.rigs.logins import create_login
 from tests.support import wait_for
 
 AWAY_S = 10.0
@@ -114,17 +116,26 @@ class Show:
         )
 
 
+def client_files(store: LocalCluster, directory: Path) -> tuple[Path, Path, Path]:
+    """Return the API server's CA, certificate and key. With a secret, they are created as in the manual."""
+    assert store.certificates is not None, "it was made with TLS"
+    if not store.certificates.secret.exists():
+        return store.certificates.ca, *store.certificates.client
+    create_login(store, "docs/kubernetes.md", directory)
+    return directory / "ca.pem", directory / "kubernetes.login", directory / "kubernetes.login"
+
+
 @contextmanager
-def running(system: str, programs: Path) -> Iterator[Show]:
+def running(system: str, programs: Path, has_secret: bool = False) -> Iterator[Show]:
     """Start everything, and delete everything at the end."""
     directory = Path(tempfile.mkdtemp(prefix="raftkv-kubernetes-"))
     try:
-        with LocalCluster.temporary(proxy=False, tls=True, command=COMMANDS[system], parent=directory) as store:
+        with LocalCluster.temporary(
+            proxy=False, tls=True, secret=has_secret, command=COMMANDS[system], parent=directory
+        ) as store:
             store.up()
-            assert store.certificates is not None, "it was made with TLS"
-            with ControlPlane(
-                directory / "kubernetes", programs, store.endpoints.values(), store.certificates
-            ) as plane:
+            files = client_files(store, directory)
+            with ControlPlane(directory / "kubernetes", programs, store.endpoints.values(), files) as plane:
                 connection = plane.connect()
                 add_machine(connection)
                 deploy(connection, "first", 1)
@@ -134,10 +145,10 @@ def running(system: str, programs: Path) -> Iterator[Show]:
         shutil.rmtree(directory, ignore_errors=True)
 
 
-def check(system: str, faults: list[str], programs: Path) -> bool:
+def check(system: str, faults: list[str], programs: Path, has_secret: bool) -> bool:
     """Whether Kubernetes continued through all faults. Prints the effects."""
     say(f"\n{system}: three nodes below an API server, controllers and a scheduler")
-    with running(system, programs) as show:
+    with running(system, programs, has_secret) as show:
         outcomes = []
         for name in faults:
             outcome = show.after(name, FAULTS[name])

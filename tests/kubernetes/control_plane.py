@@ -13,7 +13,6 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Self
 
-from raftkv.lab.cluster.access import CertificateFiles
 from raftkv.lab.cluster.ports import hold_ports, port_of
 from tests.certificate_files import Authority
 from tests.compat.packages import HOME, once, run
@@ -54,19 +53,17 @@ def install(package: str = PACKAGE, programs: Sequence[str] = PROGRAMS, *, folde
 class ControlPlane:
     """An API server, the controllers and the scheduler. They end with the block."""
 
-    def __init__(
-        self, directory: Path, programs: Path, endpoints: Iterable[str], certificates: CertificateFiles
-    ) -> None:
+    def __init__(self, directory: Path, programs: Path, endpoints: Iterable[str], files: Sequence[Path]) -> None:
         """Args:
         endpoints: ``https://host:port`` of the store's nodes.
-        certificates: for its clients.
+        files: the CA, certificate and key of its client.
         """
         self._directory = directory
         self._programs = programs
-        certificate, key = certificates.client
+        authority, certificate, key = files
         self._store = [
             f"--etcd-servers={','.join(endpoints)}",
-            f"--etcd-cafile={certificates.ca}",
+            f"--etcd-cafile={authority}",
             f"--etcd-certfile={certificate}",
             f"--etcd-keyfile={key}",
         ]

@@ -37,7 +37,7 @@ def test_kubernetes_continues_while_the_leader_of_its_store_is_killed() -> None:
         programs = install()
     except FetchError as error:
         missing(f"no Kubernetes on the PATH, nor from conda-forge: {error}")
-    with running("raftkv", programs) as show:
+    with running("raftkv", programs, has_secret=True) as show:
         show.after("kill", kill, round_s=0)  # Ends when every requested pod has a node.
         show.load.end()  # Ends when the watch has seen each change.
         assert show.load.acknowledged, "nothing was changed"

@@ -13,6 +13,7 @@ from tests.compat.packages import FetchError
 from tests.docs.page import ROOT, Page
 from tests.kubernetes.control_plane import install
 from tests.needs import missing
+from tests.rigs.logins import create_login
 
 pytestmark = pytest.mark.before_release
 
@@ -27,16 +28,12 @@ nodeRegistration: {{criSocket: "unix://{folder}/no-containers.sock", name: local
 """
 
 
-def manual_configuration(cluster: LocalCluster) -> str:
+def manual_configuration(cluster: LocalCluster, directory: Path) -> str:
     """The YAML in the manual, with the addresses and files of this cluster."""
     (text,) = (block.text for block in Page(ROOT / "docs/kubernetes.md").blocks if block.language == "yaml")
-    files = cluster.certificates
-    assert files is not None
+    create_login(cluster, "docs/kubernetes.md", directory)
     here = {f"https://10.0.0.{number}:2379": endpoint for number, endpoint in enumerate(cluster.endpoints.values(), 1)}
-    names = ("ca.pem", "client.pem", "client.key")
-    here |= dict(
-        zip((f"/etc/kubernetes/pki/raftkv/{name}" for name in names), map(str, (files.ca, *files.client)), strict=True)
-    )
+    here["/etc/kubernetes/pki/raftkv"] = str(directory)
     for printed, real in here.items():
         assert printed in text, printed
         text = text.replace(printed, real)
@@ -50,9 +47,9 @@ def test_kubeadm_accepts_the_version_of_three_nodes(tmp_path: Path) -> None:
     except FetchError as error:
         missing(f"no kubeadm on the PATH, nor from conda-forge: {error}")
     config = tmp_path / "kubeadm.yaml"
-    with LocalCluster.temporary(nodes=3, proxy=False, tls=True) as cluster:
+    with LocalCluster.temporary(nodes=3, proxy=False, secret=True) as cluster:
         cluster.up()
-        config.write_text(manual_configuration(cluster) + THIS_HOST.format(folder=tmp_path))
+        config.write_text(manual_configuration(cluster, tmp_path) + THIS_HOST.format(folder=tmp_path))
 
         done = subprocess.run(
             [

@@ -22,7 +22,7 @@ raftkv() {{ {python} -m raftkv "$@"; }}
 export -f raftkv
 
 raftkv cert create --dir etcd-certs etcd=10.1.0.1
-raftkv cert create n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
+raftkv secret create cluster.secret
 mkdir -p pki/etcd
 cp etcd-certs/root/ca.pem pki/etcd/ca.crt
 cp etcd-certs/root/client.pem pki/apiserver-etcd-client.crt
@@ -34,16 +34,15 @@ for key in $(seq 20); do raftkv put /registry/$key value $flags; done
 
 for n in 1 2 3; do
   mkdir host$n
-  cp certs/n$n/* host$n
+  cp cluster.secret host$n
 done
 (cd host1; {serve_1}) &
 (cd host2; {serve_2}) &
 (cd host3; {serve_3}) &
-cd certs/root
-raftkv --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379 --cacert ca.pem --cert client.pem --key client.key \\
+raftkv --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379 --secret-file cluster.secret \\
   --dial-timeout 2m --command-timeout 2m get none
 {migrate} --once
-raftkv --endpoints https://10.0.0.3:2379 --cacert ca.pem --cert client.pem --key client.key get "" --prefix --count-only -w fields
+raftkv --endpoints https://10.0.0.3:2379 --secret-file cluster.secret get "" --prefix --count-only -w fields
 """
 
 

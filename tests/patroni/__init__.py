@@ -9,5 +9,5 @@ these nodes.
 
 If Patroni cannot renew its lock in the store for ten seconds, it demotes its primary, and PostgreSQL accepts no writes.
 
-Not covered: more than two PostgreSQL servers, TLS, and Patroni's own test suite.
+Not covered: more than two PostgreSQL servers, and Patroni's own test suite.
 """

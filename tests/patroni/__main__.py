@@ -3,6 +3,7 @@ On raftkv, a snapshot is then restored.
 
     make patroni                                       on raftkv, then on etcd if it is installed
     make patroni ARGS="--on raftkv --fault kill"       one of them; --help lists the faults
+    make patroni ARGS="--on raftkv --secret"           with a secret and a login
 
 Needs PostgreSQL (Debian: postgresql). Patroni is installed from PyPI below .raftkv/downloads. If this runs as root,
 PostgreSQL runs as the user postgres.
@@ -10,6 +11,7 @@ PostgreSQL runs as the user postgres.
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import sys
@@ -20,16 +22,21 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+import yaml
+
 import raftkv
 from raftkv.lab.cluster import LocalCluster
 from raftkv.lab.cluster.ports import hold_ports, port_of
 from raftkv.lab.drill.measuring import longest_outage
 from tests.compat.stores import run, say
 from tests.compat.systems import COMMANDS
-from tests.patroni.servers import Program, Server, find_programs, install
+from tests.docs.page import ROOT, Page
+from tests.patroni.servers import USER, Program, Server, find_programs, install
 from tests.rigs import restoring
+from tests.rigs.logins import create_login
 from tests.support import wait_for
 
+MANUAL = "docs/patroni.md"
 NAMES = ("pg1", "pg2")
 AWAY_S = 10.0
 """Time until a killed node is started again."""
@@ -94,11 +101,14 @@ class Show:
         """The leader, after leadership was moved to the node that the primary's Patroni uses: losing it has the
         strongest effect.
         """
-        chosen = re.findall(r"Selected new etcd server http://(\S+)", self.primary.log)[-1:]
+        chosen = re.findall(r"Selected new etcd server (\S+)", self.primary.log)[-1:]
+        chosen = [url.removeprefix("http://") for url in chosen]
         leader = self.store.wait_for_leader()
         wanted = next((name for name, endpoint in self.store.endpoints.items() if [endpoint] == chosen), leader)
         if wanted != leader:
-            with raftkv.connect(self.store.endpoint(leader)) as kv:
+            files = self.store.certificates
+            tls = {"ca_cert": files.ca, "cert": files.client[0], "key": files.client[1]} if files else {}
+            with raftkv.connect(self.store.endpoint(leader), **tls) as kv:
                 member = next(one.id for one in kv.members() if one.name == wanted)
                 kv.move_leader(member, endpoint=self.store.endpoint(leader))
         return wanted
@@ -181,15 +191,28 @@ RESTORES = [fault.__name__ for fault in (restore, undo)]
 """Only on raftkv. The primary may change."""
 
 
+def store_section(store: LocalCluster, directory: Path) -> dict[str, object]:
+    """Return the section etcd3 of patroni.yml. With a secret, it and its login are those of the manual."""
+    hosts = {"hosts": [endpoint.removeprefix("https://") for endpoint in store.endpoints.values()]}
+    if store.certificates is None:
+        return hosts
+    create_login(store, MANUAL, directory)
+    if os.geteuid() == 0:
+        shutil.chown(directory / "patroni.login", USER)
+    (text,) = (block.text for block in Page(ROOT / MANUAL).blocks if block.language == "yaml")
+    return yaml.safe_load(text.replace("/etc/patroni", str(directory)))["etcd3"] | hosts
+
+
 @contextmanager
-def running(system: str, python: Path) -> Iterator[Show]:
+def running(system: str, python: Path, has_secret: bool) -> Iterator[Show]:
     """Start everything, and delete everything at the end."""
     with ExitStack() as stack:
         directory = Path(tempfile.mkdtemp(prefix="raftkv-patroni-"))
         stack.callback(shutil.rmtree, directory, ignore_errors=True)
         directory.chmod(0o755)  # PostgreSQL's user needs access.
-        store = stack.enter_context(LocalCluster.temporary(proxy=False, command=COMMANDS[system]))
+        store = stack.enter_context(LocalCluster.temporary(proxy=False, secret=has_secret, command=COMMANDS[system]))
         store.up()
+        section = store_section(store, directory)
         holders = hold_ports(2 * len(NAMES))
         for holder in holders:
             stack.callback(holder.close)
@@ -197,7 +220,7 @@ def running(system: str, python: Path) -> Iterator[Show]:
         servers = []
         for number, name in enumerate(NAMES):
             its_ports = ports[2 * number : 2 * number + 2]
-            server = Server(name, directory / name, its_ports, store.endpoints.values(), python, programs)
+            server = Server(name, directory / name, its_ports, section, python, programs)
             stack.callback(server.kill)
             servers.append(server)
             server.start()
@@ -211,11 +234,11 @@ def running(system: str, python: Path) -> Iterator[Show]:
         yield Show(store, servers, writer, primaries)
 
 
-def check(system: str, faults: list[str], python: Path) -> bool:
+def check(system: str, faults: list[str], python: Path, has_secret: bool) -> bool:
     """Whether PostgreSQL continued through all faults. Prints the effects."""
     say(f"\n{system}: three nodes, PostgreSQL {' and '.join(NAMES)}")
     faults = [name for name in faults if system == "raftkv" or name not in RESTORES]
-    with running(system, python) as show:
+    with running(system, python, has_secret) as show:
         outcomes = []
         for name in faults:
             outcome = show.after(FAULTS[name])

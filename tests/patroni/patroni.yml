@@ -4,8 +4,7 @@ name: $name
 restapi:
   listen: 127.0.0.1:$rest_port
   connect_address: 127.0.0.1:$rest_port
-etcd3:
-  hosts: $hosts
+etcd3: $store
 bootstrap:
   dcs:
     ttl: 30

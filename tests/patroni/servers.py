@@ -13,7 +13,7 @@ import sys
 import threading
 import urllib.error
 import urllib.request
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -81,8 +81,15 @@ class Server:
     """A PostgreSQL with its Patroni."""
 
     def __init__(
-        self, name: str, directory: Path, ports: Sequence[int], hosts: Iterable[str], python: Path, programs: Path
+        self,
+        name: str,
+        directory: Path,
+        ports: Sequence[int],
+        store: Mapping[str, object],
+        python: Path,
+        programs: Path,
     ) -> None:
+        """`store` is the section etcd3 of patroni.yml."""
         self.name = name
         self.port, self._rest_port = ports
         self._directory = directory
@@ -92,7 +99,7 @@ class Server:
         values = {"name": name, "port": self.port, "rest_port": self._rest_port, "directory": directory}
         template = string.Template((HERE / "patroni.yml").read_text())
         self._configuration = directory / "patroni.yml"
-        self._configuration.write_text(template.substitute(values, hosts=json.dumps(list(hosts)), programs=programs))
+        self._configuration.write_text(template.substitute(values, store=json.dumps(store), programs=programs))
         if os.geteuid() == 0:
             shutil.chown(directory, USER, USER)
 

@@ -63,7 +63,7 @@ def take(node: Serving, name: str, lease: str) -> Any:
 
 def test_patroni_is_configured_with_the_nodes_alone() -> None:
     values = dict.fromkeys(("name", "rest_port", "port", "directory", "programs"), "x")
-    text = string.Template((HERE / "patroni.yml").read_text()).substitute(values, hosts='["127.0.0.1:2379"]')
+    text = string.Template((HERE / "patroni.yml").read_text()).substitute(values, store='{hosts: ["127.0.0.1:2379"]}')
 
     assert yaml.safe_load(text)["etcd3"] == {"hosts": ["127.0.0.1:2379"]}
     assert Path(HERE / "inside/writer.py").exists()

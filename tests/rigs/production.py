@@ -1,4 +1,4 @@
-"""The installation of docs/production.md on loopback: three members with mutual TLS, users and the shipped settings.
+"""An installation on loopback: three members with their own certificates, users and the shipped settings.
 
 with production(history=300_000) as site:        # or production(["etcd"]), or the `serve` of an old release
     with raftkv.connect(site.endpoints, **site.files("shop")) as kv:
@@ -29,7 +29,7 @@ HISTORY_KEYS: Final = 20_000
 PUTS_PER_TXN: Final = 100
 _WRITERS: Final = 3
 _CALL_S: Final = 60.0
-_SETTINGS: Final = Path(__file__).parents[2] / "cluster/systemd/raftkv.env"
+_SETTINGS: Final = Path(__file__).parents[2] / "raftkv/install/systemd/raftkv.env"
 _NODE: Final = Path(__file__).with_name("production_node.py")
 
 
@@ -109,7 +109,7 @@ def _puts(numbers: range) -> rpc_pb2.TxnRequest:
 
 def _shipped_settings(command: Sequence[str]) -> list[str]:
     """Return the shipped variables without names, paths and addresses. etcd ignores those that it lacks."""
-    own = ("_NAME", "_DIR", "_URLS", "_CLUSTER", "_CLUSTER_STATE")
+    own = ("_NAME", "_DIR", "_URLS", "_CLUSTER", "_CLUSTER_STATE", "_INSECURE")
     lines = [line for line in _SETTINGS.read_text().splitlines() if line.startswith("RAFTKV_")]
     prefix = "ETCD_" if Path(command[0]).name == "etcd" else "RAFTKV_"
     return [line.replace("RAFTKV_", prefix) for line in lines if not line.partition("=")[0].endswith(own)]

@@ -1,4 +1,4 @@
-"""Start a member of raftkv or etcd with the mutual TLS of cluster/systemd/tls.conf.
+"""Start a member of raftkv or etcd with mutual TLS on both ports, from the files of `raftkv cert create`.
 
     python production_node.py CERTIFICATES COMMAND… FLAGS…
 

@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import sys
+from contextlib import contextmanager
 
 import pytest
 
@@ -12,6 +13,7 @@ from raftkv.build_version import RELEASE
 from raftkv.system.process import family_of
 from tests.compat.packages import HOME, once, run
 from tests.needs import needs
+from tests.shipped_members import create_secret
 from tests.shipping.base_image import DOCKERFILE, loading_command
 from tests.support import wait_for
 
@@ -51,7 +53,7 @@ class Host:
 
     def __init__(self, pid, folder):
         self._enter = ["nsenter", f"--target={pid}", "--mount", "--pid", f"--wd={folder}"]
-        self._environment = dict(os.environ)
+        self._environment = os.environ | {"RAFTKV_SECRET": create_secret(folder).read_text().strip()}
         for variable, text in {"CONTAINERS_STORAGE_CONF": STORAGE_CONF, "CONTAINERS_CONF": CONTAINERS_CONF}.items():
             (folder / variable).write_text(text.format(folder=folder))
             self._environment[variable] = str(folder / variable)
@@ -117,9 +119,40 @@ def _members(host):
         host.run(*compose, "down", "--volumes")
 
 
+@contextmanager
+def container(host, *flags, command=()):
+    """One healthy node at the default endpoint."""
+    host.run("podman", "run", "--detach", "--name=one", "--publish=127.0.0.1:2379:2379", *flags, "raftkv", *command)
+    try:
+        host.wait_until_healthy("one")
+        yield
+    finally:
+        host.run("podman", "rm", "--force", "--volumes", "one")
+
+
 def test_the_image_has_this_release_under_the_names_of_raftkv_and_etcd(host):
     for command in (["raftkv", "version"], ["etcdctl", "version"], ["etcd", "--version"]):
         assert RELEASE in host.run("podman", "run", "--rm", "--network=none", "raftkv", *command)
+
+
+def test_the_image_opens_its_ports_only_on_request(host):
+    refused = host.attempt("podman", "run", "--rm", "raftkv")
+    assert refused.returncode == 2
+    assert "raftkv secret create" in refused.stderr
+
+    with container(host, "--env=RAFTKV_INSECURE=true"):
+        assert host.attempt("env", "-u", "RAFTKV_SECRET", sys.executable, "-m", "raftkv", "get", "k").returncode == 0
+
+
+def test_the_health_check_finds_a_secret_in_the_flags_and_a_login_works_at_a_published_port(host, tmp_path):
+    host.run("sh", "-c", f"printenv RAFTKV_SECRET > {tmp_path}/secret")
+    serve = ["raftkv", "serve", "--secret-file=/run/secret"]
+
+    with container(host, f"--volume={tmp_path}/secret:/run/secret:ro", command=serve):
+        (tmp_path / "login").write_text(host.raftkv("login", "create", "shop", "--prefix=shop/"))
+
+        assert host.raftkv(f"--login={tmp_path}/login", "put", "shop/k", "v") == "OK\n"
+        assert host.attempt("env", "-u", "RAFTKV_SECRET", sys.executable, "-m", "raftkv", "get", "k").returncode == 1
 
 
 @pytest.mark.usefixtures("_members")

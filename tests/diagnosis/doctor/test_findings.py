@@ -177,6 +177,16 @@ def test_doctor_names_a_certificate_that_expires_soon(ends_in_days: int, level: 
     assert mentions(found.what, "n3", "--cert-file old.pem", word, "2027-01-")
 
 
+@pytest.mark.parametrize(("file", "advice"), [("/run/credentials/a/b", "LoadCredential="), ("b", "without a restart")])
+def test_doctor_knows_that_systemd_copies_a_certificate_only_at_a_start(file: str, advice: str) -> None:
+    reports = healthy()
+    reports["n3"].certificates.add(flag="--cert-file", file=file, ends_at=NOW + DAY_S)
+
+    (found,) = examine(cluster_of(reports))
+
+    assert advice in found.mend
+
+
 def test_doctor_asks_a_new_cluster_for_no_backup_and_no_drill() -> None:
     reports = healthy()
     for report in reports.values():

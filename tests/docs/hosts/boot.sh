@@ -26,7 +26,6 @@ ln -s usr/{bin,sbin,lib,lib64} .
 mount -t tmpfs -o mode=755 local usr/local
 cp -r "$here/bin" usr/local/bin
 cp -r "$here/units" etc/systemd/system
-if [ "$name" = backup ]; then mkdir root/checkout && cp -r "$5/cluster" "$5/raftkv" "$5/requirements.lock" root/checkout; fi
 
 echo root:x:0:0::/root:/bin/sh >etc/passwd
 echo root:x:0: >etc/group
