@@ -112,6 +112,9 @@ class Port:
         if not self.process.is_dead:
             self.network.ports[self.address] = self
 
+    def setsockopt(self, _level: int, _option: int, _value: int) -> None:
+        """Do nothing, because the simulated connections of clients have no options."""
+
     def close(self) -> None:
         if self.network.ports.get(self.address) is self:
             del self.network.ports[self.address]
