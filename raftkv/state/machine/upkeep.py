@@ -64,7 +64,7 @@ class Upkeep:
         Any thread may call this.
         """
         self._has_spare_space = has_spare
-        self._packer.effort = effort
+        self._packer.effort = Effort.LOW if effort is Effort.MEDIUM and self._pace.is_busy else effort
 
     def hasten_commit(self) -> None:
         """Make a commit due, because writes wait for freed space, which only counts from the next commit on."""

@@ -18,7 +18,7 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 
 from raftkv.errors import StorageError
-from raftkv.state.mvcc.compaction.pages import RUN_PAGES_MAX, Run, first_run, leaves_from, rewrite
+from raftkv.state.mvcc.compaction.pages import RUN_PAGES_MAX, RUN_RECORDS_MAX, Run, leaves_from, rewrite, sparse_runs
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.state.mvcc.lmdb_file import PageFile
 from raftkv.state.mvcc.schema import REVISION
@@ -29,7 +29,9 @@ if TYPE_CHECKING:
 log = logging.getLogger("raftkv.state")
 
 PASS_SHARE: Final = 1 / 2
-"""A pass waits for this many deleted values for each page that is worth freeing. Each frees at most half a page."""
+"""A pass waits until this share of `gain_min` of all records was deleted."""
+RECORDS_PER_PAGE_MAX: Final = 4
+"""With the highest effort, a page counts as at most this many records, because the deleted ones might be the largest."""
 LEAVES_BEFORE: Final = 16
 """A pass begins this much earlier, to fill the room at the end of the last one. That counts if compactions are small."""
 COPIES_PER_WORK: Final = 4
@@ -41,7 +43,7 @@ class Effort(Enum):
     """The value is `gain_min`: the share of some pages that packing them must free."""
 
     LOW = 1 / 2
-    """The database could double."""
+    """The database could double, or writes keep the member busy."""
     MEDIUM = 1 / 4
     HIGH = 1 / 16
     """Writes are about to stop, or have stopped."""
@@ -85,7 +87,7 @@ class Packer:
         self._pass: _Pass | None = None
         self._uncommitted = _Thinned()
         self._has_uncommitted_pages = False
-        self._leaf_pages = 0
+        self._leaf_pages = self._records = 0
         unknown = _Thinned(b"", REVISION.pack(swept_revision + 1, 0), inf if swept_revision > 0 else 0)
         self._thinned = {Effort.LOW: _Thinned(), Effort.MEDIUM: unknown, Effort.HIGH: unknown}
         """What was committed since the last pass with at least this effort."""
@@ -99,7 +101,8 @@ class Packer:
         if self._uncommitted.count:
             self._thinned = {effort: one | self._uncommitted for effort, one in self._thinned.items()}
             self._uncommitted = _Thinned()
-            self._leaf_pages = self._store.txn.stat(self._store.environment.revisions)["leaf_pages"]
+            stat = self._store.txn.stat(self._store.environment.revisions)
+            self._leaf_pages, self._records = stat["leaf_pages"], stat["entries"]
 
     @property
     def awaits_commit(self) -> bool:
@@ -114,7 +117,10 @@ class Packer:
         if effort is None or self._has_uncommitted_pages:
             return None
         thinned = self._thinned[effort]
-        is_due = thinned.count > PASS_SHARE * effort.value * self._leaf_pages
+        records = self._records
+        if effort is Effort.HIGH:
+            records = min(records, RECORDS_PER_PAGE_MAX * self._leaf_pages)
+        is_due = thinned.count > PASS_SHARE * effort.value * records
         return _Pass(thinned.low, thinned.high, effort) if is_due else None
 
     def begin_full_pass(self) -> None:
@@ -136,27 +142,35 @@ class Packer:
             return False
         if self._pass is None:
             self._begin_pass(work)
-        run = self._next_run(work)
-        if run is None:
+        found = self._search(work)
+        if found is None:
             self._pass = None
             return False
-        if run.is_sparse:
+        runs, work.position = found
+        for run in runs:
             store.mark_dirty()
             copies = rewrite(store.txn, store.environment.revisions, run, store.environment.page_bytes)
             self._has_uncommitted_pages = True
             self.pages_packed += run.pages
             self.work_done += copies / COPIES_PER_WORK
         self.work_done += RUN_PAGES_MAX / PAGES_PER_WORK
-        work.position, work.leaves_before = run.high, 0
+        work.leaves_before = 0
         return True
 
-    def _next_run(self, work: _Pass) -> Run | None:
+    def _search(self, work: _Pass) -> tuple[list[Run], bytes] | None:
+        """Return the runs for one slice, and the position after them; None at the end of the pass."""
         try:
             with PageFile(self._store.environment.path / DATA_FILE) as file:
                 ahead = leaves_from(file, work.position, before=work.leaves_before)
                 leaves = list(takewhile(lambda leaf: leaf.low <= work.last, islice(ahead, RUN_PAGES_MAX)))
                 file.fetch_pages(leaf.number for leaf in leaves)
-                return first_run(file, leaves, work.effort.value) if leaves else None
+                runs: list[Run] = []
+                for run in sparse_runs(file, leaves, work.effort.value):
+                    runs.append(run)
+                    records, pages = sum(one.records for one in runs), sum(one.pages for one in runs)
+                    if 2 * records >= RUN_RECORDS_MAX or 2 * pages >= RUN_PAGES_MAX:
+                        return runs, run.high
+                return (runs, leaves[-1].high) if leaves else None
         except (OSError, StorageError, ValueError, IndexError, struct.error) as error:
             # For example, clients have taken all file descriptors. Damage is left to the checks, which are exact.
             log.warning("sparse pages stay until a later compaction: %s", error)

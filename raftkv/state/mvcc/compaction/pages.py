@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import repeat, takewhile
+from itertools import accumulate, repeat, takewhile
 from typing import Final, NamedTuple
 
 import lmdb
@@ -34,12 +34,13 @@ class Leaf(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """Neighbouring leaves. `is_sparse` says whether they are worth writing again."""
+    """Neighbouring leaves that are worth writing again. `pages` includes those of their large values."""
 
     low: bytes
     high: bytes
-    is_sparse: bool
+    leaves: int
     pages: int
+    records: int
 
 
 def leaves_from(file: PageFile, position: bytes, *, before: int = 0) -> Iterator[Leaf]:
@@ -61,14 +62,29 @@ def leaves_from(file: PageFile, position: bytes, *, before: int = 0) -> Iterator
     return below(tree.root, tree.depth, b"", b"") if tree.depth > 1 else iter(())
 
 
-def first_run(file: PageFile, leaves: Sequence[Leaf], gain_min: float) -> Run:
-    """Return a run that begins with the first leaf. It is sparse if packing frees `gain_min` of its pages.
+def sparse_runs(file: PageFile, leaves: Sequence[Leaf], gain_min: float) -> Iterator[Run]:
+    """Yield the runs among these leaves of which packing frees `gain_min`. The headers rule most others out."""
+    shares = [file.free_bytes(leaf.number) / file.meta.page_bytes for leaf in leaves]
+    start = 0
+    while start < len(leaves):
+        end = start + _candidates(shares[start:], gain_min)
+        run = _best_run(file, leaves[start:end], gain_min) if end > start else None
+        if run is not None:
+            yield run
+        # Without a run, the second half of the candidates might begin one.
+        start += max(1, (end - start) // 2) if run is None else run.leaves
 
-    A large value is copied, too, so its own pages count among those of the run.
-    """
-    free_bytes_min = gain_min * file.meta.page_bytes
-    if dense := list(takewhile(lambda leaf: file.free_bytes(leaf.number) < free_bytes_min, leaves)):
-        return Run(dense[0].low, dense[-1].high, is_sparse=False, pages=len(dense))
+
+def _candidates(free_shares: Sequence[float], gain_min: float) -> int:
+    """Return how many of the first leaves have enough room together to be worth reading."""
+    if free_shares[0] < gain_min:
+        return 0
+    sums = enumerate(accumulate(free_shares), start=1)
+    return max((count for count, free in sums if free >= max(1, gain_min * count)), default=0)
+
+
+def _best_run(file: PageFile, leaves: Sequence[Leaf], gain_min: float) -> Run | None:
+    """Return a run that begins with the first leaf. A large value is copied, too, so its own pages count."""
     page_room = leaf_room_bytes(file.meta.page_bytes)
     best, best_gain = None, 0.0
     room = packed = pages = records = 0
@@ -83,11 +99,10 @@ def first_run(file: PageFile, leaves: Sequence[Leaf], gain_min: float) -> Run:
         # The room on the last page is lost, so a run that fills it is preferred to a slightly longer one.
         gain = count - packed + 4 * (1 - room / page_room)
         if count - packed >= gain_min * pages and gain > best_gain:
-            best, best_gain = Run(leaves[0].low, leaf.high, is_sparse=True, pages=pages), gain
+            best, best_gain = Run(leaves[0].low, leaf.high, leaves=count, pages=pages, records=records), gain
         if records >= RUN_RECORDS_MAX or pages >= RUN_PAGES_MAX:
             break
-    # The second half might begin a run with the following leaves.
-    return best or Run(leaves[0].low, leaves[(count - 1) // 2].high, is_sparse=False, pages=count)
+    return best
 
 
 def rewrite(txn: lmdb.Transaction[bytes], database: lmdb._Database, run: Run, page_bytes: int) -> int:
