@@ -130,9 +130,7 @@ def test_the_end_of_all_keys_in_one_revision_ends_the_alarm(way):
     flags = [f"--quota-backend-bytes={QUOTA // 8}", *(["--limit-history=false"] if way == "kept history" else [])]
     with raftkv.testing.cluster(3, flags=flags) as cluster, cluster.connect(timeout=WAIT_S) as kv:
         lease = kv.lease(600)
-        fill(
-            kv, lambda batch: {f"own/{batch}/{at:032}": "0123456789" for at in range(100)}, lease.id * (way == "lease")
-        )
+        fill(kv, lambda batch: {f"own/{batch}/{at:0100}": "" for at in range(100)}, lease.id * (way == "lease"))
         count, deleted_at = kv.count(prefix=""), kv.status().revision + 1
         with kv.watch(prefix="", revision=deleted_at) as early:
             if way == "lease":
@@ -143,14 +141,16 @@ def test_the_end_of_all_keys_in_one_revision_ends_the_alarm(way):
                 kv.compact(deleted_at)
             wait_for(lambda: not kv.maintenance.alarms(), "the end of the alarm")
 
-            assert kv.put("later", "").revision == deleted_at + 2
+            later = kv.put("later", "").revision
+            # The end of a lease also frees the list of its keys, which can be enough without an empty revision.
+            assert later == deleted_at + 2 or (way, later) == ("lease", deleted_at + 1)
             with suppress(raftkv.Compacted):  # Its outbox can be too small for the events.
                 assert [len(list(batch)) for batch in islice(early, 2)] == [count, 1]
-        with pytest.raises(raftkv.Compacted), kv.watch(prefix="", revision=deleted_at) as late:
+        with pytest.raises(raftkv.Compacted), kv.watch(prefix="", revision=later - 2) as late:
             next(late)
         with kv.watch(prefix="", revision=deleted_at + 1) as resumed:
-            assert next(resumed).revision == deleted_at + 2
-        assert len({kv.hash_kv(deleted_at + 2, endpoint=one).hash for one in cluster.endpoints}) == 1
+            assert next(resumed).revision == later
+        assert len({kv.hash_kv(later, endpoint=one).hash for one in cluster.endpoints}) == 1
 
 
 def test_lasting_values_among_heartbeats_fill_most_of_the_quota():
