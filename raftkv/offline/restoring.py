@@ -32,7 +32,7 @@ from raftkv.node import unapplied_entries
 from raftkv.node.recovery import start_in_term
 from raftkv.pb import store_pb2
 from raftkv.raft.types import Entry
-from raftkv.state.auth.users import ROOT
+from raftkv.state.auth.users import ROOT, UserTable
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine import Bootstrap, StateMachine
 from raftkv.state.machine.export import exported
@@ -109,15 +109,21 @@ class NewDataDir:
             cluster_id=config.cluster_id, members=config.initial_members(), membership=config.initial_membership()
         )
         cluster_id, users = make_new_cluster(self.state_path, bootstrap, jump, is_checked=is_checked)
-        if users.is_on and users.users[ROOT].is_without_password:  # Its cluster has required certificates.
-            (self._data_dir.path / MARKS[Protection.CERTIFICATE]).touch()
-        if logins := sorted(filter(LOGIN_USER.fullmatch, users.users)):
-            log.warning(LOGINS_RESTORED, ", ".join(logins))
+        _keep_closed(self._data_dir.path, users)
         if len(bootstrap.members) > 1:  # A single member gets a new cluster ID each time.
             start_in_term(self._data_dir.wal_path, term_by_clock(wall_clock_ms()))
         identity = Identity(cluster_id, config.member_id, config.name)
         self._data_dir.change_owner(identity)
         return identity
+
+
+def _keep_closed(data_dir: Path, users: UserTable) -> None:
+    """If the users show that their cluster has required certificates, record that as a closed run does."""
+    logins = sorted(filter(LOGIN_USER.fullmatch, users.users))
+    if logins:
+        log.warning(LOGINS_RESTORED, ", ".join(logins))
+    if users.is_on and (logins or users.users[ROOT].is_without_password):
+        (data_dir / MARKS[Protection.CERTIFICATE]).touch()
 
 
 @contextmanager

@@ -5,7 +5,7 @@ Without `--insecure`, a member does not start with an open port (`raftkv.config.
 1. raftkv or one of its files has chosen the address. TLS without client certificates then counts as open, too;
 2. another of its ports asks for certificates; or
 3. it was closed in its last run. If it asked for certificates then, it must still do so. A restore records the same
-   for data whose root can log in only with a certificate.
+   for data with logins, or whose root can log in only with a certificate.
 
 URLs that an operator has typed are a choice, as in etcd.
 

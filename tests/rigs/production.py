@@ -107,7 +107,7 @@ def _puts(numbers: range) -> rpc_pb2.TxnRequest:
     return request
 
 
-def _shipped_settings(command: Sequence[str]) -> list[str]:
+def shipped_settings(command: Sequence[str]) -> list[str]:
     """Return the shipped variables without names, paths and addresses. etcd ignores those that it lacks."""
     own = ("_NAME", "_DIR", "_URLS", "_CLUSTER", "_CLUSTER_STATE", "_INSECURE")
     lines = [line for line in _SETTINGS.read_text().splitlines() if line.startswith("RAFTKV_")]
@@ -143,7 +143,7 @@ def production(
         site.create_certificates(hosts)
         wrapper = [sys.executable, "-IS", str(_NODE), str(cluster.directory / "certificates")]
         for name in cluster.names:
-            cluster.use_command(name, [*wrapper, "env", *_shipped_settings(command), *command])
+            cluster.use_command(name, [*wrapper, "env", *shipped_settings(command), *command])
         cluster.up()
         site.enable_users()
         site.add_history(history)

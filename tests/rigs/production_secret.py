@@ -11,7 +11,7 @@ from raftkv.net.certificates import replace_file
 from raftkv.net.secret import Secret
 from raftkv.net.secret_certificates import authorities_pem, login_pem
 from raftkv.pb import paths
-from tests.rigs.production import PASSWORD, USERS, Site, _shipped_settings, user_requests
+from tests.rigs.production import PASSWORD, USERS, Site, shipped_settings, user_requests
 from tests.support import wait_for
 
 
@@ -53,7 +53,7 @@ def production_with_secret(
     command: Sequence[str] = SERVE, *, flags: Sequence[str] = (), parent: Path | None = None, proxy: bool = False
 ) -> Iterator[SecretSite]:
     """Like `production`."""
-    command = ["env", *_shipped_settings(command), *command]
+    command = ["env", *shipped_settings(command), *command]
     with LocalCluster.temporary(proxy=proxy, secret=True, command=command, flags=flags, parent=parent) as cluster:
         site = SecretSite(cluster)
         site.replace_logins()

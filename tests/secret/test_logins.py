@@ -215,6 +215,25 @@ def test_the_backup_runs_with_a_login_and_its_restore_lists_the_logins(running, 
     assert "required certificates" in command("serve", "--data-dir", tmp_path / "new", *open_start).stderr
 
 
+@pytest.mark.parametrize("has_login", [True, False])
+def test_a_restore_of_a_store_with_passwords_stays_closed_only_if_it_has_logins(site, has_login):
+    (member,) = site.add()
+    member.start().wait()
+    for words in (("user", "add", "root:x"), ("auth", "enable")):
+        succeeds(f"--endpoints={member.endpoint}", *words)
+    member.stop()
+    if has_login:
+        member.start(site.with_secret).wait()
+        site.login("shop", "--prefix=shop/")
+        member.stop()
+
+    succeeds(
+        "snapshot", "restore", member.data / "state/data.mdb", "--skip-hash-check", "--data-dir", site.directory / "new"
+    )
+
+    assert (site.directory / "new/.requires-certificates").exists() == has_login
+
+
 def test_a_pair_keeps_its_tie_breaker_in_a_cluster_with_a_secret(running, tmp_path):
     login = running.login("pair", "--prefix=ties/")
     with closing(Site(tmp_path)) as pair:
