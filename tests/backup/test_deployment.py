@@ -8,9 +8,12 @@ import pytest
 import yaml
 
 from raftkv.backup import process
+from raftkv.net.secret import Secret
+from raftkv.net.secret_certificates import login_pem
 from tests.backup.world import raftkv
 
 CLUSTER = Path(__file__).parents[2] / "cluster"
+SYSTEMD = CLUSTER.parent / "raftkv/install/systemd"
 
 
 def settings_in(path: Path) -> dict[str, str]:
@@ -19,8 +22,8 @@ def settings_in(path: Path) -> dict[str, str]:
 
 
 def of_systemd() -> tuple[list[str], dict[str, str]]:
-    command = settings_in(CLUSTER / "systemd/raftkv-backup.service")["ExecStart"]
-    return command.split(), settings_in(CLUSTER / "systemd/raftkv-backup.env")
+    command = settings_in(SYSTEMD / "raftkv-backup.service")["ExecStart"]
+    return command.split(), settings_in(SYSTEMD / "raftkv-backup.env")
 
 
 def of_kubernetes() -> tuple[list[str], dict[str, str]]:
@@ -33,7 +36,7 @@ def of_kubernetes() -> tuple[list[str], dict[str, str]]:
 
 @pytest.mark.parametrize(("command", "variables"), [of_systemd(), of_kubernetes()], ids=["systemd", "Kubernetes"])
 def test_the_command_starts_a_backup_of_three_members(
-    command: list[str], variables: dict[str, str], monkeypatch: pytest.MonkeyPatch
+    command: list[str], variables: dict[str, str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     started = []
     monkeypatch.setattr(process, "run", lambda *arguments: started.append(arguments))
@@ -41,6 +44,8 @@ def test_the_command_starts_a_backup_of_three_members(
         monkeypatch.setattr(name, lambda *_, **__: None)
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
+    (tmp_path / "login").write_bytes(login_pem(Secret.create(), "backup", ["https://127.0.0.1:1"]))
+    monkeypatch.setenv("RAFTKV_LOGIN", str(tmp_path / "login"))
 
     result = raftkv(*(variables[word[2:-1]] if word.startswith("$") else word for word in command[1:]))
 

@@ -104,7 +104,7 @@ def test_the_longest_stop_fits_the_time_limits_of_service_managers():
 
     assert stop_s + 1 < DOCKER_DEFAULT_S
     assert with_hung_disk_s < seconds("container/compose.yaml", "stop_grace_period: ")
-    assert with_hung_disk_s < seconds("systemd/raftkv.service", "TimeoutStopSec=")
+    assert with_hung_disk_s < seconds("../raftkv/install/systemd/raftkv.service", "TimeoutStopSec=")
     assert with_hung_disk_s < pod("terminationGracePeriodSeconds: ") - pod('sleep, "')
     assert with_hung_disk_s < supervisor.END_S
     assert process.HAND_OVER_S + process.RELEASE_S + with_hung_disk_s < 30

@@ -7,7 +7,7 @@ import json
 import random
 from collections.abc import AsyncIterator
 from contextlib import closing
-from http.client import HTTPConnection, IncompleteRead
+from http.client import HTTPConnection
 
 import pytest
 
@@ -71,6 +71,6 @@ async def test_a_json_stream_that_times_out_within_a_message_is_broken_off(value
         connection.request("POST", "/v3/watch", "{}")
         await has_timed_out.wait()
 
-        with pytest.raises(IncompleteRead):
+        with pytest.raises(ConnectionResetError):
             await asyncio.to_thread(lambda: connection.getresponse().read())
     await port.close(0.0)
