@@ -82,9 +82,21 @@ def test_a_worker_with_a_secret_does_not_use_a_member_without_one(home, site):
         running = member_of(home)
 
         with pytest.raises(raftkv.MemberStartError, match="runs without a secret; stop all processes"):
-            raftkv.member(home, secret=str(site.secret_file))
+            raftkv.member(home, secret=str(site.secret_file), start_timeout=6)
 
         assert (kv.get("a"), member_of(home)) == (None, running)
+
+
+@pytest.mark.parametrize("is_rotation", [False, True])
+def test_a_restarted_application_gets_a_member_with_its_new_secret_although_the_old_one_lingers(
+    home, site, is_rotation
+):
+    with raftkv.member(home, linger=3, secret=site.secret_file if is_rotation else None) as kv:
+        kv.put("a", "1")
+    lingering = member_of(home)
+
+    with raftkv.member(home, linger=0, secret=site.secret.with_successor().text) as kv:
+        assert (lingering.alive, kv.get("a").text) == (False, "1")
 
 
 def test_a_member_that_would_be_open_is_refused_at_the_call_and_a_running_one_stays(home):

@@ -105,6 +105,19 @@ def test_a_cluster_with_own_certificates_and_passwords_moves_and_an_emptied_memb
         assert kv.get("a").text == "1"
 
 
+def test_a_cluster_leaves_its_secret_through_an_administrator_with_a_password(site):
+    (member,) = site.add()
+    site.start_all(site.with_secret)
+    for words in (("put", "a", "1"), ("user", "add", "admin:x"), ("user", "grant-role", "admin", "root")):
+        site.as_root(*words)
+    member.stop()
+
+    member.start("--insecure").wait()
+    succeeds(f"--endpoints={member.endpoint}", "--user=admin:x", "auth", "disable")
+
+    assert succeeds(f"--endpoints={member.endpoint}", "get", "a") == "a\n1\n"
+
+
 def test_a_rotation_keeps_a_running_client_and_its_lock_and_ends_the_old_secret(site):
     site.add(3)
     site.start_all(site.with_secret)
