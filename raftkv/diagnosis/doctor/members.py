@@ -82,7 +82,7 @@ def _access_remedy(member: Member) -> str:
     if "only http://" in trouble:
         return f"give {member.name} a certificate, and an https:// URL in --advertise-client-urls"
     if any(word in trouble for word in ("certificate", "tls", "ssl")):
-        return f"check the certificate of {member.name} (--cert-file), and those given here: --cacert, --cert, --key"
+        return f"check the certificate of {member.name} (--cert-file), and those given here: --cacert, --cert, --key; or give --secret-file"
     if any(word in trouble for word in ("user", "auth", "permission")):
         return "log in as a user with the role root or raftkv-monitor: --user NAME:PASSWORD"
     return f"check the client URLs of {member.name}, and the network path to them: raftkv member list"
