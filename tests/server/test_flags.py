@@ -73,7 +73,10 @@ REFUSED: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "member without a name": (("--initial-cluster", "=http://h:1"), ("--initial-cluster", "NAME=http://host:port")),
     "tls": (
         ("--listen-peer-urls", "https://h:1"),
-        ("--listen-peer-urls", "needs a certificate: --peer-cert-file and --peer-key-file, or --peer-auto-tls"),
+        (
+            "--listen-peer-urls",
+            "a certificate: --secret-file, --peer-cert-file and --peer-key-file, or --peer-auto-tls",
+        ),
     ),
     "tls without certificate": (
         ("--listen-client-urls", "https://h:1"),

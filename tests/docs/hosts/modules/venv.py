@@ -10,7 +10,7 @@ exec /lent/python/bin/python3 -P -m raftkv "$@"
 
 if __name__ == "__main__":
     programs = Path(sys.argv[1], "bin")
-    programs.mkdir()
+    programs.mkdir(parents=True)
     (programs / "pip").symlink_to("/bin/true")
     (programs / "raftkv").write_text(RAFTKV)
     (programs / "raftkv").chmod(0o755)
