@@ -48,6 +48,15 @@ class VersionIndex:
         self.salt = salt
         """Start value of the entries' checksums, which is different for each database."""
 
+    def free_own_page(self, place: bytes) -> None:
+        """Enter a key again if it has one version left. LMDB gives a key with some dozen versions a page of its own,
+        and never takes it back.
+        """
+        if self.seek(place) and self.cursor.count() == 1:
+            packed = self.found_version()
+            self.delete(dupdata=True)
+            self.put(place, packed)
+
 
 class KeyOrder:
     """Reads and changes the database `long_order` through a cursor."""

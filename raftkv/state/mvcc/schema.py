@@ -33,6 +33,8 @@ VERSION_COUNT = slice(24, 32)
 """Position of the field `version` in a packed `VERSION`."""
 TOMBSTONE = bytes(8)
 """The field `version` of a tombstone."""
+FEW_VERSIONS = (16).to_bytes(8, "big")
+"""Up to this field `version`, a key has had no page of its own in the index."""
 VERSION_LEASE = slice(32, 40)
 """Position of the lease's ID in a packed `VERSION`."""
 NO_LEASE = bytes(8)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from raftkv.state.mvcc.compaction import scan
 from raftkv.state.mvcc.compaction.packer import Effort
 from raftkv.state.mvcc.lmdb_file import leaf_bytes
 from raftkv.state.mvcc.store import Store
@@ -131,3 +132,18 @@ def test_the_size_from_which_a_value_has_its_own_pages_is_that_of_lmdb(store: St
     store.txn.put(bytes(16), bytes(size), db=revisions)
 
     assert store.txn.stat(revisions)["overflow_pages"] == beyond
+
+
+@pytest.mark.parametrize("entries_per_record", [1000, 0], ids=["scan", "walk"])
+def test_keys_that_once_had_many_versions_keep_no_page_of_the_index_each(store, monkeypatch, entries_per_record):
+    monkeypatch.setattr(scan, "ENTRIES_PER_RECORD", entries_per_record)
+    sizes = []
+    for group in range(6):
+        for _ in range(50):
+            store.put_each([(b"%d/%d" % (group, key), b"", 0) for key in range(40)])
+        store.compact_to(store.revision)
+        remove_compacted(store)
+        store.commit()
+        sizes.append(store.environment.use(store.txn, store.index_txn).memory_bytes)
+
+    assert sizes[5] - sizes[2] < 3 * 40 * 1000

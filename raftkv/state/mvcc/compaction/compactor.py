@@ -14,6 +14,7 @@ from raftkv.state.mvcc.compaction.scan import extent_from, plan_scan, scan_some
 from raftkv.state.mvcc.environment import DATA_FILE
 from raftkv.state.mvcc.prefetch import fetch_records
 from raftkv.state.mvcc.schema import (
+    FEW_VERSIONS,
     KEY_BYTES_MAX,
     REVISION,
     REVISION_BYTES,
@@ -267,6 +268,8 @@ def _prune(store: Store, work: Round, records: int) -> None:
             index.delete()
             if index is not short and not index.seek(place):
                 store.leave(key)
+        elif packed[VERSION_COUNT] > FEW_VERSIONS:
+            index.free_own_page(place)
         del last_revisions[key]
         if visited >= records:
             break

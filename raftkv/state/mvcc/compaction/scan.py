@@ -15,7 +15,7 @@ from zlib import crc32
 import lmdb
 
 from raftkv.state.mvcc.compaction.rounds import OBSOLETE, ROUND_RECORDS, Round, Scan
-from raftkv.state.mvcc.schema import REVISION, TOMBSTONE, VERSION_COUNT
+from raftkv.state.mvcc.schema import FEW_VERSIONS, REVISION, TOMBSTONE, VERSION_COUNT
 
 if TYPE_CHECKING:
     from raftkv.state.mvcc.store import Store
@@ -111,6 +111,9 @@ def scan_some(store: Store, work: Round, records: int) -> float:
         keys, versions = zip(*obsolete, strict=True)
         are_gone = all(map(store.index_txn.delete, keys, versions, repeat(store.environment.index.short_keys)))
         assert are_gone, f"an entry from {keys[0]!r} on is not in the index"
+        for key, packed in dict(obsolete).items():
+            if packed[VERSION_COUNT] > FEW_VERSIONS:
+                store.index.free_own_page(key)
         work.add_values([_pack_obsolete(packed, crc32(key + packed)) for key, packed in obsolete])
         work.weight += len(obsolete)
     return share * count / scan.entries_per_record
