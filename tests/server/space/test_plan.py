@@ -53,6 +53,17 @@ CASES = {
     "nothing to gain in a full store": (1010, ALARM | counted(5), Action.NONE),
     "a small gain ends the alarm": (904, ALARM | counted(5), Action.COMPACT),
     "writes outrun the count": (890, CACHE | counted(30), Action.COMPACT | Action.HALVE),
+    "the first evictable key of a busy store": (
+        950,
+        CACHE | counted(700) | {"least_bytes": 915, "allowed_bytes": 1000},
+        Action.COMPACT,
+    ),
+    "history goes early if memory is short": (810, counted(700) | {"is_memory_bound": True}, Action.COMPACT),
+    "the index has passed the memory at once": (
+        1480,
+        BURST | counted(700) | {"is_memory_bound": True, "least_bytes": 1480, "allowed_bytes": 1000},
+        Action.COMPACT | Action.HALVE,
+    ),
     "followers leave it to the leader": (890, CACHE | FOLLOWS, Action.NONE),
     "all history is kept": (1010, KEPT | CACHE | ALARM, Action.NONE),
     "growth since a start": (120, SHORT, Action.HALVE),
