@@ -81,6 +81,7 @@ class Cluster:
         common = ServerConfig(
             initial_cluster_token=f"token {self.rng.getrandbits(32)}",  # It decides which member connects to which.
             initial_cluster_state=layout.state,
+            insecure=True,  # The simulated network has no TLS.
             heartbeat_interval_ms=200,
             election_timeout_ms=1000,
             voters=layout.voters,
