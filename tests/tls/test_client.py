@@ -63,10 +63,13 @@ def test_an_endpoint_without_a_scheme_uses_tls_if_certificates_are_given(site: S
         assert kv.count() >= 0
 
 
-def test_an_http_endpoint_uses_no_tls_beside_an_https_one(site: Site) -> None:
-    with raftkv.connect([site.plain, site.secure], timeout=20, **site.credentials) as kv:
-        assert kv.status(site.plain).member_id
-        assert kv.status(site.secure).member_id
+def test_an_http_endpoint_uses_no_tls_and_is_refused_beside_an_https_one(site: Site) -> None:
+    with pytest.raises(raftkv.ConfigError, match="only https://, or only http://"):
+        raftkv.connect([site.plain, site.secure], timeout=20, **site.credentials)
+
+    for endpoint in (site.plain, site.secure):
+        with raftkv.connect(endpoint, timeout=20, **site.credentials) as kv:
+            assert kv.status(endpoint).member_id
 
 
 def test_certificates_are_read_from_the_environment_with_the_endpoints(
