@@ -152,3 +152,8 @@ _head_of = _FieldHeads().__getitem__
 def kvs_fields(values: list[bytes]) -> bytes:
     """Encode stored keys and values, which are serialized KeyValues, as `kvs` fields of a range response."""
     return b"".join(chain.from_iterable(zip(map(_head_of, map(len, values)), values, strict=True)))
+
+
+def session_answer_head(size: int) -> bytes:
+    """Return the bytes that precede a stored response of `size` bytes in a `SessionRecord`."""
+    return tags.SESSION_ANSWERS + varint(size)

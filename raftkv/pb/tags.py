@@ -60,6 +60,7 @@ BATCH_COMMANDS: Final = tag_of(store_pb2.BatchRequest, "commands")
 COMMAND_AUTH: Final = tag_of(store_pb2.Command, "auth")
 COMMAND_SEQUENCE: Final = tag_of(store_pb2.Command, "sequence")
 COMMAND_SETTLED_BELOW: Final = tag_of(store_pb2.Command, "settled_below")
+SESSION_ANSWERS: Final = tag_of(store_pb2.SessionRecord, "answers")
 BATCH_ANSWERS: Final = tag_of(store_pb2.BatchResponse, "answers")
 ANSWER: Final = {name: tag_of(store_pb2.Answer, name) for name in ("put", "delete_range", "txn", "range")}
 NUMBERED_RESPONSE: Final = tag_of(store_pb2.NumberedResponse, "response")

@@ -44,8 +44,7 @@ from raftkv.errors import (
     ResourceExhausted,
 )
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.pb.tags import tag_of
-from raftkv.pb.varint import varint
+from raftkv.pb.encode_responses import session_answer_head
 from raftkv.state.machine.answers import Answer
 from raftkv.state.machine.plain_puts import PlainPuts
 from raftkv.state.mvcc.responses import LargeResponse
@@ -70,7 +69,6 @@ T = TypeVar("T")
 
 SPARSE_BYTES: Final = 160
 """A dict keeps its size when items are removed. It is copied when it has more than this for each item, and two more."""
-_ANSWERS_TAG: Final = tag_of(store_pb2.SessionRecord, "answers")
 
 
 @dataclass(slots=True)
@@ -178,7 +176,7 @@ class Session:
                 record.revisions.append(answer)
             else:
                 record.revisions.append(0)
-                results += (_ANSWERS_TAG + varint(len(answer)), answer)
+                results += (session_answer_head(len(answer)), answer)
         later_fields = store_pb2.SessionRecord(user=self.user, used_at_index=self.used_at_index)
         return b"".join((record.SerializeToString(), *results, later_fields.SerializeToString()))
 
