@@ -36,7 +36,7 @@ REAL_STARTS = (
     "tests/docs/test_production.py",
     "tests/system/",
     "tests/test_cluster_files.py",
-    "tests/test_install_script.py",
+    "tests/test_install.py",
 )
 """These files and folders have the effect of the marker `real_starts`."""
 
