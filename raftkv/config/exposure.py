@@ -17,7 +17,7 @@ from raftkv.net.tls_config import TlsConfig
 
 
 class Protection(IntEnum):
-    """What a port requires of a connection. A higher value requires more."""
+    """The protection that a port requires of a connection. A higher value requires more."""
 
     NONE = 0
     TLS = 1
