@@ -8,7 +8,7 @@ DEMO_STAMP := $(VENV)/.installed-demo
 WORKERS ?= 3
 
 .DEFAULT_GOAL := help
-.PHONY: help setup compiled demo test test-long test-release test-all keep-times hunt coverage sim mutants fuzz check format bench figures nemesis nemesis-production reach year proto lock reference docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
+.PHONY: help setup compiled optimized demo test test-long test-release test-all keep-times hunt coverage sim mutants fuzz check format bench figures nemesis nemesis-production reach year proto lock reference docs dist clean compat differential power-cuts crash-points damage disk-errors patroni kubernetes disaster
 
 help: ## Show this list
 	@grep -hE '^[a-z-]+:.*?## ' $(MAKEFILE_LIST) | awk -F':.*?## ' '{printf "  make %-12s %s\n", $$1, $$2}'
@@ -80,8 +80,15 @@ BENCH ?= $(if $(ARGS),throughput,local) $(if $(shell command -v etcd),--against 
 bench: $(STAMP) ## Run `raftkv bench` on a new local cluster, also on etcd if it is installed; BENCH="local --workload e" passes flags, and BENCH="growth --keys 10000,100000" runs another benchmark
 	$(BIN)/python -m benchmarks.$(BENCH) $(ARGS)
 
-figures: compiled ## Measure all tables of the manual and write them into it, within 90 minutes (needs root, etcd); ARGS=--help
-	@$(BIN)/python -m benchmarks.figures $(ARGS)
+OPTIMIZED := .raftkv/optimized
+IMAGE_PYTHON = $(shell sed -n 's/^FROM python:\([0-9.]*\)-slim$$/\1/p' cluster/container/Dockerfile)
+optimized: ## Create .raftkv/optimized/venv with an optimized Python of the image's version (needs micromamba)
+	@test -x $(OPTIMIZED)/python/bin/python$(IMAGE_PYTHON) || { rm -rf $(OPTIMIZED) && \
+		micromamba create --quiet --yes --prefix "$(CURDIR)/$(OPTIMIZED)/python" --channel conda-forge python=$(IMAGE_PYTHON); }
+	@$(MAKE) --no-print-directory compiled VENV=$(OPTIMIZED)/venv PYTHON=$(OPTIMIZED)/python/bin/python
+
+figures: compiled optimized ## Measure all tables of the manual and write them into it, within 90 minutes (needs root, etcd); ARGS=--help
+	@$(OPTIMIZED)/venv/bin/python -m benchmarks.figures $(ARGS)
 
 ATHERIS := .raftkv/atheris
 fuzz: $(STAMP) ## Fuzz each family of parsers of network input: TIME_S=600 TARGETS="http2 json" (downloads atheris)

@@ -1,6 +1,7 @@
 """Compare this build with the last release, and name each figure that is worse or undecided.
 
-Both get today's benchmarks, in pairs of runs. The release runs with its own client.
+Both get today's benchmarks, in pairs of runs. The release runs with its own client. One run of the mixes has many
+pairs of short turns, on clusters that keep running.
 """
 
 from __future__ import annotations
@@ -51,6 +52,7 @@ JOBS: Final = {
 }
 
 Samples = Iterator[tuple[str, float | None]]
+"""The titles and values of one side in one run. A title occurs once for each turn."""
 
 
 def _hiccups(result: Json) -> Samples:
@@ -70,7 +72,7 @@ def _fleet(result: Json) -> Samples:
 def _mixes(result: Json) -> Samples:
     """A turn has too few operations for a p99 that could decide anything."""
     for cell, name in product(result["cells"], ("per_s", "cpu_us")):
-        yield f"{cell['mix']} x {cell['callers']}: {FIGURES[name]}", cell[name]
+        yield from ((f"{cell['mix']} x {cell['callers']}: {FIGURES[name]}", turn[name]) for turn in cell["turns"])
 
 
 def _outages(result: Json) -> Samples:
@@ -154,9 +156,10 @@ PARTS: Final = {
     ),
     "mixes": Part(
         _mixes,
-        "mixes --column=raftkv --column=release --rounds=1",
+        "mixes --column=raftkv --column=release",
         "",
         "--callers=64 " + each("--mix", "half random-range random-txn"),
+        pairs=(1, 1),
         has_columns=True,
     ),
     "steady": Part(_steady, "ordinary.steady --repeats=1", "--seconds=3", "--seconds=2"),
@@ -220,12 +223,12 @@ def _by_side(result: Json) -> dict[str, Json]:
 
 
 def _run_pair(name: str, number: int, release: Mapping[str, str], *, is_short: bool) -> tuple[Json, list[str]]:
-    """Return each side's value by title, and the failures. A check that the release fails is none.
+    """Return each side's values by title, and the failures. A check that the release fails is none.
 
     The order of the sides alternates, so that a drift of the host favours neither.
     """
     part, failures = PARTS[name], []
-    values: dict[str, dict[str, float | None]] = defaultdict(dict)
+    values: dict[str, dict[str, list[float | None]]] = defaultdict(lambda: {side: [] for side in SIDES})
     for side in SIDES[:1] if part.has_columns else SIDES[:: 1 if number % 2 else -1]:
         label = f"{name}, run {number} of {side}"
         try:
@@ -238,7 +241,7 @@ def _run_pair(name: str, number: int, release: Mapping[str, str], *, is_short: b
             failures.append(f"{label}: a check of the benchmark has failed")
         for whose, own in (_by_side(result) if part.has_columns else {side: result}).items():
             for title, value in part.read(own):
-                values[f"{name}: {title}"][whose] = value
+                values[f"{name}: {title}"][whose].append(value)
                 if value is None and whose == "raftkv":  # No sample, or an infinite latency.
                     failures.append(f"{label}: {title} has no value")
     return values, failures
@@ -255,8 +258,8 @@ def measure(
         failures += failed
         for title, sides in values.items():
             figure = figures.setdefault(title, Figure(title))
-            if all(sides.get(side) is not None for side in SIDES):
-                figure.pairs.append((sides["raftkv"], sides["release"]))
+            # A side whose run has failed has no values.
+            figure.pairs += [pair for pair in zip(sides["raftkv"], sides["release"], strict=False) if None not in pair]
         if number >= least and not any(figure.needs_runs for figure in figures.values()):
             break
     return list(figures.values()), failures
@@ -270,7 +273,7 @@ def report(figures: Sequence[Figure], failures: Sequence[str]) -> Result:
     def line(row: Json) -> str:
         return layout(row["title"], *(spread(row[side]) for side in SIDES), row["ratio"], row["verdict"]).rstrip()
 
-    layout, rows = "{:<64}{:>24}{:>24}{:>20}  {}".format, list(map(row, figures))
+    layout, rows = "{:<64}{:>24}{:>24}{:>26}  {}".format, list(map(row, figures))
     undecided = [line(row) for row in rows if row["verdict"] is Verdict.UNDECIDED]
     bad = [line(row) for row in rows if row["verdict"] in (Verdict.WORSE, Verdict.MISSING)]
     bad += [f"FAILED {text}" for text in failures]
@@ -289,9 +292,9 @@ def report(figures: Sequence[Figure], failures: Sequence[str]) -> Result:
 def main(names: Sequence[str], is_short: bool, runs: int | None) -> Result:
     """Compare this build with the last release, in all parts or in the named ones. The host should be quiet.
 
-    Each figure gets the ratio of its costs, with an interval. It is worse if the interval lies above 1, the same if the
-    interval ends below 1.2, and otherwise undecided. A worse figure makes the exit status 1. Chance does this to one or
-    two figures in a hundred, so repeat its part.
+    Each figure gets the ratio of its costs, with its standard error and an interval. It is worse if the interval lies
+    above 1, the same if the interval ends below 1.2, and otherwise undecided. A worse figure makes the exit status 1.
+    Chance does this to one or two figures in a hundred, so repeat its part.
 
     \b
     python -m benchmarks.compare

@@ -50,6 +50,7 @@ BLOCKS: Final = {
     "sustained": Block(("sustained",), tables.sustained),
     "throughput": Block(("throughput",), tables.throughput),
     "mixes": Block(("mixes",), tables.mixes),
+    "interpreters": Block(("interpreters",), tables.interpreters),
     "keys": Block(("keys",), tables.keys),
     "usable-space": Block(("usable-space",), tables.usable_space),
     "jobs": Block(("jobs",), tables.jobs),

@@ -77,11 +77,19 @@ MEMORY_LOADS: Final = {
     "streams-without-login": "50,000 idle streams without a login",
     "all-at-once": "these and 13 further loads at once",
 }
+_TINY_TURNS: Final = "--pairs=2 --seconds=0.02"
 _TINY_HISTORY: Final = "--keys=100 --versions=200"
 
 PARTS: Final = {
     "fleet": Part(110, f"fleet {_BOTH} --scenario=failover", "", _SMALL_FLEET),
-    "mixes": Part(70, f"mixes {_BOTH} --rounds=1", "--seconds=1", "--seconds=0.05", repeats=5),
+    "mixes": Part(480, f"mixes {_BOTH}", "--pairs=24", _TINY_TURNS, repeats=1),
+    "interpreters": Part(
+        100,
+        "mixes --column=raftkv --column=python --python=.venv/bin/python --callers=64",
+        "--pairs=8",
+        _TINY_TURNS,
+        repeats=1,
+    ),
     "outages": Part(55, f"failover --against=etcd --brief --load=idle {_FAULTS} --rounds=1", "", ""),
     "hiccups": Part(100, f"hiccups {_BOTH}", _HICCUPS, "--row=move-leader", repeats=1),
     "steady": Part(
@@ -155,6 +163,7 @@ DISTANCES: Final = ("steady", "near-zones", "zones")
 _PROGRAMS: Final = {
     "workers": "redis-server",
     "mixes": "go",
+    "interpreters": "go",
     "outages": "strace",
     "fleet": "etcdctl",
     "fleet-faults": "etcdctl",

@@ -17,7 +17,7 @@ from benchmarks.failover.minority_cluster import LASTING_FAULTS
 from benchmarks.figures.parts import BACKLOGS, LATENCY_RATE, MEMORY_LOADS
 from benchmarks.harness import plots
 from benchmarks.hiccups.rows import ROWS
-from benchmarks.mixes.report import mean_ratio
+from benchmarks.mixes.report import ratio_text
 from benchmarks.mixes.rig import MIXES
 from benchmarks.soak import report
 from benchmarks.usable_space import PATTERNS, usable_percent
@@ -262,9 +262,17 @@ def mixes(results: Json) -> Rows:
         ours, theirs = (_where(cells, callers=callers, system=one) for one in SYSTEMS)
         for our, their in zip(ours, theirs, strict=True):
             rates = ("errors" if cell["errors"] else cell["per_s"] for cell in (our, their))
-            yield f"{who}: {MIXES[our['mix']]}", *rates, *map(our["ratios"].get, shown)
-        means = (mean_ratio(ours, name) for name in shown)
+            yield f"{who}: {MIXES[our['mix']]}", *rates, *(ratio_text([our], name) for name in shown)
+        means = (ratio_text(ours, name) for name in shown)
         yield f"**{who}: geometric mean of all mixes**", None, None, *means
+
+
+def interpreters(results: Json) -> Rows:
+    result = results["interpreters"]
+    title = f"Python {result['machine']['python']}, divided by {result['other_python']}"
+    cells = _where(result["cells"], system="raftkv")
+    yield "geometric mean of all mixes, 64 callers", "ratio of rates", "ratio of CPU time"
+    yield title, ratio_text(cells, "per_s"), ratio_text(cells, "cpu_us")
 
 
 def draw_mixes(results: Json, path: Path) -> str:

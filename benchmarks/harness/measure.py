@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import platform
+import subprocess
+import sys
 import time
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
@@ -127,10 +129,17 @@ def machine() -> dict[str, Any]:
         "cores": os.cpu_count(),
         "memory_gib": round(memory / MIB, 1),
         "kernel": platform.release(),
-        "python": platform.python_version(),
+        "python": python_name(sys.executable),
         "file_system": file_system_of(SCRATCH),
         "fdatasync_p50_ms": fdatasync_ms(SCRATCH),
     }
+
+
+def python_name(program: str) -> str:
+    """Return an interpreter's version, as in "3.14.1 (optimized)" if its build reports `--enable-optimizations`."""
+    script = "import platform, sysconfig; print(platform.python_version(), sysconfig.get_config_var('CONFIG_ARGS'))"
+    version, _, flags = subprocess.check_output([program, "-c", script], text=True).partition(" ")
+    return f"{version} (optimized)" if "--enable-optimizations" in flags else version
 
 
 def fdatasync_ms(directory: Path, *, times: int = 200) -> float:

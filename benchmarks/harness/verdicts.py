@@ -25,9 +25,10 @@ class Verdict(StrEnum):
 
 
 class Ratio(NamedTuple):
-    """The cost in this build divided by that in the release, with its bounds. Each bound holds with 99 %."""
+    """The geometric mean of the ratios of pairs, with its standard error and its bounds. Each bound holds with 99 %."""
 
     mean: float
+    error: float
     least: float
     most: float
 
@@ -37,9 +38,10 @@ class Ratio(NamedTuple):
         logarithms = [math.log(ours / theirs) for ours, theirs in costs]
         mean, count = statistics.fmean(logarithms), len(logarithms)
         if count == 1:
-            return cls(math.exp(mean), 0.0, math.inf)
-        width = STUDENT_99[min(count - 2, len(STUDENT_99) - 1)] * statistics.stdev(logarithms) / math.sqrt(count)
-        return cls(math.exp(mean), math.exp(mean - width), math.exp(mean + width))
+            return cls(math.exp(mean), math.inf, 0.0, math.inf)
+        error = statistics.stdev(logarithms) / math.sqrt(count)
+        width = STUDENT_99[min(count - 2, len(STUDENT_99) - 1)] * error
+        return cls(math.exp(mean), math.exp(mean) * error, math.exp(mean - width), math.exp(mean + width))
 
     @property
     def verdict(self) -> Verdict:
@@ -51,7 +53,12 @@ class Ratio(NamedTuple):
 
     def __str__(self) -> str:
         most = self.most if self.most < 100 else math.inf  # Two noisy pairs can give twenty digits.
-        return f"{self.mean:.2f} ({self.least:.2f}-{most:.2f})"
+        return f"{with_error(self.mean, self.error)} ({self.least:.2f}-{most:.2f})"
+
+
+def with_error(ratio: float, error: float | None) -> str:
+    """Return a text such as "1.12 ±0.02". A single pair has no standard error."""
+    return f"{ratio:.2f}" if error in (None, math.inf) else f"{ratio:.2f} ±{error:.2f}"
 
 
 def of_counts(costs: Pairs) -> Verdict:

@@ -12,7 +12,7 @@ from typing import Final
 
 import click
 
-from tests.rigs.gauges import cpu_seconds
+from tests.rigs.gauges import exact_cpu_seconds
 from tests.rigs.go import built
 from tests.rigs.production import Site
 
@@ -44,7 +44,8 @@ class Turn:
     """The operations of one mix on one system.
 
     Attributes:
-        cpu_us: CPU time of all members for each answered operation.
+        cpu_us: CPU time of all members for each answered operation. It counts from the end of the previous turn, because
+            members defer work, such as the commit of their database.
         errors: operations that have failed, or got a wrong answer.
     """
 
@@ -65,16 +66,17 @@ class Load:
     def __init__(self, process: subprocess.Popen[str], member_pids: Sequence[int]) -> None:
         self.member_pids = member_pids
         self._process = process
+        self._cpu_s = sum(map(exact_cpu_seconds, member_pids))
 
     def run_turn(self, mix: str, callers: int, seconds: float, seed: int) -> Turn:
-        before_s = sum(map(cpu_seconds, self.member_pids))
         print(mix, callers, seconds, seed, file=self._process.stdin, flush=True)
         tally = json.loads(_next_line(self._process))
-        cpu_s = sum(map(cpu_seconds, self.member_pids)) - before_s
+        before_s = self._cpu_s
+        self._cpu_s = sum(map(exact_cpu_seconds, self.member_pids))
         return Turn(
             per_s=tally["answered"] / tally["seconds"],
             p99_ms=tally["p99_ms"],
-            cpu_us=1e6 * cpu_s / max(1, tally["answered"]),
+            cpu_us=1e6 * (self._cpu_s - before_s) / max(1, tally["answered"]),
             errors=tally["failed"] + tally["wrong"],
             first_error=tally["first_error"],
         )

@@ -37,7 +37,7 @@ def test_the_verdict_on_a_figure_follows_from_its_pairs(title, ours, theirs, ver
 
 
 def test_a_very_wide_interval_fits_into_its_column():
-    assert str(compare.Figure("ms", [(28, 203), (331, 106)]).ratio) == "0.66 (0.00-inf)"
+    assert str(compare.Figure("ms", [(28, 203), (331, 106)]).ratio) == "0.66 ±1.02 (0.00-inf)"
 
 
 def invent_outages(monkeypatch, outage_ms):
@@ -102,7 +102,7 @@ def test_the_report_ends_with_worse_rows_and_failed_runs(monkeypatch):
 
     assert not result.is_good
     assert [" ".join(line.split()) for line in result.lines[-2:]] == [
-        "outages: kill -9: ms 81 (80-81) 20 4.02 (3.30-4.90) WORSE",
+        "outages: kill -9: ms 81 (80-81) 20 4.02 ±0.02 (3.30-4.90) WORSE",
         "FAILED outages, run 3 of release: crashed",
     ]
 
@@ -129,12 +129,14 @@ def test_a_fleet_that_is_not_served_in_time_or_loses_leases_is_worse(monkeypatch
 
 def test_a_mix_with_a_lower_rate_is_worse_and_one_with_less_cpu_time_is_better(monkeypatch):
     sides = {"raftkv": 100, "release": 200, "etcd": 1}
-    cells = [{"mix": "put", "callers": 64, "system": side, "per_s": n, "cpu_us": n} for side, n in sides.items()]
+    turns = {side: [{"per_s": n * speed, "cpu_us": n / speed} for speed in (1, 5, 3)] for side, n in sides.items()}
+    cells = [{"mix": "put", "callers": 64, "system": side, "turns": own} for side, own in turns.items()]
     result = {"cells": cells, "status": 0, "took_s": 1, "versions": {"raftkv": "1"}}
     monkeypatch.setattr(compare, "run", lambda *_: result)
 
-    figures, _ = compare.measure("mixes", {}, 2, is_short=True)
+    figures, _ = compare.measure("mixes", {}, None, is_short=False)
 
+    assert [len(figure.pairs) for figure in figures] == [3, 3]
     assert {figure.title: figure.verdict for figure in figures} == {
         "mixes: put x 64: operations per second": "WORSE",
         "mixes: put x 64: members' CPU time, µs": "better",

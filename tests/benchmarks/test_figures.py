@@ -87,6 +87,14 @@ def test_the_table_of_mixes_has_ratios_to_etcd_and_no_rate_of_a_turn_with_errors
     assert "of all mixes** | - | - | 4.00 | - |\n" in page
 
 
+def test_one_row_compares_the_interpreters_and_names_both(tmp_path):
+    cells = cells_of("get", 64, {"raftkv": turns(110, 130), "python": turns(100, 100)})
+
+    _, page = written(tmp_path, {"interpreters": [ABOUT | {"other_python": "3.9.2", "cells": cells}]})
+
+    assert "| Python 3.11.1, divided by 3.9.2 | 1.20 ±0.10 | - |\n" in page
+
+
 def mixes(**rates):
     cells = []
     for mix, ours in rates.items():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -58,6 +59,11 @@ def cpu_seconds(pid: int, *, with_ended_children: bool = False) -> float:
     except OSError:
         return 0.0
     return sum(map(int, fields[11 : 15 if with_ended_children else 13])) / os.sysconf("SC_CLK_TCK")
+
+
+def exact_cpu_seconds(pid: int) -> float:
+    """Return the processor time of a running process to a nanosecond. /proc counts only in steps of 10 ms."""
+    return time.clock_gettime(~pid << 3 | 2)  # Linux's `clock_getcpuclockid`.
 
 
 def allocated_bytes(path: Path) -> int:
