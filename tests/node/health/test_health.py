@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftkv.node.health.health import HealthJudge, HealthSample, Severity, Watchdogs
-from raftkv.node.health.watchdogs import DiskSpace, HealthMonitor
+from raftkv.node.health.watchdogs import DiskSpace, HealthMonitor, poll_interval_s
 from tests.support import eventually
 
 DOGS = Watchdogs(fsync_s=0.3, apply_s=1.0, loop_s=0.25, disk_free_bytes=1000, recovery_s=10.0)
@@ -122,6 +122,11 @@ async def test_the_free_disk_space_is_measured(tmp_path: Path) -> None:
 
     assert space.free_bytes is not None
     assert space.free_bytes > 0
+
+
+def test_a_small_disk_is_checked_so_often_that_a_burst_cannot_fill_it_unseen() -> None:
+    assert poll_interval_s(100 << 20) == poll_interval_s(0) == 0.05
+    assert poll_interval_s(100 << 30) == poll_interval_s(None) == 1.0
 
 
 def stalled(*, times: int, lag_s: float, is_computing: bool = False) -> HealthMonitor:
