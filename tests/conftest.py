@@ -80,7 +80,7 @@ def garbage_collected(request: pytest.FixtureRequest, caplog: pytest.LogCaptureF
 
 @pytest.fixture(autouse=True)
 def soak_left_alone(request: pytest.FixtureRequest) -> None:
-    """A soak that outlasts `faulthandler_timeout` does not hang. Dumping the stack of a busy thread can crash Python."""
+    """A soak may outlast `faulthandler_timeout`. Its own limit is `SOAK_S_MAX` in tests/rotation.py."""
     if request.node.get_closest_marker("before_release"):
         faulthandler.cancel_dump_traceback_later()
 

@@ -24,6 +24,7 @@ from pathlib import Path
 import pytest
 
 SHARE = Fraction(1, 6)
+SOAK_S_MAX = 3 * 3600
 NEW_SEEDS = range(100_000, 990_000)
 """Above the fixed seeds, and far enough below a million for a series that begins there."""
 
@@ -78,6 +79,8 @@ def pytest_report_header() -> str:
 def pytest_itemcollected(item: pytest.Item) -> None:
     if item.get_closest_marker("rotated") or item.get_closest_marker("before_release"):
         item.add_marker(pytest.mark.long)
+    if item.get_closest_marker("before_release"):
+        item.add_marker(pytest.mark.timeout(SOAK_S_MAX))
 
 
 @pytest.hookimpl(tryfirst=True)  # Before `-m` selects.
