@@ -6,11 +6,10 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import Any
 
-import click
 from matplotlib.axes import Axes
 
 from benchmarks.harness import measure
-from benchmarks.harness.flatness import SAMPLES_MIN, Verdict, judge
+from benchmarks.harness.flatness import Verdict, judge
 from benchmarks.harness.plots import SERIES, Line, lines
 from raftkv.lab.cluster import LocalCluster
 
@@ -69,13 +68,6 @@ def draw_nodes(axis: Axes, samples: Sequence[dict[str, Any]], title: str, solid:
         for figure in (solid, dashed)
     ]
     lines(axis, title, series, x="minutes", y="MiB")
-
-
-def check_enough(minutes: float, every_s: float) -> None:
-    """Raise a UsageError if a run is too short for a verdict, allowing for late samples."""
-    needed = 3 * SAMPLES_MIN
-    if minutes * 60 / every_s < needed:
-        raise click.UsageError(f"a verdict needs {needed} samples: take them more often (--every), or for longer")
 
 
 def elections(samples: Sequence[dict[str, Any]]) -> int:

@@ -25,8 +25,8 @@ from google.protobuf import json_format
 import raftkv
 from benchmarks.harness.runner import Result, benchmark, option
 from benchmarks.harness.systems import QUOTA_BYTES, note
-from benchmarks.permissions import PASSWORD, Auth
 from benchmarks.steps.measured_node import MARK
+from benchmarks.steps.users import PASSWORD, Auth
 from raftkv.cli.options import FiniteRange
 from raftkv.lab.cluster import LocalCluster
 from raftkv.pb import auth_pb2, lock_pb2, rpc_pb2, store_pb2

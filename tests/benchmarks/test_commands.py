@@ -48,7 +48,7 @@ def test_benchmarks_refuse_numbers_that_are_not_finite(text):
 @pytest.mark.long
 def test_a_benchmark_without_its_packages_says_how_to_install_them():
     ended = subprocess.run(
-        [sys.executable, "-S", "-m", "benchmarks.timeline"], cwd=ROOT, capture_output=True, text=True, check=False
+        [sys.executable, "-S", "-m", "benchmarks.throughput"], cwd=ROOT, capture_output=True, text=True, check=False
     )
 
     assert ended.returncode == 1

@@ -13,9 +13,7 @@ from tests.needs import require
 LIMIT_S = 600
 TINY = [
     "backlog --keys=1000 --txns=2 --load=comparisons --repeats=1",
-    "beside --seconds=5 --rate=20 --connections=2",
     "calls --call=count --call=lease-renewal --call=json-put --connections=1x1 --seconds=0.5 --repeats=1",
-    "catch_up --writes=200 --writers=4",
     "compare work --short --runs=1",
     "failover --brief --load=idle --fault=kill --rounds=1",
     "first_write",
@@ -28,18 +26,12 @@ TINY = [
     "memory --values=10 --clients=0.01 --no-cgroups --limit=1024",
     "ordinary.steady --rates=50 --seconds=0.5 --repeats=1",
     "ordinary.workers --processes=1 --seconds=0.1 --repeats=1",
-    "permissions --roles=2 --ranges=2 --callers=2 --seconds=1 --repeats=1",
-    "ranges --keys=1000 --repeats=1",
-    "replacement --rounds=2 --keys=100",
     "service --fault=wrapper-killed --ttl=5 --repeats=1",
     f"soak --operation=put --trial=flood --callers=8 {PARTS['sustained'].quick}",
     "steps --scale=0.001",
     "throughput --callers=2 --seconds=1 --warm-up=0 --repeats=1",
-    "tie_breaker --rounds=2",
-    "timeline --requests=5",
     "tracing --calls=100 --rounds=1",
     "usable_space --quota-mib=1 --pattern=heartbeats --pattern=overwrites",
-    "watch --watchers=2 --puts=5 --repeats=1",
     "work --kind=get --requests=2",
 ]
 WITH_OWN_TESTS = {"disaster", "figures", "fleet", "hiccups", "http2", "local", "mixes", "zones"}

@@ -26,7 +26,6 @@ REAL_STARTS = (
     "tests/benchmarks/test_local.py",
     "tests/benchmarks/test_ordinary.py",
     "tests/benchmarks/test_soak.py",
-    "tests/benchmarks/test_timeline.py",
     "tests/benchmarks/test_tiny_runs.py",
     "tests/growth/",
     "tests/server/calls/test_bursts.py",

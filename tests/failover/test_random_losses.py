@@ -1,10 +1,10 @@
-"""The benchmark of spares: a few of its random rounds."""
+"""Spares replace voters that are lost at random."""
 
 from __future__ import annotations
 
 import pytest
 
-from benchmarks.replacement import many_losses
+from tests.failover.random_losses import many_losses
 
 pytestmark = pytest.mark.long
 

@@ -1,1 +1,0 @@
-"""Outages of a cluster with a tie-breaker, and the relay that makes its record distant."""

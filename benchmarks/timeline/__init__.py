@@ -1,1 +1,0 @@
-"""The timeline of a single request, and the node that records it."""

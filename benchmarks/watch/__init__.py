@@ -1,1 +1,0 @@
-"""The latency of watch events, and the memory of many watchers."""
