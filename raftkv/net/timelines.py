@@ -12,7 +12,6 @@ its timelines by itself, because a gap in its log also begins one.
 The store itself refuses lost revisions, and ends leases (`raftkv.state.machine.jumps`). This check of watches covers
 what it cannot see:
 
-- A watch that resumes at the one revision after the branch. It might have seen that revision, or might begin there.
 - A restore with `--keep-revision` that has lost writes nevertheless.
 - A cluster that was created again with the same flags. It has the same ID, but another founder (`raftkv.lineage`).
 - A restored etcd, as long as it is behind the client.

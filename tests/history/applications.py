@@ -69,8 +69,9 @@ class GoApplication:
         state: int | str = self._ask("state", contender)
         return state
 
-    def follow(self, prefix: str) -> None:
-        self._ask("follow", prefix)
+    def follow(self, prefix: str, *, has_start: bool = True) -> None:
+        """Return when a server has accepted the watch. With `has_start`, it names the revision after the list."""
+        self._ask("follow", prefix, "listed" if has_start else "now")
 
     def cached(self, prefix: str) -> Cached:
         return Cached(**self._ask("cached", prefix))
@@ -115,10 +116,11 @@ class PythonApplication:
         token: int = self._contenders[contender].fencing_token
         return token
 
-    def follow(self, prefix: str) -> None:
+    def follow(self, prefix: str, *, has_start: bool = True) -> None:
         """A mirror hides compactions, so a plain watch runs beside it."""
         mirror = self._mirrors[prefix] = self._call(self._kv.mirror, prefix)
-        watch = self._call(self._kv.watch, prefix=prefix, revision=mirror.revision + 1)
+        watch = self._call(self._kv.watch, prefix=prefix, revision=mirror.revision + 1 if has_start else 0)
+        self._call(watch.start if hasattr(watch, "start") else watch.__enter__)
         self._watchers[prefix] = self._threads.submit(self._drain, watch)
 
     def _drain(self, watch: Any) -> None:

@@ -24,6 +24,7 @@ LOST_COUNT = 50
 ETCDS_FLAGS = ("--bump-revision", "10", "--mark-compacted")
 """As in a runbook for etcd, with a number that is too small."""
 PLANNED = ("--keep-leases", "--keep-revision")
+WAYS_BACK = [("raftkv", "snapshot"), ("raftkv", "force"), ("raftkv", "backup"), ("etcd", "snapshot")]
 
 
 @pytest.fixture(scope="module")
@@ -85,10 +86,10 @@ def expect_caches(applications, prefix, items, *, was_compacted):
             pytest.fail(f"{one.name} has {one.cached(prefix)}, not {Cached(items, was_compacted)}")
 
 
-def follow(store, applications, prefix):
+def follow(store, applications, prefix, *, has_start=True):
     """Return when each watch has delivered an event."""
     for one in applications:
-        one.follow(prefix)
+        one.follow(prefix, has_start=has_start)
     store.run("put", f"{prefix}a", "saved")
     expect_caches(applications, prefix, {"a": "saved"}, was_compacted=False)
 
@@ -151,12 +152,42 @@ def test_every_client_finds_out_what_a_way_back_has_lost(store, start_applicatio
         hold(one, "successor", name=f"{one.name}-released")
 
 
+@pytest.mark.parametrize(
+    ("system", "way", "lost_count"),
+    [
+        pytest.param(system, way, count, marks=() if (way, count) == ("force", 1) else pytest.mark.rotated)
+        for (system, way), count in product(WAYS_BACK, (0, 1, 2))
+    ],
+)
+def test_no_watch_keeps_one_of_a_few_lost_writes(store, start_applications, way, lost_count):
+    """A watch without a start revision and without events resumes at the last lost revision, instead of after it."""
+    groups = {name: start_applications() for name in product(("early", "late"), (True, False))}
+    for has_start in (True, False):
+        follow(store, groups["early", has_start], "cache/", has_start=has_start)
+    store.run("put", "other", "the last saved write")
+    saved, items = store.save(way), {"a": "saved"}
+    for number in range(lost_count):
+        items = {"a": f"lost-{number}"}
+        store.run("put", "cache/a", items["a"])
+    for has_start in (True, False):
+        expect_caches(groups["early", has_start], "cache/", items, was_compacted=False)
+        for one in groups["late", has_start]:
+            one.follow("cache/", has_start=has_start)
+
+    store.go_back(way, saved)
+
+    store.run("put", "cache/b", "new")
+    for name, applications in groups.items():
+        starts_at_skipped = lost_count > 0 or name == ("late", True)
+        expect_caches(applications, "cache/", {"a": "saved", "b": "new"}, was_compacted=starts_at_skipped)
+
+
 @pytest.mark.parametrize("system", ["raftkv"])
-def test_a_force_that_has_lost_nothing_ends_every_lease_and_no_watch(store, start_applications):
+def test_a_force_that_has_lost_nothing_ends_every_lease_and_no_earlier_watch(store, start_applications):
     applications = start_applications()
+    follow(store, applications, "cache/")
     for one, kind in product(applications, KINDS):
         hold(one, kind, kind)
-    follow(store, applications, "cache/")
 
     store.go_back("force", store.save("force"))
 

@@ -133,8 +133,8 @@ class AsyncQueueMember:
 
     @property
     def fencing_token(self) -> int:
-        """The create revision of this member's key. Every later owner has a greater token. It can still be read after
-        the ownership is lost.
+        """The create revision of this member's key. Every later owner has a greater token. It needs 64 bits, as in SQL's
+        `BIGINT`. It can still be read after the ownership is lost.
         """
         return self.hold.place.revision
 

@@ -125,7 +125,7 @@ class TakenRun:
 
     @property
     def fencing_token(self) -> int:
-        """A number that increases with each new leader, so that other systems can reject requests of an earlier leader."""
+        """A 64-bit number that increases with each new leader, so that other systems can reject an earlier leader."""
         return self._state.token
 
     def require(self) -> None:

@@ -99,7 +99,7 @@ class TakenJob:
 
     @property
     def fencing_token(self) -> int:
-        """A number that increases with each attempt, so that other systems can reject an earlier worker."""
+        """A 64-bit number that increases with each attempt, so that other systems can reject an earlier worker."""
         return self._claim.entry.revision
 
     def require(self) -> None:

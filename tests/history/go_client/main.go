@@ -118,10 +118,15 @@ func (c *cache) list(prefix string) int64 {
 	return listed.Header.Revision
 }
 
-func (c *cache) follow(prefix string, revision int64) {
-	for response := range client.Watch(context.Background(), prefix, clientv3.WithPrefix(), clientv3.WithRev(revision+1)) {
+// follow returns when a server has accepted the watch. A start of 0 means "from now on".
+func (c *cache) follow(prefix string, start int64) {
+	go c.receive(prefix, client.Watch(context.Background(), prefix, clientv3.WithPrefix(), clientv3.WithRev(start)))
+}
+
+func (c *cache) receive(prefix string, responses clientv3.WatchChan) {
+	for response := range responses {
 		if response.Err() == rpctypes.ErrCompacted {
-			go c.follow(prefix, c.list(prefix))
+			c.follow(prefix, c.list(prefix)+1)
 			return
 		}
 		check(response.Err())
@@ -163,7 +168,11 @@ func run(command, name string, arguments []string) interface{} {
 		return contenders[name].state(ctx)
 	case "follow":
 		caches[name] = &cache{}
-		go caches[name].follow(name, caches[name].list(name))
+		start := caches[name].list(name) + 1
+		if arguments[0] == "now" {
+			start = 0
+		}
+		caches[name].follow(name, start)
 	case "cached":
 		return caches[name]
 	default:

@@ -15,9 +15,17 @@ def skip(driver):
 @pytest.mark.parametrize("is_early", [False, True], ids=["after the jump", "at a member that is behind"])
 @pytest.mark.parametrize(
     ("start", "is_lost"),
-    [(0, False), (2, False), (BEFORE + 1, False), (BEFORE + 2, True), (AFTER - 1, True), (AFTER, False)],
+    [
+        (0, False),
+        (2, False),
+        (BEFORE, False),
+        (BEFORE + 1, True),
+        (BEFORE + 2, True),
+        (AFTER - 1, True),
+        (AFTER, False),
+    ],
 )
-def test_a_watch_ends_only_if_it_has_seen_a_skipped_revision(driver, start, is_lost, is_early):
+def test_a_watch_ends_only_if_it_starts_at_a_skipped_revision(driver, start, is_lost, is_early):
     client = driver.open()
     driver.put(b"k")
     driver.put(b"k")
