@@ -43,6 +43,8 @@ NAMED_SENDERS: Final = 14
 """A member that supports this cluster version identifies itself when it forwards a membership change."""
 EMPTY_REVISIONS: Final = 14
 """From this cluster version on, a full store can add a revision without changes, to compact its last deletions."""
+SIGN_OUT: Final = 14
+"""From this cluster version on, a single token can be revoked."""
 CLUSTER_VERSION_MIN: Final = 12
 """The highest cluster version of `OLDEST_RELEASE`. A leader raises a lower one before it appends any other command.
 

@@ -12,7 +12,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Command(_message.Message):
-    __slots__ = ("put", "delete_range", "txn", "compaction", "publish", "range", "member_update", "lease_grant", "lease_revoke", "lease_renew", "clock_advance", "open_session", "alarm", "raise_version", "auth", "sign_in", "tokens_used", "settings", "increment", "lock", "claim", "jump", "compact_past", "session", "sequence", "settled_below")
+    __slots__ = ("put", "delete_range", "txn", "compaction", "publish", "range", "member_update", "lease_grant", "lease_revoke", "lease_renew", "clock_advance", "open_session", "alarm", "raise_version", "auth", "sign_in", "tokens_used", "settings", "increment", "lock", "claim", "jump", "compact_past", "sign_out", "session", "sequence", "settled_below")
     PUT_FIELD_NUMBER: _ClassVar[int]
     DELETE_RANGE_FIELD_NUMBER: _ClassVar[int]
     TXN_FIELD_NUMBER: _ClassVar[int]
@@ -36,6 +36,7 @@ class Command(_message.Message):
     CLAIM_FIELD_NUMBER: _ClassVar[int]
     JUMP_FIELD_NUMBER: _ClassVar[int]
     COMPACT_PAST_FIELD_NUMBER: _ClassVar[int]
+    SIGN_OUT_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     SETTLED_BELOW_FIELD_NUMBER: _ClassVar[int]
@@ -62,10 +63,11 @@ class Command(_message.Message):
     claim: ClaimRequest
     jump: Jump
     compact_past: int
+    sign_out: SignOut
     session: int
     sequence: int
     settled_below: int
-    def __init__(self, put: _Optional[_Union[_rpc_pb2.PutRequest, _Mapping]] = ..., delete_range: _Optional[_Union[_rpc_pb2.DeleteRangeRequest, _Mapping]] = ..., txn: _Optional[_Union[_rpc_pb2.TxnRequest, _Mapping]] = ..., compaction: _Optional[_Union[_rpc_pb2.CompactionRequest, _Mapping]] = ..., publish: _Optional[_Union[_rpc_pb2.Member, _Mapping]] = ..., range: _Optional[_Union[_rpc_pb2.RangeRequest, _Mapping]] = ..., member_update: _Optional[_Union[_rpc_pb2.MemberUpdateRequest, _Mapping]] = ..., lease_grant: _Optional[_Union[_rpc_pb2.LeaseGrantRequest, _Mapping]] = ..., lease_revoke: _Optional[_Union[_rpc_pb2.LeaseRevokeRequest, _Mapping]] = ..., lease_renew: _Optional[_Union[_rpc_pb2.LeaseKeepAliveRequest, _Mapping]] = ..., clock_advance: _Optional[_Union[ClockAdvance, _Mapping]] = ..., open_session: _Optional[_Union[OpenSessionRequest, _Mapping]] = ..., alarm: _Optional[_Union[AlarmChange, _Mapping]] = ..., raise_version: _Optional[int] = ..., auth: _Optional[_Union[AuthChange, _Mapping]] = ..., sign_in: _Optional[_Union[SignIn, _Mapping]] = ..., tokens_used: _Optional[_Union[TokensUsed, _Mapping]] = ..., settings: _Optional[_Union[_settings_pb2.SettingsChange, _Mapping]] = ..., increment: _Optional[_Union[IncrementRequest, _Mapping]] = ..., lock: _Optional[_Union[LockRequest, _Mapping]] = ..., claim: _Optional[_Union[ClaimRequest, _Mapping]] = ..., jump: _Optional[_Union[Jump, _Mapping]] = ..., compact_past: _Optional[int] = ..., session: _Optional[int] = ..., sequence: _Optional[int] = ..., settled_below: _Optional[int] = ...) -> None: ...
+    def __init__(self, put: _Optional[_Union[_rpc_pb2.PutRequest, _Mapping]] = ..., delete_range: _Optional[_Union[_rpc_pb2.DeleteRangeRequest, _Mapping]] = ..., txn: _Optional[_Union[_rpc_pb2.TxnRequest, _Mapping]] = ..., compaction: _Optional[_Union[_rpc_pb2.CompactionRequest, _Mapping]] = ..., publish: _Optional[_Union[_rpc_pb2.Member, _Mapping]] = ..., range: _Optional[_Union[_rpc_pb2.RangeRequest, _Mapping]] = ..., member_update: _Optional[_Union[_rpc_pb2.MemberUpdateRequest, _Mapping]] = ..., lease_grant: _Optional[_Union[_rpc_pb2.LeaseGrantRequest, _Mapping]] = ..., lease_revoke: _Optional[_Union[_rpc_pb2.LeaseRevokeRequest, _Mapping]] = ..., lease_renew: _Optional[_Union[_rpc_pb2.LeaseKeepAliveRequest, _Mapping]] = ..., clock_advance: _Optional[_Union[ClockAdvance, _Mapping]] = ..., open_session: _Optional[_Union[OpenSessionRequest, _Mapping]] = ..., alarm: _Optional[_Union[AlarmChange, _Mapping]] = ..., raise_version: _Optional[int] = ..., auth: _Optional[_Union[AuthChange, _Mapping]] = ..., sign_in: _Optional[_Union[SignIn, _Mapping]] = ..., tokens_used: _Optional[_Union[TokensUsed, _Mapping]] = ..., settings: _Optional[_Union[_settings_pb2.SettingsChange, _Mapping]] = ..., increment: _Optional[_Union[IncrementRequest, _Mapping]] = ..., lock: _Optional[_Union[LockRequest, _Mapping]] = ..., claim: _Optional[_Union[ClaimRequest, _Mapping]] = ..., jump: _Optional[_Union[Jump, _Mapping]] = ..., compact_past: _Optional[int] = ..., sign_out: _Optional[_Union[SignOut, _Mapping]] = ..., session: _Optional[int] = ..., sequence: _Optional[int] = ..., settled_below: _Optional[int] = ...) -> None: ...
 
 class IncrementRequest(_message.Message):
     __slots__ = ("key", "by", "least", "most", "lease", "creates", "lease_if_new", "head_min", "head_max", "tail")
@@ -291,6 +293,12 @@ class SignIn(_message.Message):
     digest: bytes
     ttl_ms: int
     def __init__(self, user: _Optional[str] = ..., auth_revision: _Optional[int] = ..., digest: _Optional[bytes] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
+
+class SignOut(_message.Message):
+    __slots__ = ("digest",)
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    digest: bytes
+    def __init__(self, digest: _Optional[bytes] = ...) -> None: ...
 
 class TokensUsed(_message.Message):
     __slots__ = ("digests",)

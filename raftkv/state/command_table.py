@@ -132,6 +132,7 @@ COMMANDS: Final[Mapping[str, ClientCommand | MemberCommand]] = {
     "alarm": MemberCommand(changes_data=False),
     "raise_version": MemberCommand(changes_data=False),
     "sign_in": MemberCommand(changes_data=False),
+    "sign_out": MemberCommand(changes_data=False),
     "tokens_used": MemberCommand(changes_data=False),
     "settings": MemberCommand(changes_data=False),
     "compact_past": MemberCommand(changes_data=False),

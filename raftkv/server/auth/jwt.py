@@ -79,6 +79,10 @@ class JsonWebTokens:
         self._public = public
         self._ttl_s = ttl_s
 
+    @property
+    def can_sign(self) -> bool:
+        return self._private is not None
+
     def sign(self, user: str, revision: int, password_hash: str = "") -> str:
         """Return a signed token for a user who has logged in with the password that has this hash.
 

@@ -102,6 +102,10 @@ class LocalTokens:
         self._used.move_to_end(digest)
         return caller
 
+    def revoke(self, digest: bytes) -> bool:
+        """Remove a token, and return whether it was one of these."""
+        return self._used.pop(digest, None) is not None
+
     def _drop_expired(self) -> None:
         oldest_use = self._clock() - self._ttl_s
         while self._used and next(iter(self._used.values()))[1] <= oldest_use:

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from raftkv.server.auth.authentication import Authenticator
 
 LOST_MEANWHILE: Final = "raftkv: the caller has lost its permission during the call, which might have taken effect"
+REVOCABLE_HEADER: Final = "raftkv-revocable"
+"""The live page sends this with its login, because a signed token would outlive "Log out"."""
 
 
 class Permit:
@@ -41,6 +43,10 @@ class Permit:
     @property
     def is_from_go_client(self) -> bool:
         return self._call is not None and any(name == GO_CLIENT_HEADER for name, _ in self._call.metadata)
+
+    @property
+    def wants_revocable_token(self) -> bool:
+        return self._call is not None and any(name == REVOCABLE_HEADER for name, _ in self._call.metadata)
 
     async def begin(self, *, timeout_s: float) -> None:
         """Call this before the service."""
@@ -62,6 +68,11 @@ class Permit:
             # A member that was behind might not have known the token when the call arrived.
             self._caller = self._authenticator.identify(self._call, self._access)
         return self._caller
+
+    def use_token(self) -> None:
+        """Renew the token of a long call, or refuse the call if the token has been revoked."""
+        assert self._call is not None, "a group of calls has several tokens"
+        self._authenticator.identify(self._call, self._access)
 
     def judge_response(self) -> None:
         """Call this between the service and each of its responses."""

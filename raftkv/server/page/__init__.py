@@ -6,13 +6,14 @@
          │   server-sent      │                        the time of a linearizable read, and the last failovers,
          │   events           │                        explained as by `raftkv why`
          │── POST /page/drill ┼──► drills.py           only with --enable-drills
+         │── POST /page/log-out ──► auth/revocations.py
          │── POST /page/align ┼──► alignment.py        the differences of two values
          │── POST /page/… ────┴──► application.py      folders, search, queues, locks and schedules
          └── POST /v3/… ─────────► the JSON gateway    values and leases use etcd's API
 
 The page has no build step. Stored data is inserted as text, never as markup, and the content security policy allows
 only the page's own files. The node asks the other members at their peer ports. If it fails, the page switches to
-another node.
+another node, and takes its login along in a form: `POST /page/continue`.
 
 Limit: the page cannot switch to a node whose client URL the browser cannot reach.
 """

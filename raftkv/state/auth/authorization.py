@@ -127,6 +127,7 @@ JUDGES: Final[Mapping[str, Judge | None]] = MappingProxyType(
         "clock_advance": None,
         "raise_version": None,
         "sign_in": None,
+        "sign_out": None,
         "tokens_used": None,
         "compact_past": None,
     }

@@ -155,6 +155,13 @@ class Tokens:
             else:
                 heappush(self._deadlines, (token.deadline_ms, digest))
 
+    def revoke(self, digest: bytes) -> None:
+        """Remove a token, if it exists."""
+        token = self._tokens.get(digest)
+        if token is not None:
+            self._uses.pop(token.caller.user, None)  # It would grow with each login that ends in this way.
+            self._forget(digest)
+
     def forget_user(self, user: str) -> None:
         """Remove the tokens of a user who was deleted or has a new password."""
         for digest in list(self._digests.get(user, ())):

@@ -53,6 +53,7 @@ HARMLESS: Final = frozenset(
         "range",
         "settings",
         "sign_in",
+        "sign_out",
         "tokens_used",
     }
 )

@@ -21,6 +21,7 @@ PUT = store_pb2.Command(put=rpc_pb2.PutRequest(key=b"k", value=b"v"))
 FOR_MEMBERS = [
     store_pb2.Command(raise_version=99),
     store_pb2.Command(sign_in=store_pb2.SignIn(user="root")),
+    store_pb2.Command(sign_out=store_pb2.SignOut()),
     store_pb2.Command(tokens_used=store_pb2.TokensUsed()),
     store_pb2.Command(publish=rpc_pb2.Member(ID=1)),
     store_pb2.Command(clock_advance=store_pb2.ClockAdvance(now_ms=1)),

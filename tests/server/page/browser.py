@@ -18,7 +18,6 @@ from urllib.request import ProxyHandler, Request, build_opener
 
 from raftkv.lab.cluster.access import CertificateFiles
 from tests.needs import require
-from tests.support import wait_for
 
 WAIT_S = 30.0
 POLL_INTERVAL_S = 0.05
@@ -122,26 +121,47 @@ class Browser:
         keys = [{"type": kind, "value": key} for key in text for kind in ("keyDown", "keyUp")]
         self._call("actions", {"actions": [{"type": "key", "id": "keyboard", "actions": keys}]})
 
+    def hit(self, key: str, *, control: bool = False, is_held: bool = False) -> None:
+        """Press Enter, Tab or Escape. `is_held` makes it a repetition by the keyboard."""
+        code = {"Tab": 9, "Enter": 13, "Escape": 27}[key]
+        event = {"key": key, "windowsVirtualKeyCode": code, "modifiers": 2 if control else 0}
+        text = "\r" if key == "Enter" and not control else ""
+        self._devtools("Input.dispatchKeyEvent", type="keyDown", text=text, autoRepeat=is_held, **event)
+        self._devtools("Input.dispatchKeyEvent", type="keyUp", **event)
+
+    def question(self) -> str:
+        """Wait until the page's question accepts an answer, and return its text."""
+        return self.see("#question:has(#yes[aria-disabled=false])", ".")
+
     def answer(self, *, yes: bool) -> str:
-        """Answer the browser's dialog, and return its question."""
-        wait_for(self._question)
-        question: str = self._question()
-        self._call("alert/accept" if yes else "alert/dismiss", {})
+        """Answer the page's question, and return its text."""
+        question = self.question()
+        self.click("#yes" if yes else "#no")
         return question
 
-    def _question(self) -> Any:
-        try:
-            return self._call("alert/text")
-        except AssertionError as error:
-            if "no such alert" not in str(error):
-                raise
-            return None
+    @contextmanager
+    def opened_tab(self) -> Iterator[None]:
+        """Work in the tab that the page has opened, and close it afterwards."""
+        earlier = self._call("window")
+        (other,) = self.wait(lambda: set(self._call("window/handles")) - {earlier}, "a second tab")
+        with self._window(other):
+            yield
+
+    def history(self) -> list[str]:
+        """The addresses in the history of this tab, each as it was requested and as it is now."""
+        entries = self._devtools("Page.getNavigationHistory")["entries"]
+        return [entry[field] for entry in entries for field in ("userTypedURL", "url")]
 
     @contextmanager
     def tab(self) -> Iterator[None]:
         """Work in a new tab, which hides the current one until the block ends."""
+        with self._window(self._call("window/new", {"type": "tab"})["handle"]):
+            yield
+
+    @contextmanager
+    def _window(self, handle: str) -> Iterator[None]:
         earlier = self._call("window")
-        self._call("window", {"handle": self._call("window/new", {"type": "tab"})["handle"]})
+        self._call("window", {"handle": handle})
         try:
             yield
         finally:

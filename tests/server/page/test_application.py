@@ -105,9 +105,9 @@ def test_a_concurrent_change_is_reported_and_overwritten_only_on_request(kv: raf
 
     page.click("#save")
 
-    page.see("#editor [role=alert]", r"(?s)has changed in the meantime.*- theirs\n\+ first mine")
+    page.see("#question", r"(?s)has changed in the meantime.*- theirs\n\+ first mine")
     assert [one.text for one in kv.range(prefix="contended")] == ["theirs"]
-    page.click("#save", "Save anyway")
+    page.answer(yes=True)
     page.see("#key [role=status]", "Saved")
     assert [one.text for one in kv.range(prefix="contended")] == ["first mine"]
 
@@ -119,6 +119,7 @@ def test_a_new_key_does_not_replace_an_existing_one(kv: raftkv.Client, page: Bro
     page.type("new\ue004text")
 
     page.click("#save")
+    page.answer(yes=False)
     page.see("#editor [role=alert]", "exists already")
     page.click("#editor input")
     page.type("er")
@@ -168,7 +169,7 @@ def test_failed_jobs_show_at_the_top_newest_first_and_are_all_retried(kv, browse
     browser.see("#failed", "newest 50 of 121")
     assert browser.texts("#failed li b")[0] == "!latest"
     browser.click("#retry-all")
-    assert browser.answer(yes=True) == "Retry all 121 failed jobs of flood?"
+    assert browser.answer(yes=True).startswith("Retry all 121 failed jobs of flood?")
 
     browser.see("#retried", r"Retried 121 jobs of flood\.$")
     assert kv.queue("flood").counts() == {"waiting": 121, "running": 0, "delayed": 0, "failed": 0}

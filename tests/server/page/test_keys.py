@@ -103,9 +103,9 @@ def test_json_is_indented_only_for_display_and_checked_before_a_save(kv, browser
     browser.click("#edit")
     browser.type(",")
     browser.click("#save")
-    browser.see("#editor [role=alert]", "the value was JSON")
+    assert "the value was JSON" in browser.question()
     assert kv.get("json").text == stored
-    browser.click("#save", "Save anyway")
+    browser.answer(yes=True)
     browser.see("#key [role=status]", "Saved")
 
     browser.click("#edit")
@@ -236,7 +236,7 @@ def test_a_restored_value_keeps_the_lease_and_the_editor_says_when_that_is_gone(
     browser.click("#edit")
     kv.delete("session")
     browser.click("#editor button", "Save")
-    browser.see("#editor button", "Save as a permanent key")
+    assert "Save as a permanent key" in browser.answer(yes=False)
     assert kv.get("session") is None
 
 

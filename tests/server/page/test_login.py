@@ -54,6 +54,24 @@ def log_in(browser: Browser, user: dict[str, str]) -> None:
     browser.type(f"{user['name']}\ue004{user['password']}\ue007")  # Tab, and Enter
 
 
+def url_of(cluster: LocalCluster, name: str) -> str:
+    return f"http://{cluster.endpoint(name)}"
+
+
+def token_of(browser: Browser) -> str:
+    return str(browser.run("return import('/page/login.js').then((login) => login.token())"))
+
+
+def new_token(url: str) -> str:
+    return str(Http(url).post("/v3/auth/authenticate", ROOT).json["token"])
+
+
+def status_with(token: str, url: str) -> int:
+    return (
+        Http(url).post("/v3/kv/range", {"key": b64(b"secret"), "serializable": True}, {"Authorization": token}).status
+    )
+
+
 @needs("chromium", "chromedriver")
 def test_the_page_asks_for_a_login_with_sufficient_permissions(browser: Browser, guarded: str) -> None:
     browser.go(guarded)
@@ -115,12 +133,88 @@ def test_logging_out_leaves_nothing_of_the_user(browser: Browser, guarded: str) 
     log_in(browser, ROOT)
     browser.see("#key .value", "v")
     assert browser.texts("#user") == ["root"]
+    token, other = token_of(browser), new_token(guarded)
 
-    browser.click("#log-out")
+    browser.run("document.querySelector('#log-out').focus()")
+    browser.hit("Enter")
 
     browser.see("#login", "user")
     assert "secret" not in browser.run("return document.body.textContent + location")
     assert "root" not in browser.run("return JSON.stringify(sessionStorage)")
+    assert [status_with(one, guarded) for one in (token, other)] == [401, 200]
+
+
+@needs("chromium", "chromedriver")
+def test_back_shows_no_key_of_a_former_login(browser: Browser, guarded: str) -> None:
+    browser.go(guarded)
+    log_in(browser, ROOT)
+    browser.click("#keys li button", "secret")
+    browser.click("nav a", "Locks")
+    browser.click("nav a", "Leases")
+    browser.run("history.back()")
+    browser.wait(lambda: browser.url.endswith("#locks?key=secret"), "an earlier place of this login")
+    browser.click("#log-out")
+    browser.see("#login", "user")
+
+    for steps in (-1, 2):
+        browser.run("window.hasMoved = false; onpopstate = () => hasMoved = true; history.go(arguments[0])", steps)
+        browser.wait(lambda: browser.run("return window.hasMoved ?? document.readyState === 'complete'"), "the move")
+        assert "secret" not in browser.run("return document.body.textContent + location")
+
+
+@needs("chromium", "chromedriver")
+def test_a_log_out_in_the_tab_of_another_member_ends_the_first_tab_too(browser: Browser, tmp_path: Path) -> None:
+    """The members sign their other tokens, which could not be revoked."""
+    (tmp_path / "key").write_bytes(b"k" * 32)
+    flags = ("--auth-token", f"jwt,sign-method=HS256,priv-key={tmp_path / 'key'}")
+    with LocalCluster.temporary(proxy=False, flags=flags, parent=tmp_path) as cluster:
+        cluster.up()
+        url = url_of(cluster, "n1")
+        switch_on(Http(url))
+        browser.go(url)
+        log_in(browser, ROOT)
+        browser.see("h1", "leads")
+        browser.click("#create")
+        browser.type("secret")
+        cluster.pause("n1")
+        browser.click("#lost button")
+        cluster.resume("n1")
+        with browser.opened_tab():
+            browser.see("#since", "3 of 3 voters available")
+            browser.click("#log-out")
+            browser.see("#login", "user")
+
+        browser.see("#login", "The login has ended")
+        browser.click("#cancel-login")
+        browser.click("#save")
+        browser.see("#editor [role=alert]", "not logged in")
+        browser.click("#editor button", "Cancel")
+        browser.answer(yes=True)
+        browser.see("#login", "The login has ended")
+        assert Http(url).post("/page/log-out", {}, {"Authorization": new_token(url)}).status == 400
+
+
+@needs("chromium", "chromedriver")
+def test_a_log_out_without_a_quorum_says_so_and_takes_effect_with_the_quorum(browser: Browser, tmp_path: Path) -> None:
+    with LocalCluster.temporary(nodes=2, proxy=False, parent=tmp_path) as cluster:
+        cluster.up()
+        url = url_of(cluster, "n1")
+        switch_on(Http(url))
+        browser.go(url)
+        log_in(browser, ROOT)
+        browser.see("h1", "leads")
+        token = token_of(browser)
+        cluster.kill("n2")
+
+        browser.click("#log-out")
+
+        assert "not revoked everywhere yet" in browser.answer(yes=False)
+        local = new_token(url)
+        assert Http(url).post("/page/log-out", {}, {"Authorization": local}).status == 200
+        assert [status_with(one, url) for one in (token, local)] == [401, 401]
+        cluster.start(["n2"])
+        wait_for(lambda: Http(url).post("/page/log-out", {}, {"Authorization": token}).status == 200)
+        wait_for(lambda: status_with(token, url_of(cluster, "n2")) == 401)
 
 
 @needs("chromium", "chromedriver")
@@ -150,6 +244,7 @@ def test_no_action_outlives_its_login_but_a_draft_outlives_its_token(browser: Br
         browser.see("#no-drill", "Drills need the role root")
         assert browser.texts(".drills button:disabled") == ["kill", "hang", "cut off"]
         browser.run("const kill = document.querySelector('.drills button'); kill.disabled = false; kill.click()")
+        browser.answer(yes=True)
         browser.see("#said", "permission denied")
         assert browser.texts("#login") == []
 
@@ -161,6 +256,7 @@ def test_no_action_outlives_its_login_but_a_draft_outlives_its_token(browser: Br
         end_login()
         browser.see("#login", "The login has ended")
         browser.click("#cancel-login")
+        assert (browser.texts("#keys li"), browser.texts("#leases")) == ([], [])
         browser.click("#save")
         browser.see("#editor [role=alert]", "not logged in")
         browser.click("#log-in")
@@ -171,6 +267,8 @@ def test_no_action_outlives_its_login_but_a_draft_outlives_its_token(browser: Br
         browser.see("#key .value", "old draft")
 
         end_login()
+        browser.see("#login", "The login has ended")
+        assert "draft" not in browser.run("return document.body.textContent")
         log_in(browser, ROOT)
         browser.see("#user", "root")
         browser.wait(lambda: browser.texts(".drills button:enabled"), "drills for root")
@@ -199,6 +297,7 @@ def test_a_login_survives_a_failover_and_ends_at_both_members(browser: Browser, 
         browser.go(f"http://{cluster.endpoint('n1')}/#elections?key=a/b")
         log_in(browser, ROOT)
         browser.see("h1", "leads")
+        token = token_of(browser)
         cluster.kill("n1")
 
         browser.see("#findings", "n1 is already missing")
@@ -207,10 +306,13 @@ def test_a_login_survives_a_failover_and_ends_at_both_members(browser: Browser, 
         assert re.fullmatch(r"http://[^/]+/#elections\?key=a/b", browser.url)
         browser.see("#key", "a/b")
         assert browser.texts("#user") == ["root"]
+        assert token not in browser.run("return document.documentElement.outerHTML") + " ".join(browser.history())
 
         browser.click("#log-out")
         browser.see("#login", "user")
         cluster.start(["n1"])
+        for name in cluster.names:
+            wait_for(lambda name=name: status_with(token, url_of(cluster, name)) == 401)
         browser.go(f"http://{cluster.endpoint('n1')}/")
         browser.see("#spare", "not logged in")
 

@@ -130,6 +130,7 @@ def test_the_page_explains_a_failover(cluster: LocalCluster, browser: Browser, k
     while True:
         leader = cluster.wait_for_leader()
         browser.go(page_of(cluster, leader))
+        browser.see("#spare", r"1\s+more may fail")
         browser.click(f"tr[data-key='{id_of(kv, leader)}'] button", "kill")
         wait_for(lambda leader=leader: cluster.pid(leader) is None)
         if led_to_its_end(cluster, leader):
@@ -152,6 +153,7 @@ def test_the_page_shows_the_links_of_a_cut_off_node(cluster: LocalCluster, brows
     leader = cluster.wait_for_leader()
     follower = next(name for name in cluster.names if name != leader)
     browser.go(page_of(cluster, leader))
+    browser.see("#spare", r"1\s+more may fail")
     browser.click(f"tr[data-key='{id_of(kv, follower)}'] button", "cut off")
 
     browser.click("summary", "Links between members")

@@ -240,6 +240,22 @@ def test_a_token_ends_with_its_user_its_password_or_authentication(tmp_path: Pat
         machine.close()
 
 
+def test_a_revoked_token_stays_revoked_and_the_other_ones_of_its_user_stay_valid(tmp_path: Path) -> None:
+    machine = open_machine(tmp_path)
+    apply(machine, *auth(*user_with("bob"), *switching_on()))
+    signed_in(machine, "ended")
+    signed_in(machine, "other")
+    machine.commit()
+    sign_out = Command(sign_out=store_pb2.SignOut(digest=digest_of("ended")))
+
+    apply(machine, sign_out, sign_out, Command(tokens_used={"digests": [digest_of("ended")]}), caller=THE_NODE)
+    machine.commit()
+    machine = crash_and_reopen(machine, tmp_path)
+
+    assert [machine.records.tokens.find(digest_of(token)) for token in ("ended", "other")] == [None, caller(machine)]
+    machine.close()
+
+
 def test_a_login_fails_if_the_password_changed_meanwhile(machine: StateMachine) -> None:
     looked_at = machine.records.users.revision
     new = change("user_change_password", name="bob", hashedPassword="new")

@@ -5,6 +5,7 @@
 // Names are percent-encoded bytes. Without `folder`, the list shows the folder of the key.
 
 import { byId } from "./dom.js";
+import { claimHistoryEntry, historyMark } from "./login.js";
 import { scrollToSection, sectionInView } from "./position.js";
 import { fromBase64, toBase64 } from "./text.js";
 
@@ -53,15 +54,17 @@ export const fragmentInView = () => fragmentOf({ ...current, section: sectionInV
 
 /**
  * Call `show(place, earlier)` now and after each move, also if the place is the same.
- * `mayMove(place, earlier)` can keep the page where it is.
+ * `mayMove(place, earlier, again)` can keep the page where it is, and call `again` later.
  */
 export function followAddress({ show, mayMove }) {
   follower = { show, mayMove };
+  claimHistoryEntry();
   current = parsed(location.hash);
   addEventListener("popstate", () => {
+    claimHistoryEntry();
     const next = parsed(location.hash);
-    if (!mayMove(next, current)) {
-      history.pushState(null, "", fragmentOf(current));
+    if (!mayMove(next, current, () => go(next))) {
+      history.pushState(historyMark(), "", fragmentOf(current));
       return;
     }
     if (next.section !== current.section) scrollToSection(byId(next.section));
@@ -74,8 +77,8 @@ export function followAddress({ show, mayMove }) {
 /** Change parts of the place, with an entry in the browser's history. Returns whether the page has moved. */
 export function go(changes) {
   const next = { ...current, section: "keys", ...changes };
-  if (!follower.mayMove(next, current)) return false;
-  if (fragmentOf(next) !== fragmentOf(current)) history.pushState(null, "", fragmentOf(next));
+  if (!follower.mayMove(next, current, () => go(changes))) return false;
+  if (fragmentOf(next) !== fragmentOf(current)) history.pushState(historyMark(), "", fragmentOf(next));
   arrive(next);
   return true;
 }

@@ -3,7 +3,7 @@
 import { fragmentInView } from "./address.js";
 import { byId, duration, now, say } from "./dom.js";
 import { hasDraft } from "./editor.js";
-import { continued, isLoginNeeded, moveTo } from "./login.js";
+import { continueAt, isLoginNeeded } from "./login.js";
 import { refreshParts, SILENCE_MS } from "./parts.js";
 import { listen } from "./server.js";
 
@@ -17,6 +17,7 @@ const MOVE_MS = 10_000; // A second move would cancel the first one, which might
 let cluster = null;
 let heardAt = 0;
 let lostAt = Infinity; // The node counts as lost from this time, unless it answers before.
+let crowding = ""; // The message of a node that has no room for this page.
 let searchAt = 0;
 let elsewhere = null; // The URL of a member that has answered in the last search.
 
@@ -31,9 +32,10 @@ export async function follow(show) {
     const error = await listen("/page/live", (name, data) => receive(show, name, data)).catch((thrown) => thrown);
     if (error) console.debug(error);
     if (document.hidden) continue;
-    // A node that asks for a login does answer.
-    lostAt = error?.needsLogin ? now() + REFUSED_AGAIN_MS + SILENCE_MS : Math.min(lostAt, now() + BROKEN_MS);
-    await new Promise((later) => setTimeout(later, error?.needsLogin ? REFUSED_AGAIN_MS : AGAIN_MS));
+    crowding = error?.isCrowded ? error.message : "";
+    const hasAnswered = error?.needsLogin || error?.isCrowded;
+    lostAt = hasAnswered ? now() + REFUSED_AGAIN_MS + SILENCE_MS : Math.min(lostAt, now() + BROKEN_MS);
+    await new Promise((later) => setTimeout(later, hasAnswered ? REFUSED_AGAIN_MS : AGAIN_MS));
   }
 }
 
@@ -48,6 +50,7 @@ function receive(show, name, data) {
   show[name](data);
   if (name !== "cluster") return;
   cluster = data;
+  crowding = "";
   heardAt = now();
   lostAt = heardAt + SILENCE_MS;
   judge(show);
@@ -57,6 +60,7 @@ function receive(show, name, data) {
 function doubt() {
   if (isLost()) return "no answer";
   if (isLoginNeeded()) return "not logged in";
+  if (crowding) return "too many pages";
   return now() - heardAt < SILENCE_MS ? "" : "loading";
 }
 
@@ -67,7 +71,7 @@ function judge(show) {
   refreshParts(why || (cluster.has_quorum ? "" : "no quorum"), cluster?.revision);
   const silence = heardAt ? `This node has not answered for ${duration((now() - heardAt) / 1000)}.` : "This node has not answered.";
   byId("contact").className = isLost() ? "lost" : "";
-  say(byId("contact"), isLost() ? silence : why ? "" : `served by ${cluster.by}`);
+  say(byId("contact"), isLost() ? silence : why ? crowding : `served by ${cluster.by}`);
   const needsOther = isLost() || (!why && !cluster.has_quorum);
   if (!needsOther) elsewhere = null;
   else if (now() >= searchAt) goElsewhere();
@@ -79,7 +83,7 @@ function showNotice() {
   const lost = `This node does not answer. ${hasDraft() ? "Your text stays here until it is back." : "Everything in grey is old."} `;
   say(text, isLost() ? lost : "This node is cut off from a member that is running. The others may have a quorum. ");
   button.hidden = !elsewhere;
-  button.onclick = () => open(continued(elsewhere, fragmentInView()), "_blank", "noopener");
+  button.onclick = () => continueAt(elsewhere, fragmentInView(), { inNewTab: true });
   byId("lost").hidden = !isLost() && !elsewhere;
 }
 
@@ -92,7 +96,7 @@ async function goElsewhere() {
   elsewhere = await answeringMember();
   const moves = elsewhere && isLost() && !hasDraft();
   searchAt = now() + (moves ? MOVE_MS : AGAIN_MS);
-  if (moves) moveTo(elsewhere, fragmentInView());
+  if (moves) continueAt(elsewhere, fragmentInView());
 }
 
 /** The URL of a member that serves the page, but that this node does not report on; or null. All are asked at once: one that was down might be back. */

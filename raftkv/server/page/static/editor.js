@@ -1,6 +1,7 @@
 // Creates and edits a text value. A write applies only to the version that the user has seen.
 
-import { element } from "./dom.js";
+import { confirmed } from "./confirmation.js";
+import { duration, element } from "./dom.js";
 import { indented, isDocument, jsonError } from "./json.js";
 import { post } from "./server.js";
 import { exactText, fromBase64, hasCrlf, toBase64 } from "./text.js";
@@ -17,13 +18,30 @@ export function editableText(item) {
 
 export const hasLease = (item) => Boolean(item?.lease) && item.lease !== "0";
 
-/** Whether the page has a text that is not saved. */
-export function hasDraft() {
-  return [...document.querySelectorAll("#editor :is(textarea, input)")].some((field) => field.value !== field.dataset.stored);
+/** The seconds until the lease of a key ends. */
+export async function secondsLeft(item) {
+  const { TTL: seconds = 0 } = await post("/v3/lease/timetolive", { ID: item.lease });
+  return Number(seconds);
 }
 
-/** Whether the editor may close. If it has a draft, the user decides. */
-export const mayDiscard = () => !hasDraft() || confirm("Discard the text that you have not saved?");
+/** A warning if the user knows a value as `known`, and would write it to `current`, which differs in whether it expires; else null. */
+export async function leaseWarning(known, current) {
+  if (hasLease(known) === hasLease(current)) return null;
+  if (hasLease(known)) return element("p", { class: "warn" }, "The key had a lease, but would now be permanent, and never expire.");
+  return element("p", { class: "warn" }, `The key now has a TTL or a lease, and keeps it: this value would expire in ${duration(await secondsLeft(current))}.`);
+}
+
+const fields = () => [...document.querySelectorAll("#editor :is(textarea, input)")];
+
+/** Whether the page has a text that is not saved. */
+export const hasDraft = () => fields().some((field) => field.value !== field.dataset.stored);
+
+/** Call `proceed`, which closes the editor. If that has a draft, the user decides first. */
+export async function discardThen(proceed) {
+  if (hasDraft() && !(await confirmed("Discard the text that you have not saved?", "Discard"))) return;
+  for (const field of fields()) field.dataset.stored = field.value;
+  proceed();
+}
 
 addEventListener("beforeunload", (event) => {
   if (hasDraft()) event.preventDefault();
@@ -64,64 +82,62 @@ export function editor({ item, name, compared, onSaved, onCancelled }) {
   if (field) field.dataset.stored = field.value;
   const button = element("button", { id: "save", class: "primary" }, "Save");
   const trouble = element("div", { role: "alert" });
-  const seen = new Map(item ? [[item.key, item]] : []);
   let isInDoubt = false; // An earlier attempt might have stored the value.
-  let invalidText = null; // The user has been warned of this text.
 
-  /** Warn once if JSON would no longer be valid. */
-  function warnsOfJson() {
-    const error = isDocument(text) && area.value !== invalidText && jsonError(area.value);
-    if (!error) return false;
-    invalidText = area.value;
-    button.textContent = "Save anyway";
-    trouble.replaceChildren(element("p", { class: "bad" }, `Not saved: the value was JSON, but your text is not. ${error}`));
-    return true;
-  }
-
-  area.addEventListener("input", () => {
-    if (invalidText === null) return;
-    invalidText = null;
-    button.textContent = "Save";
-  });
   area.addEventListener("keydown", (event) => {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && !button.disabled) form.requestSubmit();
   });
 
+  /** Say why nothing was saved, and ask. If the user cancels, the reason stays below the text. */
+  async function savesAnyway(why, action, ...details) {
+    if (!form.isConnected) return false; // The user has gone on.
+    trouble.replaceChildren();
+    const isWanted = await confirmed(`Not saved: ${why}`, action, ...details);
+    if (!isWanted) trouble.replaceChildren(element("p", { class: "bad" }, `Not saved: ${why}`), ...details.filter(Boolean));
+    return isWanted;
+  }
+
+  /** Store the value, and return whether it is stored. Each version that it would replace needs its own confirmation. */
+  async function store(key, value) {
+    let seen = item;
+    for (;;) {
+      const { succeeded, current } = await putIfUnchanged(key, value, seen);
+      if (succeeded || (isInDoubt && current && (current.value ?? "") === value)) return true;
+      const what = !current ? "was deleted in the meantime" : seen ? "has changed in the meantime" : "exists already";
+      const action = hasLease(item) && !hasLease(current) ? "Save as a permanent key" : "Save anyway";
+      const details = [await leaseWarning(item, current), current && (await compared({ value }, current))];
+      if (!(await savesAnyway(`the key ${what}.`, action, ...details))) return false;
+      seen = current;
+    }
+  }
+
   async function save(event) {
     event.preventDefault();
-    if (warnsOfJson()) return;
     const key = item?.key ?? encoded(field.value);
     const value = encoded(text.includes("\r") ? area.value.replaceAll("\n", "\r\n") : area.value);
+    const mistake = isDocument(text) && jsonError(area.value);
     button.disabled = true;
     try {
-      const { succeeded, current } = await putIfUnchanged(key, value, seen.get(key));
-      const wasStoredBefore = isInDoubt && current && (current.value ?? "") === value;
-      if (!form.isConnected) return; // The user has gone on.
-      if (succeeded || wasStoredBefore) {
-        form.remove();
-        onSaved(key);
-        return;
-      }
-      const what = !current ? "was deleted in the meantime" : seen.get(key) ? "has changed in the meantime" : "exists already";
-      button.textContent = hasLease(seen.get(key)) && !hasLease(current) ? "Save as a permanent key" : "Save anyway";
-      seen.set(key, current);
-      trouble.replaceChildren(element("p", { class: "bad" }, `Not saved: the key ${what}.`));
-      if (current) trouble.append(await compared({ value }, current));
+      if (mistake && !(await savesAnyway("the value was JSON, but your text is not.", "Save anyway", element("p", {}, mistake)))) return;
+      if (!(await store(key, value)) || !form.isConnected) return;
+      form.remove();
+      onSaved(key);
     } catch (error) {
       isInDoubt ||= !error.isLasting;
       trouble.replaceChildren(element("p", { class: "bad" }, failureOf(error)));
     } finally {
       button.disabled = false;
-      if (form.isConnected && document.activeElement === document.body) button.focus();
+      if (form.isConnected && !form.contains(document.activeElement) && !document.activeElement.closest("#login, input")) area.focus({ preventScroll: true });
+      trouble.firstChild?.scrollIntoView({ block: "nearest" });
     }
   }
 
-  const cancel = element("button", { type: "button", onclick: () => mayDiscard() && onCancelled() }, "Cancel");
+  const cancel = element("button", { type: "button", onclick: () => discardThen(onCancelled) }, "Cancel");
   const indent = element("button", { id: "indent", type: "button", hidden: indented(area.value) === area.value }, "Indent JSON");
   indent.addEventListener("click", () => {
     area.value = indented(area.value);
     area.focus();
   });
-  const form = element("form", { id: "editor", onsubmit: save }, field, area, trouble, element("p", { class: "actions" }, button, cancel, indent));
+  const form = element("form", { id: "editor", onsubmit: save }, field, area, element("p", { class: "actions" }, button, cancel, indent), trouble);
   return form;
 }

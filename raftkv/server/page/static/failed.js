@@ -1,5 +1,6 @@
 // The newest failed jobs of one queue, which can be retried or deleted.
 
+import { confirmed } from "./confirmation.js";
 import { byId, count, counted, element, keepStill, say, time } from "./dom.js";
 import { failureOf } from "./editor.js";
 import { whyNoWrite } from "./rights.js";
@@ -76,8 +77,8 @@ function retry(queue, job, button) {
   });
 }
 
-function remove(queue, job, button) {
-  if (!confirm(`Delete the failed job ${visibleText(job.id)} of ${visibleText(queue.name)}?\n\nIt cannot be retried afterwards.`)) return;
+async function remove(queue, job, button) {
+  if (!(await confirmed(`Delete the failed job ${visibleText(job.id)} of ${visibleText(queue.name)}?`, "Delete", element("p", {}, "It cannot be retried afterwards.")))) return;
   return change(button, async () => {
     const { is_deleted: isDeleted } = await post("/page/delete-failed", { name: queue.key, text: job.id, revision: job.mod_revision });
     if (isDeleted) tell(`${visibleText(job.id)} was deleted.`, "good");
@@ -101,7 +102,7 @@ async function change(button, write) {
 async function retryAll({ target: button }) {
   const queue = chosen;
   const { count: failedCount, revision } = listed;
-  if (!confirm(`Retry all ${counted(failedCount, "failed job")} of ${visibleText(queue.name)}?`)) return;
+  if (!(await confirmed(`Retry all ${counted(failedCount, "failed job")} of ${visibleText(queue.name)}?`, "Retry all"))) return;
   button.disabled = true;
   let retried = 0;
   let skipped = 0;

@@ -1,14 +1,14 @@
 // One key with its versions, which can be compared, restored, edited and deleted. It follows the changes of others.
 
 import { go, place } from "./address.js";
+import { confirmed } from "./confirmation.js";
 import { difference } from "./difference.js";
 import { byId, bytes as sized, count, duration, element, say } from "./dom.js";
-import { deleteIfUnchanged, editableText, editor, failureOf, hasLease, mayDiscard, putIfUnchanged } from "./editor.js";
+import { deleteIfUnchanged, discardThen, editableText, editor, failureOf, hasDraft, hasLease, leaseWarning, putIfUnchanged, secondsLeft } from "./editor.js";
 import { indented } from "./json.js";
 import { Part } from "./parts.js";
 import { leaveSection } from "./position.js";
 import { whyNoNewKey, whyNoWrite } from "./rights.js";
-import { post } from "./server.js";
 import { fromBase64, hasCrlf, textOf, visible, visibleText } from "./text.js";
 import { revisionOf, versionsOf } from "./versions.js";
 
@@ -27,8 +27,12 @@ new Part(article, refresh, { isCurrent: () => !(shown?.versions || shown?.mayRet
 
 const isSameKey = (one, other) => one.key === (other?.key ?? "") && (!one.key || one.revision === other.revision);
 
-/** Whether the page may go to another place. */
-export const mayMove = (next, earlier) => isSameKey(next, earlier) || mayDiscard();
+/** Whether the page may go to another place now. If a draft prevents that, and the user discards it, this calls `again`. */
+export function mayMove(next, earlier, again) {
+  if (isSameKey(next, earlier) || !hasDraft()) return true;
+  discardThen(again);
+  return false;
+}
 
 /** Show the key of a place, unless it is the one shown. */
 export function showKey(next, earlier) {
@@ -40,7 +44,7 @@ export function showKey(next, earlier) {
 
 export function openKey(key) {
   if (key !== place().key) go({ key });
-  else if (mayDiscard() && go({ key })) open();
+  else discardThen(() => go({ key }) && open());
 }
 
 /** Disable the buttons that the user may not use, and say why. */
@@ -73,7 +77,7 @@ function close() {
 
 /** Show the form for a new key whose name begins as `name`. */
 export function createKey(name) {
-  if (!mayDiscard()) return;
+  if (hasDraft()) return discardThen(() => createKey(name));
   close();
   go({ key: "" });
   const onSaved = (key) => written(key, "Saved.", { changesList: true });
@@ -138,16 +142,21 @@ async function read(state) {
 /** Follow changes of the open key. */
 async function refresh() {
   const state = shown;
-  if (state.versions && (await revisionOf(state.key)) === state.current?.mod_revision) return showExpiry(state);
-  state.message = null;
-  return read(state);
+  try {
+    if (state.versions && (await revisionOf(state.key)) === state.current?.mod_revision) return await showExpiry(state);
+    state.message = null;
+    await read(state);
+  } catch (error) {
+    if (!error.isDenied) throw error;
+    if (state === shown) await open(false); // This drops the value, which the user may no longer read.
+  }
 }
 
 async function showExpiry(state) {
   if (!hasLease(state.current)) return;
-  const { TTL: seconds = 0 } = await post("/v3/lease/timetolive", { ID: state.current.lease });
+  const seconds = await secondsLeft(state.current);
   if (state !== shown) return;
-  state.expiry = ` · expires in ${duration(Number(seconds))}`;
+  state.expiry = ` · expires in ${duration(seconds)}`;
   if (isCurrent(state)) say(byId("expiry"), state.expiry);
 }
 
@@ -239,19 +248,20 @@ function readable(text) {
 }
 
 /** Restore an old value, unless the key has changed since it was shown. */
-function restore(state) {
+async function restore(state) {
   const { key, chosen, current, versions } = state;
-  const hadLease = hasLease(current ? chosen : versions[0]);
-  if (hadLease && !hasLease(current) && !confirm("This key had a lease. Restore the value in a permanent key, which never expires?")) return;
+  const known = current ? chosen : versions[0]; // A deleted key counts with its last lease.
+  const warning = await leaseWarning(known, current).catch((error) => element("p", { class: "warn" }, `The key now has a lease, and keeps it. ${error.message}`));
+  if (warning && !(await confirmed(`Restore the value of revision ${chosen.mod_revision}?`, "Restore", warning))) return;
   const write = async () => (await putIfUnchanged(key, chosen.value ?? "", current)).succeeded;
   return change(state, write, `The value of revision ${chosen.mod_revision} was restored.`, "Not restored");
 }
 
 /** Delete the key, unless it has changed since it was shown. */
-function remove(state) {
+async function remove(state) {
   const { key, current } = state;
   const after = hasLease(current) ? "It has a lease, so it cannot be restored." : "You can restore it here until the history is compacted.";
-  if (!confirm(`Delete ${visible(fromBase64(key))}?\n\n${after}`)) return;
+  if (!(await confirmed(`Delete ${visible(fromBase64(key))}?`, "Delete", element("p", {}, after)))) return;
   return change(state, () => deleteIfUnchanged(current), "Deleted.", "Not deleted");
 }
 

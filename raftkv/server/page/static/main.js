@@ -7,16 +7,17 @@ import { Charts } from "./charts.js";
 import { follow } from "./connection.js";
 import { byId, say } from "./dom.js";
 import { showDrill } from "./drill.js";
-import { mayDiscard } from "./editor.js";
+import { discardThen, hasDraft } from "./editor.js";
 import { showFailedRights } from "./failed.js";
+import { followFaults } from "./faults.js";
 import { showFolder } from "./folders.js";
 import { mayMove, showKey, showKeyRights } from "./keys.js";
 import "./leases.js";
-import { offerLogin } from "./login.js";
+import { allowContinuing, offerLogin } from "./login.js";
 import { showMembers, showState, showUnknown } from "./members.js";
 import { scrollToSection } from "./position.js";
 import { followRights } from "./rights.js";
-import { authenticate } from "./server.js";
+import { authenticate, revoke } from "./server.js";
 import { showStories } from "./stories.js";
 
 const charts = new Charts(document.querySelector("#load .charts"));
@@ -25,6 +26,7 @@ function showCluster(cluster) {
   say(byId("version"), `raftkv ${cluster.version}, cluster ${cluster.cluster_id}`);
   showState(cluster);
   showMembers(cluster);
+  followFaults(cluster);
   charts.add(cluster);
   showDrill(cluster.drill);
   showBackup(cluster.backup);
@@ -53,7 +55,7 @@ document.addEventListener("keydown", (event) => {
   }
 });
 
-offerLogin({ authenticate, mayDiscard });
+offerLogin({ authenticate, revoke, drafts: { discardThen, hasDraft } });
 followRights(() => {
   showKeyRights();
   showFailedRights();
@@ -65,4 +67,4 @@ followAddress({
     showKey(place, earlier);
   },
 });
-follow({ cluster: showCluster, stories: showStories, unknown: showUnknown });
+follow({ cluster: showCluster, continuable: allowContinuing, stories: showStories, unknown: showUnknown });

@@ -1,11 +1,10 @@
 // The leader, the members and the links between them, and the buttons for drills.
 
 import { byId, bytes, clock, count, duration, element, keep, milliseconds, say } from "./dom.js";
+import { faultButtons } from "./faults.js";
 import { whyNoDrill } from "./rights.js";
-import { post } from "./server.js";
 
 const COLOURS = 8;
-const FAULTS = { crash: "kill", hang: "hang", cut: "cut off" };
 const colours = new Map();
 
 /** A member has the same colour everywhere on the page. */
@@ -128,9 +127,7 @@ function newRow(member) {
   database.append(element("span"), element("meter", { class: "bar", min: 0, max: 1, high: 0.9 }));
   health.className = "health";
   drills.className = "drills";
-  for (const [fault, word] of Object.entries(FAULTS)) {
-    drills.append(element("button", { class: "danger", "data-fault": fault, onclick: () => harm(member.name, fault) }, word), " ");
-  }
+  drills.append(...faultButtons(member.name));
   return row;
 }
 
@@ -156,19 +153,6 @@ function showMember(row, member, withDrills, isGrouped) {
   health.classList.toggle("bad", isSilent || member.health !== "well" || reasons.length > 0);
   drills.hidden = !withDrills;
   for (const button of drills.querySelectorAll("button")) button.disabled = isSilent || !member.takes_drills || Boolean(whyNoDrill());
-}
-
-async function harm(member, fault) {
-  const said = byId("said");
-  said.className = "";
-  say(said, `${member}: ${FAULTS[fault]} …`);
-  try {
-    const answer = await post("/page/drill", { member, fault });
-    say(said, answer.did);
-  } catch (error) {
-    said.className = "bad";
-    say(said, error.isDenied ? "permission denied: drills need the role root." : error.message);
-  }
 }
 
 function showLinks(members) {

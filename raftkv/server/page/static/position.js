@@ -54,15 +54,7 @@ function onPointer({ target }) {
   pointed = button && { button, top: topOf(button) };
 }
 
-/** The first click of a double click can put another button in the same place. */
-function dropSecondClick(event) {
-  if (event.detail < 2 || !event.target.closest("button")) return;
-  event.preventDefault();
-  event.stopPropagation();
-}
-
 new ResizeObserver(onResize).observe(document.body);
 addEventListener("scroll", onScroll, true);
 addEventListener("pointermove", onPointer);
-addEventListener("click", dropSecondClick, true);
 for (const act of ["pointerdown", "wheel", "keydown"]) addEventListener(act, leaveSection, { capture: true, passive: true });

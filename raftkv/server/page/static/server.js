@@ -4,6 +4,7 @@ import { admitted, refused, token } from "./login.js";
 
 const UNAUTHENTICATED = 16;
 const ANSWER_MS = 30_000;
+const LOG_OUT_MS = 8000;
 
 /** The full URL of a path. `fetch` refuses a relative one if the page's address has a user and a password. */
 function onThisNode(path) {
@@ -39,13 +40,14 @@ export class Refused extends Error {
     super(advised(message));
     this.isDenied = status === 403;
     this.needsLogin = status === 401;
+    this.isCrowded = status === 429;
     this.isLasting = status < 500 && status !== 408 && status !== 499;
   }
 }
 
-async function send(path, request, sentHeaders) {
+async function send(path, request, sentHeaders, options = {}) {
   try {
-    return await fetch(onThisNode(path), { method: "POST", headers: sentHeaders, body: JSON.stringify(request), signal: AbortSignal.timeout(ANSWER_MS) });
+    return await fetch(onThisNode(path), { method: "POST", headers: sentHeaders, body: JSON.stringify(request), signal: AbortSignal.timeout(ANSWER_MS), ...options });
   } catch (cause) {
     throw new Error("this node does not answer. Try again when it is back, or continue at another member.", { cause });
   }
@@ -72,10 +74,16 @@ export async function post(path, request) {
 
 /** Return a new token. */
 export async function authenticate(name, password) {
-  const answer = await send("/v3/auth/authenticate", { name, password }, OWN);
+  const answer = await send("/v3/auth/authenticate", { name, password }, { ...OWN, "Grpc-Metadata-Raftkv-Revocable": "1" });
   const { found, message } = await contentOf(answer);
   if (!found.token) throw new Refused(message, answer.status);
   return found.token;
+}
+
+/** End a token at all members. The request outlives the page. */
+export async function revoke(ended) {
+  const answer = await send("/page/log-out", {}, { ...OWN, Authorization: ended }, { keepalive: true, signal: AbortSignal.timeout(LOG_OUT_MS) });
+  if (!answer.ok) throw new Refused((await contentOf(answer)).message, answer.status);
 }
 
 /** Controls a stream that ends with the page. Pages that the browser keeps for Back would use up its six connections. */
