@@ -40,7 +40,7 @@ TABLE: dict[str, dict[str, dict[str, float]]] = {
         "server.services.kv": {"PIECES_MIN_BYTES": 1000},
         "server.services.watch": {"WAKES_PER_TURN": 2, "RESPONSES_PER_TURN": 2},
         "state.machine.application": {"OPERATIONS_PER_STEP": 1},
-        "state.machine.compound": {"COUNTED_KEYS_MAX": 4},
+        "state.machine.compound": {"COUNTED_KEYS_MAX": 4, "CANDIDATES_MAX": 4},
         "state.machine.config:StoreLimits": {"compact_records": 10},
         "state.machine.plain_puts": {"MANY_COMMANDS": 2},
         "state.machine.records": {"SESSIONS_PER_SLICE": 2},

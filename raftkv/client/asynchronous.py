@@ -17,7 +17,7 @@ from raftkv.client.coordination import lease_calls
 from raftkv.client.coordination.electing import AsyncElection
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.locking import AsyncLock
-from raftkv.client.coordination.reader_queue import KnownHolders, queue_of_lock
+from raftkv.client.coordination.reader_queue import queue_of_lock
 from raftkv.client.coordination.registering import AsyncRegistration, Presence
 from raftkv.client.limits import Limits
 from raftkv.client.operation import Operation
@@ -82,7 +82,6 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
         access = Access(tuple(endpoints), tls, login, channels, prefer_leader, namespace, discover=discover)
         self.sender: AsyncSender = AsyncSender(access, timeout, limits)
         self.op = Operations(self.sender.home.namespace)
-        self._known_holders: KnownHolders = {}
 
     @property
     def endpoints(self) -> tuple[str, ...]:
@@ -693,7 +692,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
             LeaseLost: the lease was lost during the wait.
         """
         home, limit = self.sender.home, self.sender.timeout
-        queue = queue_of_lock(home, name, shared, self._known_holders, timeout=limit)
+        queue = queue_of_lock(home, name, shared, timeout=limit)
         return AsyncLock(home, name, ttl, timeout=limit, wait=timeout, lease=lease, on_lost=on_lost, queue=queue)
 
     def election(

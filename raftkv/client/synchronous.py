@@ -15,7 +15,7 @@ from raftkv.client.closing import Closing
 from raftkv.client.coordination.electing import Election
 from raftkv.client.coordination.leasing_sync import Lease
 from raftkv.client.coordination.locking import Lock
-from raftkv.client.coordination.reader_queue import KnownHolders, queue_of_lock
+from raftkv.client.coordination.reader_queue import queue_of_lock
 from raftkv.client.coordination.registering import Presence, Registration
 from raftkv.client.limits import DEFAULT_TIMEOUT_S as DEFAULT_TIMEOUT_S
 from raftkv.client.limits import Limits
@@ -117,7 +117,6 @@ class Client(Closing):
         access = Access(tuple(endpoints), tls, login, channels, prefer_leader, namespace, discover=discover)
         self.sender = BlockingSender(access, timeout, limits)
         self.op = Operations(self.sender.home.namespace)
-        self._known_holders: KnownHolders = {}
         self._closed = False
 
     @property
@@ -276,7 +275,7 @@ class Client(Closing):
         shared: bool = False,
     ) -> Lock:
         runner, limit = self.sender.runner, self.sender.timeout
-        queue = queue_of_lock(runner, name, shared, self._known_holders, timeout=limit)
+        queue = queue_of_lock(runner, name, shared, timeout=limit)
         return self._kept(
             Lock(runner, name, ttl, timeout=limit, wait=timeout, lease=lease, on_lost=on_lost, queue=queue)
         )

@@ -14,6 +14,9 @@ A member becomes the owner only when `owner` returns its key. Finding no earlier
 own key might have been deleted, too. A key that was detached from its lease loses its place in the queue. It must be
 deleted and created again, because its old create revision could put it ahead of the current owner.
 
+A member whose value has the mark of `is_shared` is a *reader*, and is an owner if no *writer* is before it. Any member
+without the mark is a writer, so programs that know no shared locks need no change.
+
 Locks share the key space with data. Other keys below the name of a lock are not members of its queue, whatever their
 names are.
 
@@ -35,6 +38,10 @@ PAGE_KEYS: Final = 10_000
 not a member.
 """
 _LEASE_ID = re.compile(rb"-?[0-9a-f]{1,16}")
+LEASE_NAME_BYTES_MAX: Final = 17
+SIGNATURE_BEGINNING: Final = b'{"process":"'
+SHARED_MARK: Final = ',"shared":true'
+_SHARED_END: Final = f"{SHARED_MARK}}}".encode()
 
 
 class FoundKey(Protocol):
@@ -67,6 +74,11 @@ def key_of(prefix: bytes, lease: int) -> bytes:
 def is_member(prefix: bytes, found: FoundKey) -> bool:
     """Return whether a key belongs to a member of the queue."""
     return found.lease != 0 and found.key == key_of(prefix, found.lease)
+
+
+def is_shared(value: bytes) -> bool:
+    """Return whether the value of a member's key marks it as a reader."""
+    return value.startswith(SIGNATURE_BEGINNING) and value.endswith(_SHARED_END)
 
 
 def name_of(key: bytes, lease: int) -> bytes | None:
@@ -177,8 +189,11 @@ def _one_of(prefix: bytes, order: rpc_pb2.RangeRequest.SortOrder) -> rpc_pb2.Ran
     return request
 
 
-def all_members(prefix: bytes, revision: int = 0) -> Search:
-    """Find the keys, without values, of all members of a queue at a revision (0: the current one)."""
+def all_members(prefix: bytes, revision: int = 0, *, with_values: bool = False) -> Search:
+    """Find the keys of all members of a queue at a revision (0: the current one).
+
+    Even `with_values`, the keys are listed first, because data below the name of a lock can be large.
+    """
     members: list[Any] = []
     request = rpc_pb2.RangeRequest(
         key=prefix, range_end=end_of(prefix), revision=revision, limit=PAGE_KEYS, keys_only=True
@@ -188,7 +203,13 @@ def all_members(prefix: bytes, revision: int = 0) -> Search:
         named: Sequence[Any] = [one for one in found if _LEASE_ID.fullmatch(one.key, len(prefix))]
         if named and not any(one.lease for one in found):
             _, named = yield _with_leases(named[0].key, named[-1].key, request.revision)
-        members += [one for one in named if is_member(prefix, one)]
+        page = [one for one in named if is_member(prefix, one)]
+        if page and with_values:
+            reading = values_of(page)
+            reading.revision = request.revision
+            _, named = yield reading
+            page = [one for one in named if is_member(prefix, one)]
+        members += page
         if len(found) < PAGE_KEYS:
             return members
         request.key = found[-1].key + b"\0"

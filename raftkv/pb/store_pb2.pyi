@@ -128,26 +128,30 @@ class LockRequest(_message.Message):
     def __init__(self, prefix: _Optional[bytes] = ..., lease: _Optional[int] = ..., grant_ttl: _Optional[int] = ..., value: _Optional[bytes] = ..., leaves: _Optional[bool] = ...) -> None: ...
 
 class LockResponse(_message.Message):
-    __slots__ = ("create_revision", "ttl", "key_count")
+    __slots__ = ("create_revision", "ttl", "key_count", "is_behind_writer")
     CREATE_REVISION_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
     KEY_COUNT_FIELD_NUMBER: _ClassVar[int]
+    IS_BEHIND_WRITER_FIELD_NUMBER: _ClassVar[int]
     create_revision: int
     ttl: int
     key_count: int
-    def __init__(self, create_revision: _Optional[int] = ..., ttl: _Optional[int] = ..., key_count: _Optional[int] = ...) -> None: ...
+    is_behind_writer: bool
+    def __init__(self, create_revision: _Optional[int] = ..., ttl: _Optional[int] = ..., key_count: _Optional[int] = ..., is_behind_writer: _Optional[bool] = ...) -> None: ...
 
 class WaitForTurnRequest(_message.Message):
-    __slots__ = ("prefix", "lease", "create_revision", "slots")
+    __slots__ = ("prefix", "lease", "create_revision", "slots", "is_reader")
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     CREATE_REVISION_FIELD_NUMBER: _ClassVar[int]
     SLOTS_FIELD_NUMBER: _ClassVar[int]
+    IS_READER_FIELD_NUMBER: _ClassVar[int]
     prefix: bytes
     lease: int
     create_revision: int
     slots: int
-    def __init__(self, prefix: _Optional[bytes] = ..., lease: _Optional[int] = ..., create_revision: _Optional[int] = ..., slots: _Optional[int] = ...) -> None: ...
+    is_reader: bool
+    def __init__(self, prefix: _Optional[bytes] = ..., lease: _Optional[int] = ..., create_revision: _Optional[int] = ..., slots: _Optional[int] = ..., is_reader: _Optional[bool] = ...) -> None: ...
 
 class WaitForTurnResponse(_message.Message):
     __slots__ = ("revision",)

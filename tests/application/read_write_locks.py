@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from raftkv import DeadlineExceeded
 from raftkv.aio import AsyncClient
-from raftkv.client.coordination.signatures import is_shared
+from raftkv.pb.key_queue_requests import is_shared
 from tests.application.context import Context, Step
 from tests.application.coordination import CALM_RULE
 from tests.application.history import require

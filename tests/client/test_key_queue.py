@@ -6,6 +6,7 @@ import uuid
 import pytest
 
 import raftkv.aio
+from raftkv.client.coordination.key_queue import NODE_WAITS_MAX
 from raftkv.client.transport.outcomes import CallFailed, Failure
 from raftkv.client.watches.watch_pool import WatchPool
 from raftkv.errors import Code, Outcome
@@ -16,16 +17,28 @@ pytestmark = pytest.mark.usefixtures("patient_leaving", "patient_single_endpoint
 
 @pytest.mark.long
 @pytest.mark.parametrize("slots", [1, 2])
-@pytest.mark.parametrize("refusal", [None, Code.RESOURCE_EXHAUSTED, Code.UNIMPLEMENTED, Code.UNAVAILABLE])
-async def test_a_release_wakes_only_the_next_waiter_even_if_a_node_refuses_one(node, monkeypatch, slots, refusal):
+@pytest.mark.parametrize(
+    ("refusals", "uses_watch"),
+    [
+        ([], False),
+        ([Code.RESOURCE_EXHAUSTED], True),
+        ([Code.UNIMPLEMENTED], True),
+        ([Code.UNAVAILABLE], False),
+        ([Code.UNAVAILABLE] * NODE_WAITS_MAX, True),
+    ],
+)
+async def test_a_release_wakes_only_the_next_waiter_even_if_a_node_refuses_one(
+    node, monkeypatch, slots, refusals, uses_watch
+):
     name, wait, asked, answered, owners = uuid.uuid4().hex, WatchPool.wait, [], [], []
     releases = asyncio.Semaphore(0)
+    numbers, left = {}, list(refusals)
 
-    async def noted_wait(*arguments):
-        asked.append(number := slots + len(asked))
-        if refusal and number == 3:
-            raise CallFailed(Failure(refusal, "refused", Outcome.NOT_APPLIED))
-        response = await wait(*arguments)
+    async def noted_wait(pool, kind, request, time_limit_s):
+        asked.append(number := numbers.setdefault(request, slots + len(numbers)))
+        if left and number == 3:
+            raise CallFailed(Failure(left.pop(), "refused", Outcome.NOT_APPLIED))
+        response = await wait(pool, kind, request, time_limit_s)
         answered.append(number if response.revision else None)
         return response
 
@@ -42,5 +55,5 @@ async def test_a_release_wakes_only_the_next_waiter_even_if_a_node_refuses_one(n
         for count in range(slots, slots + 5):
             expected = list(range(min(count, 5)))
             await eventually(lambda expected=expected: owners == expected)
-            assert answered == [one for one in expected[slots:] if not (refusal and one == 3)]
+            assert answered == [one for one in expected[slots:] if not (uses_watch and one == 3)]
             releases.release()

@@ -6,14 +6,15 @@ import asyncio
 import select
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 
 import pytest
 
 import raftkv
-from raftkv.client.coordination import lock_listing, reader_queue
+from raftkv.client.coordination import key_queue, lock_listing, reader_queue
 from raftkv.client.coordination.signatures import sign
 from raftkv.client.threads.forwarding import finished
+from raftkv.errors import BATCH_ANSWERS_TOO_LARGE, TOO_MANY_REQUESTS
 from tests.client.test_lock import etcdctl, in_vain, queued
 from tests.needs import needs
 from tests.support import WAIT_S, wait_for
@@ -130,7 +131,7 @@ def test_a_reader_whose_key_was_deleted_queues_again_behind_a_later_writer(kv, n
     assert reader.fencing_token > own.create_revision
 
 
-def test_a_known_holder_does_not_hide_a_later_writer_behind_waiting_readers(kv, name, monkeypatch) -> None:
+def test_a_writer_between_many_readers_is_found(kv, name, monkeypatch) -> None:
     monkeypatch.setattr(reader_queue, "SHORT_KEYS_MAX", 3)
     for _ in range(5):
         add_member(kv, name, sign(0, is_shared=True))
@@ -146,18 +147,40 @@ def test_a_known_holder_does_not_hide_a_later_writer_behind_waiting_readers(kv, 
     assert can_read(kv, name)
 
 
-def test_a_long_queue_of_steady_readers_is_listed_once(kv, name, monkeypatch) -> None:
-    monkeypatch.setattr(reader_queue, "SHORT_KEYS_MAX", 3)
-    for _ in range(5):
-        add_member(kv, name, sign(0, is_shared=True))
-    listings, search = [], reader_queue.requests.all_members
-    monkeypatch.setattr(reader_queue.requests, "all_members", lambda *given: listings.append(1) or search(*given))
+@pytest.mark.parametrize("has_writer", [False, True])
+async def test_readers_that_arrive_together_at_raftkv_read_no_keys(node, name, monkeypatch, has_writer) -> None:
+    async with raftkv.aio.connect(node, timeout=WAIT_S) as kv, asyncio.timeout(WAIT_S):
+        writer, readers = kv.lock(name, ttl=600), [kv.lock(name, ttl=600, shared=True) for _ in range(300)]
+        await kv.put(f"{name}-warm", "")
+        if has_writer:
+            await writer.acquire()
+        reads, read = [], reader_queue.ReaderQueue._read
+        monkeypatch.setattr(reader_queue.ReaderQueue, "_read", lambda *given: reads.append(1) or read(*given))
 
-    for _ in range(8):
-        with kv.lock(name, shared=True):
+        reading = asyncio.gather(*(reader.acquire() for reader in readers))
+        while await kv.count(prefix=f"{name}/") < len(readers) + has_writer:
             pass
+        assert not (has_writer and any(reader.is_held for reader in readers))
+        await writer.release()
 
-    assert len(listings) == 1
+        assert all(await reading)
+        assert not reads
+
+
+@pytest.mark.parametrize(("text", "is_repeated"), [(TOO_MANY_REQUESTS, True), (BATCH_ANSWERS_TOO_LARGE, False)])
+def test_a_waiter_repeats_a_read_only_if_the_node_was_busy(kv, name, monkeypatch, text, is_repeated) -> None:
+    refusals, send = [raftkv.ResourceExhausted(text)], key_queue.repeated
+
+    async def refusing(*given):
+        if refusals:
+            raise refusals.pop()
+        return await send(*given)
+
+    monkeypatch.setattr(key_queue, "repeated", refusing)
+    monkeypatch.setattr(key_queue, "BUSY_PAUSE_S", 0)
+
+    with nullcontext() if is_repeated else pytest.raises(raftkv.ResourceExhausted):
+        assert can_read(kv, name)
 
 
 def test_data_and_other_locks_below_the_name_neither_block_readers_nor_hide_a_writer(kv, name, any_length) -> None:

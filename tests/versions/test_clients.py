@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 import raftkv
+from tests.support import wait_for
 from tests.versions.clusters import DEADLINE_S, endpoints_of, settle, wait_for_cluster_version
 from tests.versions.conftest import StartCluster
 from tests.versions.releases import Version, wait_until_ready
@@ -45,3 +48,31 @@ def test_one_client_counts_and_locks_at_every_step_of_an_upgrade(
                 cluster.restart(name)
 
     assert numbers == list(range(1, 81))
+
+
+@pytest.mark.parametrize("has_new_node", [True, False])
+def test_readers_and_writers_of_two_versions_keep_their_order(
+    has_new_node: bool, released: Version, today: Version, start_cluster: StartCluster
+) -> None:
+    endpoint = endpoints_of(start_cluster(today if has_new_node else released, nodes=1))
+
+    with (
+        ThreadPoolExecutor(2) as threads,
+        raftkv.connect(endpoint, timeout=DEADLINE_S) as kv,
+        kv.lock("rw", ttl=600, shared=True) as first,
+        released.run("hold_lock.py", endpoint, "rw", "exclusive") as writer,
+    ):
+        wait_for(lambda: kv.count(prefix="rw/") == 2, "the writer did not queue up")
+        readers = [kv.lock("rw", ttl=600, shared=True) for _ in range(2)]
+        reading = [threads.submit(reader.acquire) for reader in readers]
+        with released.run("hold_lock.py", endpoint, "rw", "shared") as old_reader:
+            wait_for(lambda: kv.count(prefix="rw/") == 5, "the readers did not queue up")
+            first.release()
+            wait_until_ready(writer)
+            assert not any(one.done() for one in reading)
+
+            writer.communicate("go on\n", timeout=DEADLINE_S)
+
+            wait_until_ready(old_reader)
+            assert all(one.result(DEADLINE_S) for one in reading)
+            assert kv.lock("rw", shared=True).acquire(blocking=False)

@@ -72,15 +72,7 @@ class DirectHold:
         except RequestError:  # `entered` repeats the request, and reports its error.
             return None
         self.lease.confirm(ttl)
-        if self._place is None or self._place.was_free:
-            return self._place
-        confirming = self._queue.confirming(self._place)
-        if confirming is None or self.spent_s >= timeout:
-            return None
-        try:
-            return self._runner.perform(confirming, timeout - self.spent_s)
-        except RequestError:  # The event loop repeats the read, too.
-            return None
+        return self._place if self._place is not None and self._place.was_free else None
 
     async def leave(self, hold: Ownership, timeout: float) -> bool:
         """Delete the key, and revoke the lease. Returns whether the key existed. Blocks, and never suspends."""

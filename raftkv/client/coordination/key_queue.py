@@ -10,22 +10,24 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 from operator import index
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from raftkv.client import calls
 from raftkv.client.calls import Key, to_bytes
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.loop_tasks import EngineProvider, log, repeated
-from raftkv.client.coordination.signatures import is_shared, leader_key, sign
+from raftkv.client.coordination.signatures import leader_key, sign
 from raftkv.client.operation import LOCK, Kind, Operation
 from raftkv.client.transaction import Condition
 from raftkv.client.transport.outcomes import CallFailed
 from raftkv.client.values import KeyValue, RangeResult, TxnResult
 from raftkv.client.watches.watch_cursor import WatchCursor, watch_request
 from raftkv.client.watches.watching import AsyncWatch
-from raftkv.errors import Code, Compacted, FutureRevision, LeaseLost, RequestError
+from raftkv.errors import TOO_MANY_REQUESTS, Code, Compacted, FutureRevision, LeaseLost, RequestError, ResourceExhausted
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import paths, rpc_pb2, store_pb2
+
+T = TypeVar("T")
 
 WAIT_FOR_TURN: Final = Kind(
     name="wait_for_turn", path=paths.WAIT_FOR_TURN, parse=store_pb2.WaitForTurnResponse.FromString, reads=True
@@ -35,6 +37,9 @@ TURN_S: Final = 86_400.0
 _SLOTS_MAX: Final = 2**32 - 1
 WATCH_START_S: Final = 1e6
 """Time for a server to accept a watch of a queue: practically no limit, since the loss of the lease ends the wait."""
+BUSY_PAUSE_S: Final = 0.5
+NODE_WAITS_MAX: Final = 3
+"""A waiter whose node fails asks up to this many nodes, before it waits with a watch."""
 LONG_WAIT_S: Final = 1.0
 """After a shorter wait, the time at which an owner has entered the queue stands for the time at which it became one."""
 COPY_DISTANCE_MIN: Final = 10_000_000
@@ -51,7 +56,7 @@ class QueueEntry:
         lease: the ID of the lease to which the key is attached.
         seen_at: latest revision at which the client has seen the key.
         was_free: whether the response to `enter` has shown that the member is an owner.
-        was_full: whether it has shown more keys than there can be owners.
+        was_full: whether it has shown more keys than there can be owners, or a writer before a reader.
         has_waited: whether the member has waited for `LONG_WAIT_S` or longer.
     """
 
@@ -132,18 +137,16 @@ class KeyQueue:
 
         def result(done: store_pb2.LockResponse) -> tuple[QueueEntry | None, int]:
             key, created = requests.key_of(self.prefix, lease_id), done.create_revision
-            was_free, was_full = 0 < done.key_count <= self._slots, done.key_count > self._slots
+            was_free, was_full = self._standing(done)
             place = QueueEntry(key, created, lease_id, created, was_free, was_full)
             return place if created else None, done.ttl
 
         request = store_pb2.LockRequest(prefix=self.prefix, lease=lease_id, grant_ttl=ttl, value=self._stored(value))
         return Operation(LOCK, request.SerializeToString(), result)
 
-    def confirming(self, place: QueueEntry) -> Operation[QueueEntry | None] | None:
-        """Return one read that is likely to show that a new member is an owner, although the queue was not free; None if
-        there is no such read. Its result is the updated entry, or None if it does not show that.
-        """
-        return None
+    def _standing(self, done: store_pb2.LockResponse) -> tuple[bool, bool]:
+        """Return `was_free` and `was_full` of a new entry."""
+        return 0 < done.key_count <= self._slots, done.key_count > self._slots
 
     def leaving(self, place: QueueEntry) -> Operation[bool]:
         """Like `entering`, for a request that revokes the member's lease. Its result is whether the key existed."""
@@ -173,7 +176,7 @@ class KeyQueue:
             assert isinstance(found, RangeResult), f"a get was answered by {found!r}"
             assert found.first is not None, f"{key!r} does not exist, though the same transaction found it"
             if self.has_member(found.first):
-                if not self._is_election and is_shared(found.first.value) != self.is_shared:
+                if not self._is_election and requests.is_shared(found.first.value) != self.is_shared:
                     raise OtherMode(self.prefix)
                 stored = found.first.value if self._is_election else value
                 return QueueEntry(key, found.first.create_revision, lease_id, done.revision), stored
@@ -231,25 +234,31 @@ class KeyQueue:
         """Return the updated entry if one read shows that it is an owner. Unlike a listing, this read is cached by the
         server, and lets it answer the next `enter` by itself.
         """
-        oldest = await repeated(
-            self._home, lambda: calls.range_page(requests.oldest(self.prefix, self._slots)), math.inf
-        )
+        oldest = await self._read(lambda: calls.range_page(requests.oldest(self.prefix, self._slots)), math.inf)
         return replace(place, seen_at=oldest.revision) if any(map(place.is_same, oldest.items)) else None
 
     async def _wait_at_node(self, place: QueueEntry) -> QueueEntry | None:
         """Return the updated entry when a node reports that it is an owner. None leaves all else to `_watch_for_turn`,
         which waits through outages, and raises lasting errors.
         """
-        request = store_pb2.WaitForTurnRequest(
+        request = self._waiting(place).SerializeToString()
+        for _ in range(NODE_WAITS_MAX):
+            try:
+                seen = await self._home.usable().watch_pool().wait(WAIT_FOR_TURN, request, TURN_S)
+            except CallFailed as failed:
+                if failed.failure.code is Code.RESOURCE_EXHAUSTED:
+                    log.info("%r waits with a watch: %s", place.key, failed.failure.message)
+                # The read waits until the cluster serves again.
+                if failed.failure.is_transient and await self._look(place) is not None:
+                    continue
+                return None
+            return replace(place, seen_at=max(place.seen_at, seen.revision)) if seen.revision else None
+        return None
+
+    def _waiting(self, place: QueueEntry) -> store_pb2.WaitForTurnRequest:
+        return store_pb2.WaitForTurnRequest(
             prefix=self.prefix, lease=place.lease, create_revision=place.revision, slots=min(self._slots, _SLOTS_MAX)
         )
-        try:
-            seen = await self._home.usable().watch_pool().wait(WAIT_FOR_TURN, request.SerializeToString(), TURN_S)
-        except CallFailed as failed:
-            if failed.failure.code is Code.RESOURCE_EXHAUSTED:
-                log.info("%r waits with a watch: %s", place.key, failed.failure.message)
-            return None
-        return replace(place, seen_at=max(place.seen_at, seen.revision)) if seen.revision else None
 
     async def _watch_for_turn(self, place: QueueEntry) -> QueueEntry | None:
         """Like `turn`, with only the calls of etcd."""
@@ -314,7 +323,7 @@ class KeyQueue:
     async def _look(self, place: QueueEntry, *, or_copy: bool = False) -> QueueEntry | None:
         """Return a member's current key; None if the member has left."""
         request = rpc_pb2.RangeRequest(key=place.key)  # With `keys_only`, etcd 3.7 leaves out the lease.
-        found = await repeated(self._home, lambda: calls.range_page(request), math.inf)
+        found = await self._read(lambda: calls.range_page(request), math.inf)
         item = found.first
         if item is None or not (place.is_same(item) or (or_copy and place.is_copy(item))):
             return None
@@ -342,13 +351,24 @@ class KeyQueue:
             request.revision = at
             try:
                 while True:
-                    found = await repeated(self._home, partial(calls.range_page, request), timeout)
+                    found = await self._read(partial(calls.range_page, request), timeout)
                     revision = revision or found.revision
                     request = steps.send((revision, found.items))
             except StopIteration as end:
                 return revision, end.value
             except (Compacted, FutureRevision):  # A restore from a snapshot can take revisions back.
                 at = 0
+
+    async def _read(self, make: Callable[[], Operation[T]], timeout: float) -> T:
+        """Like `repeated`, but also repeat a read that a busy node refuses. A waiter would otherwise lose its place."""
+        end = time.monotonic() + timeout
+        while True:
+            try:
+                return await repeated(self._home, make, end - time.monotonic())
+            except ResourceExhausted as error:
+                if not error.message.startswith(TOO_MANY_REQUESTS) or end - time.monotonic() <= BUSY_PAUSE_S:
+                    raise
+            await asyncio.sleep(BUSY_PAUSE_S)
 
 
 def watch_from(

@@ -12,7 +12,7 @@ from typing import Final, Literal
 
 from raftkv.client import calls
 from raftkv.client.coordination import lease_calls
-from raftkv.client.coordination.signatures import Signature, is_shared, leader_key
+from raftkv.client.coordination.signatures import Signature, leader_key
 from raftkv.client.pages import Pages
 from raftkv.client.sending import Requester, Sender
 from raftkv.client.values import KeyValue, RangeResult
@@ -21,6 +21,7 @@ from raftkv.net.namespace import possible_namespaces
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import rpc_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES
+from raftkv.pb.key_queue_requests import is_shared
 
 READS_AT_ONCE: Final = 32
 VALUE_BYTES_MAX: Final = 1000

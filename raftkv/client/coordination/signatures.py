@@ -3,7 +3,7 @@
     NAME/LEASE                    of a lock or semaphore: {"process": "web1:4711", "since": 1798761600.250}
     raftkv-leaders/LEASE.json     the same for the leader of an election, whose own key has the program's value
 
-The holder of a shared lock adds `"shared": true`. That mark is all that other clients use (`reader_queue.py`). Go programs
+The holder of a shared lock adds `"shared": true`. That mark is all that other clients and the members use. Go programs
 write no signatures, and ignore them.
 """
 
@@ -16,10 +16,9 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
+from raftkv.pb.key_queue_requests import SHARED_MARK, SIGNATURE_BEGINNING
+
 SIGNATURE_BYTES_MAX: Final = 2048
-_BEGINNING: Final = b'{"process":"'
-_MARK: Final = ',"shared":true'
-_SHARED_END: Final = f"{_MARK}}}".encode()
 
 
 def this_process() -> str:
@@ -30,13 +29,8 @@ def this_process() -> str:
 def sign(since: float, slots: int = 0, *, is_shared: bool = False) -> bytes:
     """Return the signature of this process. `slots` is 0, except for a semaphore."""
     of_semaphore = f',"slots":{slots}' if slots else ""
-    mark = _MARK if is_shared else ""
+    mark = SHARED_MARK if is_shared else ""
     return f'{{"process":{json.dumps(this_process())},"since":{since:.3f}{of_semaphore}{mark}}}'.encode()
-
-
-def is_shared(value: bytes) -> bool:
-    """Return whether the value of a member's key marks it as a reader."""
-    return value.startswith(_BEGINNING) and value.endswith(_SHARED_END)
 
 
 def leader_key(lease: int) -> bytes:
@@ -54,7 +48,7 @@ class Signature:
     @staticmethod
     def parse(value: bytes) -> Signature | None:
         """Returns None for any other value."""
-        if len(value) > SIGNATURE_BYTES_MAX or not value.startswith(_BEGINNING):
+        if len(value) > SIGNATURE_BYTES_MAX or not value.startswith(SIGNATURE_BEGINNING):
             return None
         try:
             found = json.loads(value)

@@ -217,9 +217,11 @@ class KeyQueues:
         if view.error is not None and view.error.message == STOPPED:
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
 
-    async def members(self, prefix: bytes, context: Context) -> tuple[int, list[mvcc_pb2.KeyValue]]:
+    async def members(
+        self, prefix: bytes, context: Context, with_values: bool = False
+    ) -> tuple[int, list[mvcc_pb2.KeyValue]]:
         """Return the keys of all entries in a queue, and the revision at which they were read."""
-        header, members = await self._find(lambda: requests.all_members(prefix), context)
+        header, members = await self._find(lambda: requests.all_members(prefix, with_values=with_values), context)
         return header.revision, members
 
     async def _find(

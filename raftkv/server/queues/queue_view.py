@@ -9,7 +9,7 @@ work.
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_left, insort
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple
 
@@ -20,9 +20,11 @@ from raftkv.server.queues.inner_watch import InnerWatch
 
 EVENTS_AT_ONCE: Final = 1000
 """Number of events per iteration of the event loop. Each takes a few microseconds."""
+READERS: Final = 0
+"""The `slots` of a view for readers, which wait only for earlier writers."""
 
 Read = Callable[[], Awaitable[tuple[int, list[Any]]]]
-"""Returns a revision of the store, and the keys of all queue entries at this revision."""
+"""Returns a revision of the store, and the keys of all queue entries at this revision. Readers need their values."""
 
 
 class _Waiter(NamedTuple):
@@ -39,7 +41,7 @@ class QueueView:
         prefix: prefix of the queue's keys.
         read: reads the entries of the queue.
         watch: begins a watch.
-        slots: number of entries that are owners at the same time.
+        slots: number of entries that are owners at the same time, or `READERS`.
     """
 
     def __init__(
@@ -55,6 +57,10 @@ class QueueView:
         """The create revision of each queue entry, by key."""
         self._order: list[tuple[int, bytes]] = []
         """The create revisions and keys of the entries, sorted."""
+        self._writers: list[tuple[int, bytes]] = []
+        """In a view for readers, the entries without the mark."""
+        self._last_owner: tuple[int, bytes] = (0, b"")
+        """In a view for readers, the entry up to which `_wake` has checked the calls."""
         self._waiting: dict[bytes, list[_Waiter]] = {}
         self._changed: set[bytes] = set()
         """Keys whose calls must be checked when the revision is complete."""
@@ -104,6 +110,7 @@ class QueueView:
                 self._revision, members = await self._read()
                 self._created = {one.key: one.create_revision for one in members}
                 self._order = sorted((revision, key) for key, revision in self._created.items())
+                self._writers = sorted((one.create_revision, one.key) for one in members if self._is_writer(one))
                 self._changed = set(self._waiting)
                 self._wake()
                 if not await self._follow_from(self._revision + 1):
@@ -135,18 +142,36 @@ class QueueView:
     def _apply(self, item: mvcc_pb2.KeyValue) -> None:
         key = item.key
         if key in self._created:
-            del self._order[bisect_left(self._order, (self._created.pop(key), key))]
+            entry = (self._created.pop(key), key)
+            _discard(self._order, entry)
+            _discard(self._writers, entry)
             self._changed.add(key)
         if requests.is_member(self._prefix, item):
             self._created[key] = item.create_revision
             insort(self._order, (item.create_revision, key))
+            if self._is_writer(item):
+                insort(self._writers, (item.create_revision, key))
             self._changed.add(key)
 
+    def _is_writer(self, member: mvcc_pb2.KeyValue) -> bool:
+        return self._slots == READERS and not requests.is_shared(member.value)
+
+    def _owner_count(self) -> int:
+        """Return the number of places, from the first on, at which a call need not wait."""
+        if self._slots != READERS:
+            return self._slots
+        return bisect_right(self._order, self._writers[0]) if self._writers else len(self._order)
+
     def _wake(self) -> None:
-        """Check the calls of changed entries and of new owners. Each change moves the others by at most one place."""
+        """Check the calls of changed entries and of new owners."""
         changed, self._changed = self._changed, set()
-        last_owners = self._order[max(0, self._slots - len(changed)) : self._slots]
-        for key in (*(key for _, key in last_owners), *changed):
+        end = self._owner_count()
+        if self._slots == READERS:
+            start = bisect_right(self._order, self._last_owner)
+            self._last_owner = self._order[end - 1] if end else (0, b"")
+        else:  # Each change moves the others by at most one place.
+            start = max(0, end - len(changed))
+        for key in (*(key for _, key in self._order[start:end]), *changed):
             for waiter in self._waiting.get(key, ()):
                 self._check(key, waiter)
 
@@ -155,5 +180,13 @@ class QueueView:
             return
         if self._created.get(key) != waiter.created:
             waiter.result.set_result(0)
-        elif self._revision >= waiter.revision and bisect_left(self._order, (waiter.created, key)) < self._slots:
+        elif (
+            self._revision >= waiter.revision and bisect_left(self._order, (waiter.created, key)) < self._owner_count()
+        ):
             waiter.result.set_result(self._revision)
+
+
+def _discard(entries: list[tuple[int, bytes]], entry: tuple[int, bytes]) -> None:
+    place = bisect_left(entries, entry)
+    if entries[place : place + 1] == [entry]:
+        del entries[place]

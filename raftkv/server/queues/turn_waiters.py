@@ -1,4 +1,4 @@
-"""Lets raftkv's own clients wait at this node for a lock, a slot of a semaphore, or a leadership.
+"""Lets raftkv's own clients wait at this node for a lock, a shared lock, a slot of a semaphore, or a leadership.
 
 Unlike in `key_queues`, the client writes and deletes its key itself. A call changes nothing, so the client keeps its
 place if the call fails. The response needs no further read: new members join at the end of a queue, so a member that
@@ -20,7 +20,7 @@ from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.pace import TasksPerIteration
 from raftkv.server.queues.inner_watch import InnerWatch
 from raftkv.server.queues.key_queues import STEPS_AT_ONCE, KeyQueues
-from raftkv.server.queues.queue_view import QueueView
+from raftkv.server.queues.queue_view import READERS, QueueView
 from raftkv.server.services.watch import WatchService
 from raftkv.state.auth import Caller
 from raftkv.state.mvcc.validate import check_queue
@@ -57,8 +57,8 @@ class TurnWaiters:
         """
         check_queue(request.prefix)
         created = request.create_revision
-        if created < 1 or request.slots < 1:
-            raise InvalidArgument("raftkv: create_revision and slots must be at least 1")
+        if created < 1 or (request.slots == 0) != request.is_reader:
+            raise InvalidArgument("raftkv: create_revision and slots must be at least 1, but a reader has no slots")
         if self._count >= WAITERS_MAX:
             raise ResourceExhausted(TOO_MANY_WAITERS.format(count=WAITERS_MAX))
         name = (context.caller, request.prefix, request.slots)
@@ -82,7 +82,8 @@ class TurnWaiters:
             _, prefix, slots = name
             context = context.with_timeout(math.inf)
             watch = partial(InnerWatch, self._watches, context, can_move=True)
-            view = self._views[name] = QueueView(prefix, partial(self._queues.members, prefix, context), watch, slots)
+            read = partial(self._queues.members, prefix, context, slots == READERS)
+            view = self._views[name] = QueueView(prefix, read, watch, slots)
         elif view in self._closing:
             self._closing.pop(view).cancel()
         return view

@@ -7,18 +7,23 @@ from typing import Final
 
 from raftkv.errors import LEASE_NOT_FOUND, NotFound
 from raftkv.pb import mvcc_pb2, rpc_pb2, store_pb2
-from raftkv.pb.key_queue_requests import end_of, key_of
+from raftkv.pb.key_queue_requests import LEASE_NAME_BYTES_MAX, end_of, is_member, is_shared, key_of
 from raftkv.state.lease import commands as lease_commands
 from raftkv.state.mvcc import commands
-from raftkv.state.mvcc.schema import VERSION
+from raftkv.state.mvcc.schema import KEY_BYTES_MAX, VERSION
 from raftkv.state.mvcc.selection import select_slice
 from raftkv.state.mvcc.store import Store
+from raftkv.state.mvcc.writer_candidates import Candidates
 from raftkv.state.replicated_limits import DIGITS_MAX, OTHER_FIELDS_BYTES_MAX, VALUE_BYTES_MAX
 
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,%d}" % DIGITS_MAX)
 """`int` accepts more, but its limits depend on the interpreter, and all members must agree."""
 COUNTED_KEYS_MAX: Final = 64
 """A queue that takes reading more keys is not counted while an entry is applied. Its client reads it instead."""
+CANDIDATES_MAX: Final = 256
+"""The entry of a reader reads at most this many other keys, and leaves the rest to later readers. Each KiB of their
+values counts as a further key.
+"""
 
 
 def increment(store: Store, request: store_pb2.IncrementRequest) -> store_pb2.IncrementResponse:
@@ -95,6 +100,46 @@ def queue_length(store: Store, request: store_pb2.LockRequest, created: int) -> 
         return count
     piece, rest = select_slice(store, prefix, end_of(prefix), store.revision, COUNTED_KEYS_MAX)
     return orders.count_children(prefix, piece.keys) if rest is None else 0
+
+
+def is_behind_writer(store: Store, request: store_pb2.LockRequest, created: int) -> bool | None:
+    """Return `LockResponse.is_behind_writer`. Like `queue_length`, it depends on this node's caches."""
+    prefix = request.prefix
+    if not is_shared(request.value) or len(prefix) + LEASE_NAME_BYTES_MAX > KEY_BYTES_MAX:
+        return None
+    if not created or _created_on(store, key_of(prefix, request.lease), request.lease) != created:
+        return None
+    cache, candidates = store.derived.writer_candidates, _candidates(store, prefix)
+    if candidates is None:
+        return None
+    work = 0
+    while candidates and work < CANDIDATES_MAX:
+        key = next(reversed(candidates))
+        packed = store.latest(key)
+        if packed is not None and not candidates[key]:
+            stored = store.value(packed)
+            item = mvcc_pb2.KeyValue.FromString(stored)
+            candidates[key] = is_member(prefix, item) and not is_shared(item.value)
+            work += len(stored) // 1024
+        if packed is not None and candidates[key]:
+            is_earlier = VERSION.unpack(packed)[2] < created  # A repeated request can find a later writer.
+            return True if is_earlier else None
+        cache.remove(key)
+        work += 1
+        if candidates and store.disk_waits.must_stop():
+            break
+    return None if candidates else False
+
+
+def _candidates(store: Store, prefix: bytes) -> Candidates | None:
+    """Return the possible writers of a queue; None if it is long, and no search by creation has cached its keys."""
+    cache = store.derived.writer_candidates
+    if (candidates := cache.find(prefix)) is not None:
+        return candidates
+    if (order := store.derived.creation_orders.find((prefix, end_of(prefix)))) is not None:
+        return cache.add(prefix, order)
+    piece, rest = select_slice(store, prefix, end_of(prefix), store.revision, CANDIDATES_MAX)
+    return cache.add(prefix, piece.keys) if rest is None else None
 
 
 def _created_on(store: Store, key: bytes, lease_id: int) -> int:

@@ -23,7 +23,7 @@ in which it is sent to clients, so a range response only concatenates stored val
 written key are in a separate tree in LMDB, so the last of a million versions is found as quickly as the last of three.
 
 Besides the index, only some counters, a round of compaction, and the structures of `derived` use memory:
-`free_jobs`, and the caches of `key_blocks`, `sparse_ranges` and `creation_order`.
+`free_jobs`, and the caches of `key_blocks`, `sparse_ranges`, `creation_order` and `writer_candidates`.
 LMDB's write transaction stays open between commits, and reads use it. Reads therefore see all applied changes, even
 uncommitted ones.
 
@@ -35,6 +35,7 @@ uncommitted ones.
     short_ranges    a range in one step          range_options   filters and orders of ranges
     value_ranks     sort keys for values that do not fit into memory
     creation_order  keys by create revision, for the queues behind locks
+    writer_candidates  the possible writers of shared locks
     derived         keeps the caches and the free jobs current
     free_jobs       the free jobs of queues      sorted_keys     a large sorted set
     compaction      removal and packing          hashing         HashKV

@@ -14,15 +14,17 @@ from raftkv.state.mvcc.free_jobs import FreeJobs, has_any_of_queue, is_of_queue
 from raftkv.state.mvcc.key_blocks import KeyBlocks
 from raftkv.state.mvcc.long_keys import LongKeys, VersionIndex
 from raftkv.state.mvcc.sparse_ranges import SparseRanges
+from raftkv.state.mvcc.writer_candidates import WriterCandidates
 
 
 class DerivedStructures:
-    """Three caches, which reads fill, and the free jobs. Reads must already see each change that is reported.
+    """Four caches, which reads fill, and the free jobs. Reads must already see each change that is reported.
 
     Attributes:
         blocks: the number of keys in ranges, and responses to range requests.
         creation_orders: the keys in the order of their creation, for ranges that were searched by create revision.
         sparse_ranges: the existing keys between many deleted ones.
+        writer_candidates: the keys that might make the readers of a shared lock wait.
         free_jobs: the jobs that a worker can claim. Unlike the caches, it is always complete.
     """
 
@@ -30,6 +32,7 @@ class DerivedStructures:
         self.blocks = KeyBlocks()
         self.creation_orders = CreationOrders()
         self.sparse_ranges = SparseRanges()
+        self.writer_candidates = WriterCandidates()
         self.free_jobs = FreeJobs(deletions)
 
     def begin(self, index: VersionIndex, long_keys: LongKeys | None) -> None:
@@ -41,20 +44,27 @@ class DerivedStructures:
         self.blocks.clear()
         self.creation_orders.clear()
         self.sparse_ranges.clear()
+        self.writer_candidates.clear()
         self.free_jobs.load()
 
     # A batch of puts can leave out the calls of `put` that would change nothing. These answers hold until the next read.
 
     def follows_overwrites(self) -> bool:
-        return bool(self.blocks.starts)
+        return bool(self.blocks.starts or self.writer_candidates.queues)
 
     def follows_creation_of(self, keys: Iterable[bytes]) -> bool:
-        return bool(self.blocks.starts or self.sparse_ranges.starts or self.creation_orders) or has_any_of_queue(keys)
+        return (
+            self.follows_overwrites()
+            or bool(self.sparse_ranges.starts or self.creation_orders)
+            or has_any_of_queue(keys)
+        )
 
     def put(self, key: bytes, revision: int, is_new: bool) -> None:
         """Follow a put. `is_new` says that it has created the key."""
         if self.blocks.starts:
             self.blocks.change(key, int(is_new), revision)
+        if self.writer_candidates.queues:
+            self.writer_candidates.put(key)
         if not is_new:
             return
         if self.sparse_ranges.starts:
@@ -68,6 +78,8 @@ class DerivedStructures:
         if self.blocks.starts:
             self.blocks.change(key, -1, revision)
         self.creation_orders.change(key, 0)
+        if self.writer_candidates.queues:
+            self.writer_candidates.remove(key)
         if is_of_queue(key):
             self.free_jobs.change(key)
 
@@ -81,4 +93,6 @@ class DerivedStructures:
             start = end
         if self.creation_orders:
             self.creation_orders.delete_all(keys)
+        if self.writer_candidates.queues:
+            self.writer_candidates.delete_all(keys)
         self.free_jobs.delete_all(keys, is_range=is_range)

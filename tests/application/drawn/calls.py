@@ -131,6 +131,7 @@ def _comparable(response: Message) -> Message:
         response.header.CopyFrom(rpc.ResponseHeader(revision=response.header.revision))
     if isinstance(response, store_pb2.LockResponse):
         response.ClearField("key_count")
+        response.ClearField("is_behind_writer")
     if isinstance(response, rpc.LeaseTimeToLiveResponse) and 0.9 * LEASE_TTL_S < response.TTL < LEASE_TTL_S:
         response.TTL = LEASE_TTL_S
     return response

@@ -10,10 +10,11 @@ from typing import Any
 
 import pytest
 
+from raftkv.client.coordination.signatures import sign
 from raftkv.errors import Unavailable
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import mvcc_pb2, rpc_pb2
-from raftkv.server.queues.queue_view import QueueView
+from raftkv.server.queues.queue_view import READERS, QueueView
 
 PREFIX = b"lock/"
 
@@ -26,7 +27,7 @@ class Queue:
     """A queue with changes that a test makes. Each member is named by its lease, which is also its create revision."""
 
     def __init__(self, *members: int, revision: int = 100) -> None:
-        self.members = [SimpleNamespace(key=key(one), create_revision=one) for one in members]
+        self.members = [SimpleNamespace(key=key(one), create_revision=one, value=b"") for one in members]
         self.revision = revision
         self.watches: list[rpc_pb2.WatchCreateRequest] = []
         self.changes: asyncio.Queue[rpc_pb2.WatchResponse | Exception] = asyncio.Queue()
@@ -50,9 +51,12 @@ class Queue:
             raise change
         return change
 
-    def add(self) -> int:
-        self.revision = one = self.revision + 1
-        item = mvcc_pb2.KeyValue(key=key(one), lease=one, create_revision=one, mod_revision=one)
+    def add(self, value: bytes = b"") -> int:
+        return self.put(self.revision + 1, value)
+
+    def put(self, one: int, value: bytes) -> int:
+        self.revision += 1
+        item = mvcc_pb2.KeyValue(key=key(one), value=value, lease=one, create_revision=one, mod_revision=self.revision)
         self.changes.put_nowait(rpc_pb2.WatchResponse(events=[mvcc_pb2.Event(kv=item)]))
         return one
 
@@ -163,5 +167,30 @@ async def test_exactly_the_first_members_are_woken_as_owners(slots):
         assert all(calls.pop(one).done() for one in gone)
         assert [one for one, call in calls.items() if call.done()] == list(calls)[:slots]
         assert all(calls[one].result() >= one for one in list(calls)[:slots])
+    view.close()
+    await asyncio.gather(*calls.values())
+
+
+@pytest.mark.parametrize("seed", range(2))
+async def test_exactly_the_readers_before_the_first_writer_are_woken(seed):
+    queue, chance, marked = Queue(1), random.Random(seed), sign(0, is_shared=True)
+    values, calls = {1: b""}, {}
+    view = QueueView(PREFIX, queue.read, queue.watch, READERS)
+    await settled()
+    for _ in range(100):
+        for value in chance.choices((b"", marked), (1, 3), k=chance.randrange(5)):
+            values[one := queue.add(value)] = value
+            if value:
+                calls[one] = asyncio.create_task(view.wait(key(one), one, one))
+        for one in chance.sample(list(values), min(len(values), 1)):
+            queue.put(one, values[one])
+        if gone := chance.sample(list(values), min(len(values), chance.randrange(5))):
+            queue.delete(*gone)
+        await settled()
+
+        assert all(calls.pop(one).done() for one in gone if values.pop(one))
+        first_writer = min((one for one, value in values.items() if not value), default=queue.revision + 1)
+        assert [one for one, call in calls.items() if call.done()] == [one for one in calls if one < first_writer]
+        assert all(call.result() >= one for one, call in calls.items() if call.done())
     view.close()
     await asyncio.gather(*calls.values())

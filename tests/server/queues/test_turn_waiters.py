@@ -19,8 +19,10 @@ async def queue(monkeypatch):
     monkeypatch.setattr(turn_waiters, "InnerWatch", lambda _service, _context, request, **_: queue.watch(request))
     service = turn_waiters.TurnWaiters(SimpleNamespace(members=lambda *_: queue.read()), None)
 
-    def wait(member, slots=1):
-        request = store_pb2.WaitForTurnRequest(prefix=PREFIX, lease=member, create_revision=member, slots=slots)
+    def wait(member, slots=1, **fields):
+        request = store_pb2.WaitForTurnRequest(
+            prefix=PREFIX, lease=member, create_revision=member, slots=slots, **fields
+        )
         return asyncio.create_task(asyncio.wait_for(service.wait(request, by_nobody(WAIT_S)), WAIT_S))
 
     queue.wait = wait
@@ -58,6 +60,7 @@ async def test_a_waiter_gets_the_error_that_ends_the_watch(queue):
         await queue.wait(2)
 
 
-async def test_a_queue_without_slots_is_refused(queue):
+@pytest.mark.parametrize(("slots", "is_reader"), [(0, False), (1, True)])
+async def test_a_waiter_must_either_name_slots_or_be_a_reader(queue, slots, is_reader):
     with pytest.raises(InvalidArgument, match="at least 1"):
-        await queue.wait(1, slots=0)
+        await queue.wait(1, slots, is_reader=is_reader)

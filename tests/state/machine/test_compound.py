@@ -10,16 +10,19 @@ from typing import Any
 
 import pytest
 
+from raftkv.client.coordination.signatures import sign
 from raftkv.errors import NotFound
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import rpc_pb2
 from raftkv.pb.store_pb2 import Command, IncrementRequest, IncrementResponse
-from raftkv.state.machine import StateMachine
+from raftkv.state.machine import StateMachine, compound
 from raftkv.state.machine.replay import replay_entries
+from raftkv.state.mvcc import writer_candidates
 from tests.state.machine.support import apply, batch, open_machine, put
 from tests.state.machine.test_sessions import numbered, opened
 
 FRAMED = {"head_min": b"3 ", "head_max": b"7 ", "tail": b"."}
+MARKED = sign(0, is_shared=True)
 
 
 @pytest.fixture
@@ -130,3 +133,66 @@ def test_the_length_of_a_queue_is_exact_or_known_after_one_search(machine: State
 
         found = machine.range(rpc_pb2.RangeRequest(key=prefix, range_end=requests.end_of(prefix)))
         assert answer.key_count == sum(b"/" not in item.key[len(prefix) :] for item in found.kvs)
+
+
+def is_behind_writer(answer: Any) -> bool | None:
+    return answer.is_behind_writer if answer.HasField("is_behind_writer") else None
+
+
+def test_only_a_reader_is_told_whether_a_writer_is_before_it(machine: StateMachine) -> None:
+    values = (MARKED, MARKED, b"", MARKED, MARKED)
+
+    answers = apply(machine, *(lock(lease, value=value) for lease, value in enumerate(values, start=1)))
+
+    assert list(map(is_behind_writer, answers)) == [False, False, None, True, True]
+
+
+@pytest.mark.parametrize("between", [[lock(8)], [lock(7, leaves=True), lock(8, value=MARKED)]])
+def test_a_repeated_reader_is_told_nothing_after_a_later_writer_or_its_own_end(machine: StateMachine, between) -> None:
+    command = numbered(lock(7, value=MARKED), opened(machine), 1)
+
+    first, *_, again = apply(machine, command, *between, command)
+
+    assert (is_behind_writer(first), is_behind_writer(again)) == (False, None)
+
+
+@pytest.mark.parametrize("has_writer", [False, True])
+def test_readers_share_the_work_of_reading_a_long_queue(machine: StateMachine, monkeypatch, has_writer: bool) -> None:
+    monkeypatch.setattr(compound, "CANDIDATES_MAX", 40)
+    apply(machine, *(lock(lease) for lease in range(1, 101)))
+    apply(machine, *(put_member(lease, MARKED) for lease in range(1 + has_writer, 101)))
+    (uncached,) = apply(machine, lock(101, value=MARKED))
+    machine.range(requests.oldest(b"q/", 1))
+
+    answers = apply(machine, *(lock(lease, value=MARKED) for lease in range(102, 106)))
+
+    assert list(map(is_behind_writer, [uncached, *answers])) == [None, None, None, has_writer, has_writer]
+
+
+def put_member(lease: int, value: bytes, prefix: bytes = b"q/", *, is_attached: bool = True) -> Command:
+    return Command(put={"key": requests.key_of(prefix, lease), "value": value, "lease": lease * is_attached})
+
+
+@pytest.mark.parametrize(("limit", "value"), [("KEYS_MAX", 1000), ("KEYS_MAX", 4), ("UNREAD_CHANGES_MAX", 2)])
+def test_what_a_reader_is_told_follows_every_change(machine: StateMachine, monkeypatch, limit: str, value: int) -> None:
+    monkeypatch.setattr(writer_candidates, limit, value)
+    monkeypatch.setattr(writer_candidates, "DELETIONS_MAX", 1)
+    rng, prefixes, told = random.Random(value), (b"q/", b"q/5/"), []
+    for lease in range(100, 400, 2):
+        prefix, other = rng.choices(prefixes, k=2)
+        earlier = lease - rng.randrange(1, 7)
+        changes = (
+            [lock(lease + 1, prefix=other)],
+            [lock(earlier, leaves=True)],
+            [put_member(earlier, rng.choice((b"", MARKED)), other, is_attached=rng.random() < 0.7)] * 3,
+            [put(other + b"notes", b"")],
+            [Command(delete_range={"key": other, "range_end": requests.end_of(other)})],
+        )
+        apply(machine, *rng.choice(changes))
+        (answer,) = apply(machine, lock(lease, prefix=prefix, value=MARKED))
+
+        found = machine.range(rpc_pb2.RangeRequest(key=prefix, range_end=requests.end_of(prefix))).kvs
+        told.append(is_behind_writer(answer))
+        assert told[-1] in (None, any(requests.is_member(prefix, one) and one.value != MARKED for one in found))
+    assert {True, False} <= set(told)
+    assert None not in told or value == 4

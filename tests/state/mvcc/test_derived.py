@@ -101,16 +101,17 @@ def test_a_change_reaches_every_derived_structure(tmp_path, change):
         assert derived.free_jobs.first(JOBS, 3) == jobs[:3]
 
 
-@pytest.mark.parametrize("kept", ["blocks", "creation_orders", "sparse_ranges", None])
+@pytest.mark.parametrize("kept", ["blocks", "creation_orders", "sparse_ranges", "writer_candidates", None])
 def test_a_batch_of_puts_reaches_a_structure_that_is_the_only_one_in_use(tmp_path, kept):
     with closing(Store(tmp_path, map_bytes=1 << 26)) as store:
         fill(store)
         for _ in range(3):
             responses(store)
-        for name in {"blocks", "creation_orders", "sparse_ranges"} - {kept}:
+        store.derived.writer_candidates.add(JOBS, [])
+        for name in {"blocks", "creation_orders", "sparse_ranges", "writer_candidates"} - {kept}:
             getattr(store.derived, name).clear()
 
-        assert store.derived.follows_overwrites() == (kept == "blocks")
+        assert store.derived.follows_overwrites() == (kept in ("blocks", "writer_candidates"))
         assert store.derived.follows_creation_of([b"a", b"b"]) == (kept is not None)
         for key in job(1), b"q/taken/1", b"q/jobs.due/1":
             assert store.derived.follows_creation_of([b"a", key])
