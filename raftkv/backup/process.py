@@ -31,7 +31,7 @@ from raftkv.state.mvcc.lmdb_library import check_host
 
 PAUSE_S: Final = 0.1
 REPORT_S: Final = 2.0
-REPORT_TIMEOUT_S: Final = 0.5
+REPORT_TIMEOUT_S: Final = 1.0
 STATUS_S: Final = 60.0
 """Interval between two writes of the status object, unless it has important news."""
 END_S: Final = 10.0
@@ -129,7 +129,7 @@ def _wait_for_end(board: Board, options: Options) -> None:
 
 def _report(caller: Caller, status: Status) -> None:
     """Send the status to every member, so that it outlives any one of them."""
-    for endpoint in caller.endpoints:
+    for endpoint in caller.reachable():
         with suppress(RequestError):  # A member that is down needs no report, and the receiver reports other errors.
             caller.ask(endpoint, paths.BACKUP_REPORT, status, REPORT_TIMEOUT_S)
 

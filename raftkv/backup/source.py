@@ -69,8 +69,9 @@ class Source:
             Gap, OtherHistory
             BackupError: no member responds.
         """
-        failures, is_compacted = [], False
-        for endpoint in self._caller.in_turn():
+        failures: dict[str, RequestError] = {}
+        is_compacted = False
+        for endpoint in self._caller.reachable(failures):
             request, began = (
                 ReadRequest(after=after.index, bytes_max=self._bytes_max, reader=self._id),
                 time.monotonic(),
@@ -80,7 +81,7 @@ class Source:
             except RequestError as error:
                 self._caller.order.put_last(endpoint)
                 self._bytes_max = 0
-                failures.append(f"{endpoint}: {_reason_of(error)}")
+                failures[endpoint] = error
                 continue
             discovery = self._caller.discovery
             if why := _why_other(found, timeline, after, revision):
@@ -105,7 +106,8 @@ class Source:
         if is_compacted and (not failures or self._gap_rounds >= GAP_ROUNDS):
             raise Gap(f"the members no longer had the entry {after.index + 1}")
         self._timeout_s = min(2 * self._timeout_s, TIMEOUT_MAX_S)
-        raise BackupError(f"cannot read the cluster's log: {'; '.join(failures)}")
+        reasons = (f"{endpoint}: {_reason_of(error)}" for endpoint, error in failures.items())
+        raise BackupError(f"cannot read the cluster's log: {'; '.join(reasons)}")
 
     def release(self) -> None:
         """Tell the member that it need not keep entries any more."""

@@ -233,10 +233,13 @@ GLOBAL_OPTIONS: tuple[click.Option, ...] = (
     shared_option(
         "--keepalive-time",
         type=Duration(),
-        help="Time without data after which a keepalive ping is sent.  [default: 2s]",
+        help="Time without data after which a waiting request, a download or a watch checks its server. Locks and "
+        "leases need no such checks, because they are renewed.  [default: 2s; watch: 400ms]",
     ),
     shared_option(
-        "--keepalive-timeout", type=Duration(), help="Time to wait for the response to a keepalive ping.  [default: 6s]"
+        "--keepalive-timeout",
+        type=Duration(),
+        help="Time for the server to answer that check, before another one is tried.  [default: 6s; watch: 350ms]",
     ),
     shared_option("--login", type=click.Path(), help="Login file from `raftkv login create`, with its endpoints."),
     shared_option(
@@ -267,7 +270,7 @@ GLOBAL_OPTIONS: tuple[click.Option, ...] = (
     shared_option(
         "--auth-jwt-token", metavar="TOKEN", help="Authentication token to use instead of --user and --password."
     ),
-    shared_flag("--debug", help="Log requests on stderr."),
+    shared_flag("--debug", help="Log failed attempts and changes of the server on stderr."),
     shared_option("-d", "--discovery-srv", hidden=True),
     shared_option("--discovery-srv-name", hidden=True),
     shared_flag("--insecure-discovery", hidden=True),
@@ -303,7 +306,7 @@ class Settings:
         insecure_skip_tls_verify: whether to accept any server certificate.
         user, password: name and password for the login; empty: no login.
         auth_jwt_token: token to use instead of a login; empty: no token.
-        debug: whether to log requests on stderr.
+        debug: whether to log failed attempts on stderr.
         chosen: the names of the attributes that the user has set.
         order: not a flag, but the order of endpoints that all callers of the command share.
     """

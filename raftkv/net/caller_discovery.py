@@ -1,4 +1,4 @@
-"""Lets the callers of a long command, such as `raftkv watch` or the backup, follow the members; see `discovery.py`."""
+"""Lets the callers of the backup follow the members; see `discovery.py`."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ class CallerDiscovery(Discovery):
                 self._is_due.wait(REFRESH_S)
 
     def _refresh(self, caller: Caller) -> None:
-        for endpoint in caller.in_turn():
+        for endpoint in caller.reachable():
             with suppress(
                 RequestError, ConfigError
             ):  # The command's own calls report an outage, or a lost certificate.

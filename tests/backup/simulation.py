@@ -99,6 +99,9 @@ class Cluster:
     def revision_at(self, moment):
         return 1 + sum(at <= moment for at in self.written_at)
 
+    def reachable(self, _refusals=None):
+        return self.endpoints
+
     def in_turn(self):
         return self.endpoints
 

@@ -78,7 +78,9 @@ def test_a_refused_read_names_the_role(tmp_path: Path, monkeypatch: pytest.Monke
     def refuse(*_request: object) -> None:
         raise PermissionDenied("etcdserver: permission denied")
 
-    monkeypatch.setattr(Caller, "call_at", refuse)
+    monkeypatch.setattr(Caller, "call", refuse)
+    monkeypatch.setattr(Caller, "ask", refuse)
+    monkeypatch.setattr(Caller, "reachable", lambda caller, _refusals: caller.in_turn())
     with caller_at([f"unix://{tmp_path}/none"]) as caller:
         members = source.Source(caller)
         for read in (members.present, lambda: members.read(Timeline(), Position(), 0)):

@@ -196,6 +196,7 @@ def test_a_gap_is_accepted_only_after_a_silent_member_was_asked_again(
         return ReadResponse(founder=1, is_compacted=True)
 
     monkeypatch.setattr(Caller, "ask", ask)
+    monkeypatch.setattr(Caller, "reachable", lambda caller, _refusals: caller.in_turn())
     kinds = []
     with caller_at([f"unix://{tmp_path}/compacted", f"unix://{tmp_path}/silent"]) as caller:
         members = source.Source(caller)

@@ -6,8 +6,9 @@ import pytest
 
 from raftkv.client import calls
 from raftkv.client.operation import LONG_RANGE, RANGE
-from raftkv.client.pages import PAGE_MAX, Pages
+from raftkv.client.pages import Pages
 from raftkv.client.values import KeyValue, RangeResult
+from raftkv.net.range_pages import PAGE_MAX
 from raftkv.pb import rpc_pb2
 
 

@@ -73,7 +73,7 @@ def test_a_plain_restore_keeps_keys_and_history_repeats_no_revision_and_ends_the
     assert world.raftkv("snapshot", "restore", tmp_path / "snapshot.db", "--data-dir", data_dir).code == 0
 
     endpoint = servers.start(data_dir=data_dir).ready().endpoint
-    with raftkv.connect(endpoint, timeout=DEADLINE_S) as kv, world.caller_at([endpoint]) as caller:
+    with raftkv.connect(endpoint, timeout=DEADLINE_S) as kv:
         history = history_of(kv, expected["compact_revision"] + 1, saved_revision)
         assert digest(kv.range(prefix="")) == expected["keys"]
         assert digest(kv.range(prefix="", revision=expected["compact_revision"])) == expected["oldest"]
@@ -84,7 +84,7 @@ def test_a_plain_restore_keeps_keys_and_history_repeats_no_revision_and_ends_the
         with pytest.raises(raftkv.Compacted), kv.watch("counter", revision=saved_revision + 5) as watch:
             watch.next(timeout=DEADLINE_S)
         assert set(map(str, kv.leases())) == expected["leases"].keys()
-        assert {renewed(caller, lease, 0).TTL for lease in kv.leases()} == {0}
+        assert {renewed(kv, lease, 0).TTL for lease in kv.leases()} == {0}
 
 
 @each_release("archives")

@@ -17,8 +17,8 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from raftkv.cli.history import changes_of_range
 from raftkv.cli.keys.work import Work
+from raftkv.cli.past_changes import changes_of_range
 from raftkv.client.scheduling.job_store import id_of
 from raftkv.net.caller import Caller
 from raftkv.pb.mvcc_pb2 import KeyValue

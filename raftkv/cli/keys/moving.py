@@ -25,10 +25,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 from raftkv.cli.clients import caller_of
-from raftkv.cli.history import changes_of_range
 from raftkv.cli.keys.job_history import AREAS_WITH_VALUES, Step, steps_of
 from raftkv.cli.keys.work import RUN_STATE, Recognizer, Work
 from raftkv.cli.options import Settings
+from raftkv.cli.past_changes import changes_of_range
 from raftkv.client import Client
 from raftkv.client.scheduling.job_store import id_of
 from raftkv.errors import Compacted, PermissionDenied

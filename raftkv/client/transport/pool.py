@@ -319,6 +319,8 @@ class Pool:
             try:
                 connection = await self._first_to_answer(endpoint, dials)
                 if connection is None:
+                    if endpoint.refusal:
+                        log.debug("cannot connect to %s: %s", endpoint.address, endpoint.refusal)
                     self.is_reachable = self.current is not None
                     return
                 for _ in earlier:  # If several have answered at once, the first one wins.

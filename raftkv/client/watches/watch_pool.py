@@ -68,7 +68,15 @@ class WatchPool:
         self._was_used = False
         """Whether a watch or wait has ended since the last check. Successive short ones need checks, too."""
         self._trouble = ""
+        self._quiet_s = QUIET_S
+        self._life_s = LIFE_S
         self.is_closed = False
+
+    def set_checks(self, *, quiet_s: float, answer_s: float) -> None:
+        """Ask a server for its status after `quiet_s` without data, and look for another one after `answer_s` more."""
+        self._quiet_s = quiet_s
+        self._life_s = max(LIFE_S, answer_s)
+        self._pool.silence.stall_s = answer_s
 
     @property
     def trouble(self) -> str:
@@ -210,7 +218,7 @@ class WatchPool:
 
     async def _look_for_life(self) -> None:
         """While there are watches or waits, check their servers."""
-        pause_s = QUIET_S
+        pause_s = self._quiet_s
         while self._watches or self._waits or self._was_used:
             self._was_used = False
             await asyncio.sleep(pause_s)
@@ -218,8 +226,8 @@ class WatchPool:
             if (current := self._pool.current) is not None and current.is_ready:
                 followed.add(current)
                 self._search_if_due(current)
-            quiet_in_s = {one: one.answered_at + QUIET_S - time.monotonic() for one in followed}
-            pause_s = min((left_s for left_s in quiet_in_s.values() if left_s > 0), default=QUIET_S)
+            quiet_in_s = {one: one.answered_at + self._quiet_s - time.monotonic() for one in followed}
+            pause_s = min((left_s for left_s in quiet_in_s.values() if left_s > 0), default=self._quiet_s)
             if quiet := [one for one, left_s in quiet_in_s.items() if left_s <= 0]:
                 await asyncio.gather(*(self._ask(connection) for connection in quiet))
         self._looking = None
@@ -242,7 +250,7 @@ class WatchPool:
         asked_at = time.monotonic()
         doubting = asyncio.create_task(self._doubt_while_silent(connection, asked_at))
         try:
-            await connection.call_unary(STATUS, b"", LIFE_S)
+            await connection.call_unary(STATUS, b"", self._life_s)
             connection.silence.answered(asked_at, time.monotonic())
         except CallFailed as failed:
             if failed.failure.code is not Code.DEADLINE_EXCEEDED:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from itertools import product
 from pathlib import Path
 from typing import Any, Final
 
 from google.protobuf.message import Message
 
 from raftkv.errors import ConfigError, Outcome, RequestError, Unavailable
-from raftkv.net.caller import Caller, Timeouts
+from raftkv.net.caller import Caller, NoConnection, Timeouts
 from raftkv.net.client_tls import ClientTls
 from raftkv.pb import paths, rpc_pb2
 from raftkv.pb.key_ranges import prefix_end
@@ -19,9 +18,12 @@ from raftkv.server.tie_breakers.record import PROBE, Stored
 from raftkv.system.watched_files import watched_contents
 
 ROUNDS_S: Final = (0.5, 2.0)
-"""Time limits for an endpoint to connect and to answer, in the first and the second round over all endpoints. The
-second allows for distant endpoints. Both are short, because a cluster without a leader waits for the record.
+"""Time limits for an endpoint to answer, in the first and the second round over all endpoints. Both are short, because
+a cluster without a leader waits for the record. A distant endpoint gets as much more as it took to connect. The longer
+one also limits connecting.
 """
+DIALS: Final = 3
+"""The first packet of a dial can be lost, and TCP would repeat it only after a second."""
 OWN_CLUSTER: Final = (
     "this address leads to the cluster itself; allowed: another cluster, which does not fail with this one"
 )
@@ -55,7 +57,7 @@ class EtcdKey:
         self._own_cluster_id = own_cluster_id
         self._tls = tls
         self._login_file = login_file
-        self._caller = Caller(endpoints, Timeouts(call_s=math.inf, dial_s=math.inf), tls=tls)  # ROUNDS_S apply instead.
+        self._caller = Caller(endpoints, Timeouts(call_s=math.inf, dial_s=ROUNDS_S[-1], dials=DIALS), tls=tls)
 
     def read(self) -> Stored | None:
         answer = self._call(paths.RANGE, rpc_pb2.RangeRequest(key=self._key))
@@ -97,29 +99,31 @@ class EtcdKey:
     def _call(self, path: str, request: Message, *, may_repeat: bool = True) -> Any:
         """Try the endpoints in turn, beginning with the last that answered. Stop if a write might have been applied.
 
-        Every failure is `Unavailable`, with the reason of the last endpoint.
+        Every failure is `Unavailable`, with the reason of one endpoint: if possible, of one that was connected.
         """
-        last = Unavailable("no endpoint answers", outcome=Outcome.NOT_APPLIED)
-        for timeout_s, _ in product(ROUNDS_S, self._caller.endpoints):
-            endpoint = self._caller.in_turn()[0]
-            try:
-                answer = self._ask(endpoint, path, request, timeout_s)
-            except RequestError as error:
-                if not self._caller.drop_rejected_token(error.message):
-                    self.close()
-                    self._caller.order.put_last(endpoint)
-                last = Unavailable(f"{endpoint}: {error.message}", outcome=error.outcome)
-                if not may_repeat and error.outcome is Outcome.UNKNOWN:
-                    break
-            else:
-                if answer.header.cluster_id == self._own_cluster_id:
-                    raise Unavailable(OWN_CLUSTER, outcome=Outcome.NOT_APPLIED)
-                return answer
-        raise last
+        failures: dict[str, RequestError] = {}
+        for timeout_s in ROUNDS_S:
+            for endpoint in self._caller.reachable(failures):
+                try:
+                    answer = self._ask(endpoint, path, request, timeout_s)
+                except RequestError as error:
+                    if not self._caller.drop_rejected_token(error.message):
+                        self.close()
+                        self._caller.order.put_last(endpoint)
+                    if not may_repeat and error.outcome is Outcome.UNKNOWN:
+                        raise _unavailable(endpoint, error) from None
+                    failures[endpoint] = error
+                else:
+                    if answer.header.cluster_id == self._own_cluster_id:
+                        raise Unavailable(OWN_CLUSTER, outcome=Outcome.NOT_APPLIED)
+                    return answer
+            if all(isinstance(error, NoConnection) for error in failures.values()):
+                break
+        raise _unavailable(*max(failures.items(), key=lambda failure: not isinstance(failure[1], NoConnection)))
 
     def _ask(self, endpoint: str, path: str, request: Message, timeout_s: float) -> Any:
-        """Connect, log in and send the request, each within `timeout_s`."""
-        self._caller.connect(endpoint, timeout_s)
+        """Log in and send the request, each within a time limit of `ROUNDS_S`."""
+        timeout_s += self._caller.connect(endpoint, timeout_s).connect_s
         if self._login_file is not None and not self._caller.token:
             self._caller.login = self._newest_login(self._login_file)
             self._caller.log_in(endpoint, timeout_s)
@@ -132,6 +136,10 @@ class EtcdKey:
             if self._caller.login is None:
                 raise Unavailable(str(error), outcome=Outcome.NOT_APPLIED) from None
             return self._caller.login
+
+
+def _unavailable(endpoint: str, error: RequestError) -> Unavailable:
+    return Unavailable(f"{endpoint}: {error.message}", outcome=error.outcome)
 
 
 def read_login(file: Path) -> tuple[str, str]:

@@ -1,11 +1,12 @@
-"""`raftkv get` reads a range in pages, and prints the same as for one response."""
+"""A range that is read in pages has the same content as one response."""
 
 from __future__ import annotations
 
 import pytest
 
-from raftkv.cli.etcdctl.paged_range import read_in_pages
+from raftkv.backup.revert import keys_in
 from raftkv.errors import COMPACTED, Compacted, ResourceExhausted
+from raftkv.net.range_pages import read_in_pages
 from raftkv.pb.rpc_pb2 import RangeRequest, RangeResponse
 
 KEYS = [b"%04d" % number for number in range(2000)]
@@ -43,6 +44,13 @@ def test_a_page_that_is_refused_is_read_with_fewer_keys() -> None:
     found = read_in_pages(Member(keys_max=100).read, RangeRequest(key=b"0", range_end=b"9"))
 
     assert [one.key for one in found.kvs] == KEYS
+
+
+def test_revert_reads_whatever_get_can_read() -> None:
+    member = Member(keys_max=1)
+
+    assert [one.key for one in keys_in(member.read, b"00", 0)] == KEYS[:100]
+    assert len(set(member.revisions[2:])) == 1
 
 
 def test_a_single_key_that_is_refused_ends_the_read() -> None:
