@@ -135,6 +135,11 @@ class EndpointRace(Generic[Channel]):
             if self._record(step):
                 yield step.attempt
 
+    @property
+    def is_connected(self) -> bool:
+        """Whether an attempt that has not ended has reached its server."""
+        return bool(self._connected or self._asking)
+
     def retry(self, endpoint: str, pause_s: float) -> None:
         """Add another attempt at an endpoint whose attempt has ended."""
         self._waiting.append(Attempt(endpoint, due_at=time.monotonic() + pause_s))

@@ -54,6 +54,17 @@ def test_dead_and_silent_endpoints_end_a_call_with_all_their_reasons():
 
 
 @pytest.mark.long
+def test_silent_endpoints_are_not_dialed_again_after_the_dial_timeout():
+    with balancer(SILENT) as (silent, dials):
+        one = Caller([silent, f"http://{silent}"], Timeouts(call_s=WAIT_S, dial_s=0.5))
+        with pytest.raises(NoConnection):
+            one.call(paths.PUT)
+        wait_for(lambda: len(dials) >= 2)
+
+    assert len(dials) == 2
+
+
+@pytest.mark.long
 def test_a_silent_first_endpoint_is_overtaken_and_then_comes_last():
     with balancer(SILENT) as (silent, _), serving(fine) as member, Caller([silent, member.endpoint], PATIENT) as one:
         one.call(paths.PUT)
