@@ -214,18 +214,19 @@ def _count_all(settings: Settings) -> None:
     is_json = wants_json(settings)
 
     from raftkv.cli.concurrent_reads import read_each
-    from raftkv.client.scheduling.queue_survey import search_keys, summary_of
+    from raftkv.client.scheduling.queue_survey import find_queues, summary_of
     from raftkv.client.threads.forwarding import finished
-    from raftkv.pb.job_keys import queues_in
 
     with client_of(settings) as kv:
         try:
-            names = sorted(finished(search_keys(kv.sender, lambda keys: queues_in(keys)[0])))
-            queues = [one for one in read_each(kv, summary_of, names) if any(one.counts.values())]
+            found = finished(find_queues(kv.sender))
+            unread = [name for name, summary in found.items() if summary is None]
+            found.update(zip(unread, read_each(kv, summary_of, unread), strict=True))
         except PermissionDenied:
             raise Failure(
                 "permission denied: finding all queues needs read access to all keys; name a queue, or pass --namespace"
             ) from None
+    queues = [one for name in sorted(found) if (one := found[name]) and any(one.counts.values())]
     if is_json:
         for one in queues:
             echo_json(dict([("name", one.name), *one.counts.items()], oldest_waiting_s=one.oldest_waiting_s))

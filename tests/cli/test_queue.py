@@ -14,6 +14,8 @@ from raftkv import Client, connect
 from raftkv.cli import queue_changes
 from raftkv.cli.concurrent_reads import NAMES_AT_ONCE
 from raftkv.cli.queue_changes import delete_all
+from raftkv.client.scheduling.queue_survey import find_queues, summary_of
+from raftkv.client.threads.forwarding import finished
 from tests.cli.conftest import Command, Outcome
 from tests.server.process import servers_in
 from tests.support import WAIT_S, wait_for
@@ -89,6 +91,31 @@ def test_count_without_a_name_shows_each_queue_that_has_jobs(call, kv, name):
         ("/b", 0, 0, 0, 1, False),
         ("/c", 0, 0, 1, 0, False),
     ]
+
+
+def test_the_search_describes_a_queue_like_its_own_reads_unless_it_has_claims_or_ends_a_page(kv):
+    namespace = uuid.uuid4().hex + "/"
+    with connect(kv.endpoints[0], namespace=namespace) as own:
+        for name in "a", "claimed", "mixed", "mixed/jobs", "z":
+            queue = own.queue(name, attempts=1)
+            queue.put("", id="failing")
+            queue.get(timeout=WAIT_S).fail("no route")
+            queue.stop()
+        old = f"{time.time_ns() - 3600 * 10**9:016x}-00000000"
+        own.put_many({f"{name}/jobs/{old}": "" for name in ("claimed", "mixed")} | {f"claimed/taken/{old}": "worker"})
+        own.put_many({"mixed/jobs/foreign": "", "mixed/failed/foreign": ""})
+        for delay in 0.001, 3600:
+            own.queue("mixed").put("", delay=delay)
+        wait_for(lambda: own.queue("mixed").counts()["waiting"] == 2)
+
+        found = finished(find_queues(own.sender))
+
+        assert {name for name, summary in found.items() if summary is None} == {b"a", b"claimed", b"z"}
+        for name in b"mixed", b"mixed/jobs":
+            read = finished(summary_of(own.sender, name))
+            assert found[name].counts == read.counts
+            assert found[name].oldest_waiting_s == pytest.approx(read.oldest_waiting_s, abs=WAIT_S)
+    kv.delete(prefix=namespace)
 
 
 def test_the_age_of_a_queue_is_that_of_its_oldest_waiting_job(call, kv):
@@ -232,6 +259,7 @@ def test_count_shows_more_queues_than_it_reads_at_once_in_order(call, kv):
     names = [f"{number:02}" for number in range(2 * NAMES_AT_ONCE + 1)]
     for count, name in enumerate(names, 1):
         kv.queue(namespace + name).put_many(["mail"] * count)
+    kv.put_many({f"{namespace}{name}/taken/foreign": "" for name in names})  # Each queue now needs its own reads.
 
     rows = map(json.loads, call("count", "--namespace", namespace, "-w", "json").out.splitlines())
 
