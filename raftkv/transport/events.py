@@ -49,6 +49,8 @@ class RoundTripMeasured:
     round_trip_s: float
     lasting_s: float = 0.0
     """The shortest round trip of several seconds of pings, which a busy host does not lengthen; 0 until it is known."""
+    is_short: bool = False
+    """Whether the round trip is known to be negligible; see `pace.SHORT_S`."""
 
 
 @immutable

@@ -30,6 +30,10 @@ SAMPLES_KEPT: Final = 3
 """The round trip is the shortest of this many samples, because a node that stalls for a moment answers a ping late."""
 LASTING_SAMPLES: Final = 8
 """A round trip counts as lasting if this many samples in a row were at least as long."""
+SHORT_S: Final = 0.001
+"""A link is *short* if any ping of its stream was this fast, because a busy node answers most of them late. It is no
+longer short if it turns slow, or its lasting round trip reaches 5 ms, as after a change of the route.
+"""
 ROUND_TRIP_MAX_S: Final = 2.0
 PROGRESS_EVERY_S: Final = 0.03
 SLOW_AFTER_REPORTS: Final = 4
@@ -67,7 +71,8 @@ class LinkMonitor:
         self._report = report
         self._samples_s: deque[float] = deque(maxlen=SAMPLES_KEPT)
         self._lasting_samples_s = deque([0.0], maxlen=LASTING_SAMPLES)
-        self._lasting_s = 0.0
+        self._fastest_s = math.inf
+        self._published = RoundTripMeasured(node, 0.0)
         self._pings: deque[tuple[float, Callable[[float], None]]] = deque()
         """The unanswered pings, oldest first. Their callers wait for the answers, which bounds their number."""
         self._timer: asyncio.TimerHandle | None = None
@@ -138,6 +143,7 @@ class LinkMonitor:
         self._samples_s.append(sample_s)
         self._lasting_samples_s.append(sample_s)
         self._path_s = min(self._samples_s)
+        self._fastest_s = min(self._fastest_s, sample_s)
         self._publish()
         pause_s = PING_EVERY_S if len(self._samples_s) == SAMPLES_KEPT else 0.0
         self._timer = self._loop.call_later(pause_s, self._ping)
@@ -155,9 +161,11 @@ class LinkMonitor:
         least_s = SLOW_ROUND_TRIP_S if self.is_slow else 0.0
         round_trip_s = round(min(max(self._path_s, least_s), ROUND_TRIP_MAX_S), 2)
         lasting_s = round(min(*self._lasting_samples_s, ROUND_TRIP_MAX_S), 2)
-        if (round_trip_s, lasting_s) != (self.round_trip_s, self._lasting_s):
-            self.round_trip_s, self._lasting_s = round_trip_s, lasting_s
-            self._report(RoundTripMeasured(self._node, round_trip_s, lasting_s))
+        is_short = self._fastest_s < SHORT_S and not (lasting_s or self.is_slow)
+        measured = RoundTripMeasured(self._node, round_trip_s, lasting_s, is_short)
+        if measured != self._published:
+            self.round_trip_s, self._published = round_trip_s, measured
+            self._report(measured)
         if not self.is_slow and self._slow_until > -math.inf:
             self._slow_until = -math.inf
             self._limit_unsent(0)

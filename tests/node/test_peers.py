@@ -1,10 +1,11 @@
-"""A leader counts its link as bad only if a quorum objects at the same time."""
+"""What a node concludes from the events of its links."""
 
 from pathlib import Path
 
 import pytest
 
-from raftkv.transport.events import PeerCondition
+from raftkv.raft import Raft
+from raftkv.transport.events import PeerCondition, PeerConnected, PeerLost, RoundTripMeasured
 from tests.node.support import STILL, cluster
 
 
@@ -19,3 +20,16 @@ async def test_a_withdrawn_objection_does_not_count(tmp_path: Path, monkeypatch:
             counts.append(len(rejections))
 
         assert counts == [0, 0, 0, 1]
+
+
+@pytest.mark.parametrize("end", [PeerLost(2), PeerConnected(2), RoundTripMeasured(2, 0.02)], ids=repr)
+async def test_the_core_takes_a_link_for_short_only_while_its_stream_is(tmp_path, monkeypatch, end) -> None:
+    async with cluster(tmp_path, config=STILL) as members:
+        leader, reports = members[1].node, []
+        monkeypatch.setattr(Raft, "set_short_links", lambda raft, nodes: raft is leader.raft and reports.append(nodes))
+
+        for event in (RoundTripMeasured(2, 0.0, is_short=True), end):
+            leader.load.handle(event)
+            leader.peers.handle(event)
+
+        assert reports == [{2}, set()]

@@ -16,7 +16,16 @@ from tests.sim.checkers import Checkers, Violation, is_quorum
 from tests.sim.nemesis import Nemesis
 from tests.sim.record import Record
 from tests.sim.schedule import Schedule
-from tests.sim.swarm import ELECTION_TIMEOUT, SAFETY_TIME, TICK, Swarm, draw, draw_settings, draw_tie_breaking
+from tests.sim.swarm import (
+    ELECTION_TIMEOUT,
+    SAFETY_TIME,
+    TICK,
+    Swarm,
+    draw,
+    draw_settings,
+    draw_tie_breaking,
+    with_short_links,
+)
 from tests.sim.world import TooManyEvents, World
 from tests.sim.zones import FIRST_ZONED_SEED, lose_each_zone, with_zones
 from tests.small_limits import VOTES, small_limits
@@ -59,7 +68,7 @@ class Scenario(ABC):
         self.seed = seed
         self.rng = random.Random(seed)
         self.schedule = schedule or Schedule()
-        self.swarm: Swarm = self.schedule.spare(draw(self.rng))
+        self.swarm: Swarm = with_short_links(seed, self.schedule.spare(draw(self.rng)))
         breaking = draw_tie_breaking(seed)
         if breaking is not None:
             faults = self.swarm.faults + breaking.faults

@@ -7,6 +7,7 @@ Times are microseconds of virtual time.
 from __future__ import annotations
 
 import random
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from raftkv.pb.settings_pb2 import ClusterSettings
@@ -16,6 +17,8 @@ TICK = 10 * MS
 ELECTION_TIMEOUT_TICKS = 10
 ELECTION_TIMEOUT = ELECTION_TIMEOUT_TICKS * TICK
 SAFETY_TIME = 200 * TICK
+SHORT_LINK_SEEDS = range(100_000, 500_000)
+"""In each million, these seeds have short links. The others keep their meaning, because tests name them."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -49,6 +52,11 @@ class Swarm:
     repropose_ticks: int
     zones: dict[int, str] = field(default_factory=dict)
     """The zone of each node; see `tests.sim.zones`."""
+    short_links: float = 0.0
+    """Share of the links that a node of tier one or two takes for short, whatever their delay."""
+
+    def draw_short_links(self, rng: random.Random, nodes: Iterable[int]) -> frozenset[int]:
+        return frozenset(node for node in nodes if self.short_links and rng.random() < self.short_links)
 
 
 FAULTS = {
@@ -143,6 +151,13 @@ def draw(rng: random.Random) -> Swarm:
     if rng.random() < 0.4:  # Drawn last, so that the rest of a seed's swarm stays the same.
         swarm = replace(swarm, faults=(*swarm.faults, ("sicken", choice((0.5, 2.0, 6.0)))))
     return swarm
+
+
+def with_short_links(seed: int, swarm: Swarm) -> Swarm:
+    """Draw on how many links new entries wait for the sent ones."""
+    if seed % 1_000_000 not in SHORT_LINK_SEEDS:
+        return swarm
+    return replace(swarm, short_links=random.Random(f"links of {seed}").choice((0.5, 1.0, 1.0)))
 
 
 def draw_settings(seed: int, swarm: Swarm, *, has_tie_breaker: bool) -> ClusterSettings:

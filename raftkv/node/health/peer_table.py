@@ -36,7 +36,7 @@ class Peer:
         backlog_s, backlog_member, backlog_at: the backlog that it has reported on this stream, for whom, and when.
         strain: see `peer_loads`.
         applying_s: see `lags`.
-        round_trip_s, lasting_round_trip_s: see `RoundTripMeasured`.
+        round_trip_s, lasting_round_trip_s, has_short_link: see `RoundTripMeasured`.
         slow_snapshot_at: when it was last found to take a snapshot slowly.
         lost_at: when its last streams ended, oldest first.
     """
@@ -54,6 +54,7 @@ class Peer:
     applying_s: float = 0.0
     round_trip_s: float = 0.0
     lasting_round_trip_s: float = 0.0
+    has_short_link: bool = False
     slow_snapshot_at: float = -math.inf
     lost_at: tuple[float, ...] = (-math.inf,) * LOSSES_KEPT
 
@@ -72,6 +73,9 @@ class PeerTable:
 
     def conditions(self) -> list[PeerCondition]:
         return [peer.condition for peer in self._peers.values() if peer.condition is not None]
+
+    def short_links(self) -> frozenset[NodeId]:
+        return frozenset(node for node, peer in self._peers.items() if peer.has_short_link)
 
     def round_trips_s(self) -> dict[NodeId, float]:
         return {node: peer.round_trip_s for node, peer in self._peers.items() if peer.is_connected}
@@ -98,6 +102,7 @@ class PeerTable:
                 )
             case PeerLost():
                 peer.is_connected, peer.condition, peer.round_trip_s, peer.backlog_s = False, None, 0.0, 0.0
+                peer.has_short_link = False
                 peer.lost_at = (*peer.lost_at[1:], now_s)
             case PeerDead():
                 peer.is_dead = True
@@ -111,5 +116,6 @@ class PeerTable:
                 peer.is_handing_over = event.is_handing_over
             case RoundTripMeasured():
                 peer.round_trip_s, peer.lasting_round_trip_s = event.round_trip_s, event.lasting_s
+                peer.has_short_link = event.is_short
             case SnapshotSlow():
                 peer.slow_snapshot_at = now_s

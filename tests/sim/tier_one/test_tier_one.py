@@ -9,6 +9,7 @@ import sys
 import pytest
 
 from tests.sim.scenario import Result
+from tests.sim.swarm import SHORT_LINK_SEEDS
 from tests.sim.tier_one.run import Run
 from tests.sim.tiers import Failure, run_seed
 
@@ -18,6 +19,13 @@ SEEDS_PER_TEST = 10
 @pytest.mark.parametrize("block", [0, 1, 2, *(pytest.param(block, marks=pytest.mark.long) for block in range(3, 10))])
 def test_random_faults_break_no_invariant_and_the_cluster_recovers(block: int) -> None:
     for seed in range(block * SEEDS_PER_TEST, (block + 1) * SEEDS_PER_TEST):
+        result = run_seed(1, seed)
+        assert not isinstance(result, Failure), f"{result.what}\nreplay: {result.replay}"
+
+
+@pytest.mark.long
+def test_random_faults_break_no_invariant_while_entries_share_append_requests() -> None:
+    for seed in SHORT_LINK_SEEDS[: 2 * SEEDS_PER_TEST]:
         result = run_seed(1, seed)
         assert not isinstance(result, Failure), f"{result.what}\nreplay: {result.replay}"
 

@@ -10,6 +10,7 @@ import sys
 import pytest
 
 from tests.sim.scenario import Result
+from tests.sim.swarm import SHORT_LINK_SEEDS
 from tests.sim.tier_two.run import Run
 from tests.sim.tiers import Failure, run_seed
 
@@ -24,6 +25,12 @@ TRACED = 20
 @pytest.mark.parametrize("block", range(8))
 def test_random_faults_break_no_invariant_and_the_cluster_recovers(block: int) -> None:
     for seed in range(block * SEEDS_PER_TEST, (block + 1) * SEEDS_PER_TEST):
+        result = run_seed(2, seed)
+        assert not isinstance(result, Failure), f"{result.what}\nreplay: {result.replay}"
+
+
+def test_random_faults_break_no_invariant_while_entries_share_append_requests() -> None:
+    for seed in SHORT_LINK_SEEDS[:SEEDS_PER_TEST]:
         result = run_seed(2, seed)
         assert not isinstance(result, Failure), f"{result.what}\nreplay: {result.replay}"
 
