@@ -70,5 +70,8 @@ class Call(Protocol):
             TimeoutError: the client has read nothing for `stalled_s` seconds, or for less while memory is short.
         """
 
-    def write_now(self, response: bytes) -> bool:
-        """Send a small response if that needs no wait; otherwise return False. No `write` may be in progress."""
+    def write_now(self, response: bytes, *, is_alone: bool = False) -> bool:
+        """Send a small response if that needs no wait; otherwise return False. No `write` may be in progress.
+
+        `is_alone` says that no further response follows in this iteration of the event loop.
+        """

@@ -23,7 +23,7 @@ class PageCall:
         self.identity = login_certificate(exchange)
         self.metadata: Metadata = tuple((name, value) for name, value in exchange.headers if name == "authorization")
 
-    def write_now(self, response: bytes) -> bool:
+    def write_now(self, response: bytes, *, is_alone: bool = False) -> bool:
         return False
 
     async def write(self, response: Response, *, stalled_s: float | None = None) -> None:

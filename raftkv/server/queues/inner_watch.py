@@ -78,7 +78,7 @@ class InnerWatch:
         """Return a unique connection name, so that limits per connection do not affect this watch."""
         return f"inner:{id(self):x}"
 
-    def write_now(self, response: bytes) -> bool:
+    def write_now(self, response: bytes, *, is_alone: bool = False) -> bool:
         return False
 
     async def write(self, response: Response, *, stalled_s: float | None = None) -> None:

@@ -368,6 +368,25 @@ async def test_a_malformed_http2_request_is_reset() -> None:
     assert wire.said.endswith(frames.reset(1, ErrorCode.PROTOCOL_ERROR))
 
 
+@pytest.mark.parametrize(("is_alone", "expected"), [(False, [True, False]), (True, [True, True])])
+async def test_responses_without_a_wait_are_collected_unless_they_are_alone(is_alone, expected) -> None:
+    wire = Wire()
+    written = []
+
+    async def serve(_requests: AsyncIterator[bytes], watching: Call) -> None:
+        await watching.write(b"created")
+        await asyncio.sleep(0)
+        for response in (b"first", b"second"):
+            assert watching.write_now(response, is_alone=is_alone)
+            written.append(response in wire.said)
+
+    protocol = port(wire, streaming=serve)
+    protocol.data_received(call(WATCH, 1))
+    await eventually(lambda: b"second" in wire.said)
+
+    assert written == expected
+
+
 async def test_only_the_first_response_is_written_before_the_event_loop_continues() -> None:
     wire = Wire()
     written = []

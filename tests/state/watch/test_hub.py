@@ -42,6 +42,33 @@ def test_a_watch_gets_the_events_of_its_own_keys_only(driver: Driver) -> None:
     assert client.events(1) == [(3, b"b", True), (4, b"c", True), (6, b"bb", True)]
 
 
+def test_responses_to_requests_are_sent_at_once_but_overtake_nothing(driver: Driver) -> None:
+    client, sent = driver.open(), []
+    client.outbox.write_now = lambda fields, _: sent.append(rpc_pb2.WatchResponse.FromString(fields)) or True
+    driver.create(client, b"a")
+    driver.create(client, b"b")
+    driver.hub.cancel(client.outbox, 0)
+
+    client.outbox.notify(client.outbox.watchers[1], 1)
+    driver.hub.cancel(client.outbox, 1)
+
+    assert [(one.watch_id, one.created, one.canceled) for one in sent] == [
+        (0, True, False),
+        (1, True, False),
+        (0, False, True),
+    ]
+    assert [(one.watch_id, one.canceled) for one in client.take()] == [(1, False), (1, True)]
+
+
+def test_a_response_that_cannot_be_sent_at_once_is_queued(driver: Driver) -> None:
+    client = driver.open()
+    client.outbox.write_now = lambda *_: False
+
+    driver.create(client, b"a")
+
+    assert [one.created for one in client.take()] == [True]
+
+
 def test_a_watch_from_an_old_revision_catches_up_and_continues(store: Store) -> None:
     driver = Driver(store, SMALL)
     for number in range(20):
