@@ -15,7 +15,7 @@ class NodeRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class NodeReport(_message.Message):
-    __slots__ = ("header", "name", "version", "clock", "started_at", "members", "voters", "outgoing_voters", "leader", "leader_since", "commit_index", "applied_index", "followers", "severity", "reasons", "alarms", "links", "machine", "settings", "storage", "certificates", "load", "memories", "drill", "last_term", "last_index", "tie_breaker", "spares", "refusals", "held", "claim", "other_histories", "outvoted", "pacing", "lags", "backups", "surroundings", "exposure", "client_certificates", "empty_passwords")
+    __slots__ = ("header", "name", "version", "clock", "started_at", "members", "voters", "outgoing_voters", "leader", "leader_since", "commit_index", "applied_index", "followers", "severity", "reasons", "alarms", "links", "is_cut_off", "machine", "settings", "storage", "certificates", "load", "memories", "drill", "last_term", "last_index", "tie_breaker", "spares", "refusals", "held", "claim", "other_histories", "outvoted", "pacing", "lags", "backups", "surroundings", "exposure", "client_certificates", "empty_passwords")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -33,6 +33,7 @@ class NodeReport(_message.Message):
     REASONS_FIELD_NUMBER: _ClassVar[int]
     ALARMS_FIELD_NUMBER: _ClassVar[int]
     LINKS_FIELD_NUMBER: _ClassVar[int]
+    IS_CUT_OFF_FIELD_NUMBER: _ClassVar[int]
     MACHINE_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     STORAGE_FIELD_NUMBER: _ClassVar[int]
@@ -73,6 +74,7 @@ class NodeReport(_message.Message):
     reasons: _containers.RepeatedScalarFieldContainer[str]
     alarms: _containers.RepeatedCompositeFieldContainer[_rpc_pb2.AlarmMember]
     links: _containers.RepeatedCompositeFieldContainer[Link]
+    is_cut_off: bool
     machine: Machine
     settings: Settings
     storage: Storage
@@ -96,7 +98,7 @@ class NodeReport(_message.Message):
     exposure: Exposure
     client_certificates: _containers.RepeatedCompositeFieldContainer[ClientCertificate]
     empty_passwords: EmptyPasswords
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., clock: _Optional[float] = ..., started_at: _Optional[float] = ..., members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., voters: _Optional[_Iterable[int]] = ..., outgoing_voters: _Optional[_Iterable[int]] = ..., leader: _Optional[int] = ..., leader_since: _Optional[float] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., followers: _Optional[_Iterable[_Union[Follower, _Mapping]]] = ..., severity: _Optional[str] = ..., reasons: _Optional[_Iterable[str]] = ..., alarms: _Optional[_Iterable[_Union[_rpc_pb2.AlarmMember, _Mapping]]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., machine: _Optional[_Union[Machine, _Mapping]] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., storage: _Optional[_Union[Storage, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., memories: _Optional[_Union[Memories, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., spares: _Optional[_Union[Spares, _Mapping]] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., held: _Optional[str] = ..., claim: _Optional[_Union[_peer_pb2.Claim, _Mapping]] = ..., other_histories: _Optional[_Iterable[_Union[OtherHistory, _Mapping]]] = ..., outvoted: _Optional[_Iterable[int]] = ..., pacing: _Optional[_Union[Pacing, _Mapping]] = ..., lags: _Optional[_Iterable[_Union[Lag, _Mapping]]] = ..., backups: _Optional[_Iterable[_Union[_backup_pb2.Status, _Mapping]]] = ..., surroundings: _Optional[_Union[Surroundings, _Mapping]] = ..., exposure: _Optional[_Union[Exposure, _Mapping]] = ..., client_certificates: _Optional[_Iterable[_Union[ClientCertificate, _Mapping]]] = ..., empty_passwords: _Optional[_Union[EmptyPasswords, _Mapping]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., name: _Optional[str] = ..., version: _Optional[str] = ..., clock: _Optional[float] = ..., started_at: _Optional[float] = ..., members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., voters: _Optional[_Iterable[int]] = ..., outgoing_voters: _Optional[_Iterable[int]] = ..., leader: _Optional[int] = ..., leader_since: _Optional[float] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., followers: _Optional[_Iterable[_Union[Follower, _Mapping]]] = ..., severity: _Optional[str] = ..., reasons: _Optional[_Iterable[str]] = ..., alarms: _Optional[_Iterable[_Union[_rpc_pb2.AlarmMember, _Mapping]]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., is_cut_off: _Optional[bool] = ..., machine: _Optional[_Union[Machine, _Mapping]] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., storage: _Optional[_Union[Storage, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., memories: _Optional[_Union[Memories, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., last_term: _Optional[int] = ..., last_index: _Optional[int] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., spares: _Optional[_Union[Spares, _Mapping]] = ..., refusals: _Optional[_Iterable[_Union[Refusal, _Mapping]]] = ..., held: _Optional[str] = ..., claim: _Optional[_Union[_peer_pb2.Claim, _Mapping]] = ..., other_histories: _Optional[_Iterable[_Union[OtherHistory, _Mapping]]] = ..., outvoted: _Optional[_Iterable[int]] = ..., pacing: _Optional[_Union[Pacing, _Mapping]] = ..., lags: _Optional[_Iterable[_Union[Lag, _Mapping]]] = ..., backups: _Optional[_Iterable[_Union[_backup_pb2.Status, _Mapping]]] = ..., surroundings: _Optional[_Union[Surroundings, _Mapping]] = ..., exposure: _Optional[_Union[Exposure, _Mapping]] = ..., client_certificates: _Optional[_Iterable[_Union[ClientCertificate, _Mapping]]] = ..., empty_passwords: _Optional[_Union[EmptyPasswords, _Mapping]] = ...) -> None: ...
 
 class Exposure(_message.Message):
     __slots__ = ("ports", "is_insecure", "has_users")
@@ -283,13 +285,14 @@ class Follower(_message.Message):
     def __init__(self, member: _Optional[int] = ..., match_index: _Optional[int] = ..., state: _Optional[str] = ..., is_active: _Optional[bool] = ...) -> None: ...
 
 class Link(_message.Message):
-    __slots__ = ("member", "trouble", "round_trip", "heard", "ping", "zone", "is_hiccup")
+    __slots__ = ("member", "trouble", "round_trip", "heard", "ping", "zone", "hindrance", "is_hiccup")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     TROUBLE_FIELD_NUMBER: _ClassVar[int]
     ROUND_TRIP_FIELD_NUMBER: _ClassVar[int]
     HEARD_FIELD_NUMBER: _ClassVar[int]
     PING_FIELD_NUMBER: _ClassVar[int]
     ZONE_FIELD_NUMBER: _ClassVar[int]
+    HINDRANCE_FIELD_NUMBER: _ClassVar[int]
     IS_HICCUP_FIELD_NUMBER: _ClassVar[int]
     member: int
     trouble: str
@@ -297,8 +300,9 @@ class Link(_message.Message):
     heard: float
     ping: float
     zone: str
+    hindrance: int
     is_hiccup: bool
-    def __init__(self, member: _Optional[int] = ..., trouble: _Optional[str] = ..., round_trip: _Optional[float] = ..., heard: _Optional[float] = ..., ping: _Optional[float] = ..., zone: _Optional[str] = ..., is_hiccup: _Optional[bool] = ...) -> None: ...
+    def __init__(self, member: _Optional[int] = ..., trouble: _Optional[str] = ..., round_trip: _Optional[float] = ..., heard: _Optional[float] = ..., ping: _Optional[float] = ..., zone: _Optional[str] = ..., hindrance: _Optional[int] = ..., is_hiccup: _Optional[bool] = ...) -> None: ...
 
 class Machine(_message.Message):
     __slots__ = ("id", "open_files_max", "processor_time", "resident_bytes")

@@ -12,6 +12,7 @@ from google.protobuf.message import DecodeError
 
 from raftkv import wire
 from raftkv.errors import PeerDataError, PeerDiverged, PeerError
+from raftkv.net.hindrance import Hindered, Hindrance
 from raftkv.net.listeners.served import Port
 from raftkv.pb import peer_pb2
 from raftkv.raft.messages import Message
@@ -113,20 +114,17 @@ class Streams:
                 await self._dial(link)
                 wait_s, said = REDIAL_S, ""
                 continue
-            except UnsupportedRelease as error:
-                reason, wait_s = str(error), REFUSED_REDIAL_S
-                self._log_once(log, f"refused {link.name} at {link.address}", reason)
-            except StreamRefused as error:
-                reason, wait_s = str(error), REFUSED_REDIAL_S
-                if reason != said:
+            except PeerError as error:
+                reason = str(error)
+                hindrance = error.hindrance if isinstance(error, Hindered) else Hindrance.REJECTED
+                wait_s = min(2 * wait_s, REDIAL_MAX_S) if isinstance(error, NotConnected) else REFUSED_REDIAL_S
+                if isinstance(error, UnsupportedRelease):
+                    self._log_once(log, f"refused {link.name} at {link.address}", reason)
+                elif isinstance(error, StreamRefused) and reason != said:
                     log.warning("%s at %s refuses us: %s", link.name, link.address, reason)
                     said = reason
-            except NotConnected as error:
-                reason, wait_s = str(error), min(2 * wait_s, REDIAL_MAX_S)
-            except PeerError as error:
-                reason, wait_s = str(error), REFUSED_REDIAL_S
             if not link.is_connected:
-                link.error = reason
+                link.error, link.hindrance = reason, hindrance
                 link.try_other_address()
             await asyncio.sleep(min(wait_s, DIALS_APART_S))
             await asyncio.wait([redial], timeout=max(0.0, wait_s - DIALS_APART_S))
@@ -160,7 +158,7 @@ class Streams:
             if self._node_id < link.node or not link.is_connected:  # Of two streams, that of the smaller ID stays.
                 await self._run(link, stream, first.hello)
         except TimeoutError:
-            raise NotConnected("no Hello was received") from None
+            raise NotConnected("no Hello was received").because(Hindrance.SILENCE) from None
         finally:
             stream.close()
 

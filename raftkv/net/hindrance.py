@@ -1,0 +1,73 @@
+"""The kinds of reasons for which a server gives no response, so that a diagnosis need not read the text of an error."""
+
+from __future__ import annotations
+
+import socket
+from enum import IntEnum
+from typing import Self
+
+from raftkv.errors import NOT_CAUGHT_UP, USER_NAME_EMPTY, Code, DeadlineExceeded, RequestError
+
+
+class Hindrance(IntEnum):
+    """Members exchange these numbers in their reports, so they must not change."""
+
+    UNKNOWN = 0
+    SILENCE = 1
+    """Nothing came back in time: the process is paused or cut off, or its host is down."""
+    CLOSED_PORT = 2
+    """The host refuses the connection. No process listens there, or a firewall rejects it."""
+    LOOKUP = 3
+    TLS = 4
+    """The server runs, but the TLS handshake fails."""
+    HUNG_UP = 5
+    """The connection is closed at once, by a server with other TLS settings, or by a proxy without its server."""
+    ONLY_PLAIN = 6
+    """The server was not asked, because it would get the login unencrypted."""
+    LOGIN = 7
+    NOT_CAUGHT_UP = 8
+    REJECTED = 9
+    """Both nodes run, but one does not accept the other as a member of its cluster."""
+    OLD_RELEASE = 10
+
+    @classmethod
+    def _missing_(cls, _value: object) -> Hindrance:
+        """A later release might know more kinds."""
+        return cls.UNKNOWN
+
+
+class Hindered(Exception):
+    """An error that carries its kind."""
+
+    hindrance = Hindrance.UNKNOWN
+
+    def because(self, cause: Hindrance | Exception) -> Self:
+        """Set the kind, or take that of another error. Returns this error."""
+        self.hindrance = cause if isinstance(cause, Hindrance) else hindrance_of(cause)
+        return self
+
+
+def hindrance_of(error: Exception) -> Hindrance:
+    """Return the kind of an error from a socket, from `ssl`, from a name lookup or from a request."""
+    import ssl  # Slow to import, and most commands have no errors.
+
+    match error:
+        case Hindered():
+            return error.hindrance
+        case TimeoutError() | DeadlineExceeded():
+            return Hindrance.SILENCE
+        case RequestError() if error.message == NOT_CAUGHT_UP:
+            return Hindrance.NOT_CAUGHT_UP
+        case RequestError():
+            is_denied = error.code in (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED)
+            return Hindrance.LOGIN if is_denied or error.message == USER_NAME_EMPTY else Hindrance.UNKNOWN
+        case ConnectionRefusedError():
+            return Hindrance.CLOSED_PORT
+        case socket.gaierror():
+            return Hindrance.LOOKUP
+        case ConnectionError() | ssl.SSLEOFError() | ssl.SSLZeroReturnError():
+            return Hindrance.HUNG_UP
+        case ssl.SSLError():
+            return Hindrance.TLS
+        case _:
+            return Hindrance.UNKNOWN
