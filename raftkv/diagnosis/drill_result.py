@@ -30,7 +30,7 @@ class DrillResult:
         at: time at which the drill ended, in seconds since 1970.
         passed: whether all planned rounds took place and passed.
         passed_at: time at which the last successful drill of any kind had ended by then; 0 if there was none.
-        outage_s: longest time in seconds during which no write or no read succeeded.
+        outage_s: longest time in seconds during which no write or no read succeeded; 0 if it was not measured.
         summary: the result in one sentence.
         picture: data for a chart of the drill's last round, in the fields `bins` and `marks`.
         failures: a summary for each fault and zone that has failed, and has not passed since.

@@ -13,13 +13,14 @@ from raftkv.cli.clients import HALF, await_names, caller_of
 from raftkv.cli.exits import Failure
 from raftkv.cli.listed_urls import ONLY_PLAIN, safe_urls
 from raftkv.cli.options import Settings
-from raftkv.diagnosis.doctor.cluster import Answer, Cluster, assembled
+from raftkv.diagnosis.doctor.cluster import Answer, Cluster, Trouble, ask_again_at, assembled
 from raftkv.diagnosis.doctor.split_brain import other_side
 from raftkv.diagnosis.why.timeline import Record, record_in
-from raftkv.errors import USER_NAME_EMPTY, Code, RequestError, Unimplemented
+from raftkv.errors import RequestError, Unimplemented
 from raftkv.net.blocking_channel import NO_ANSWER
 from raftkv.net.caller import Caller, NoConnection, ask_all
 from raftkv.net.endpoints import PLAIN, SECURE
+from raftkv.net.hindrance import Hindrance, hindrance_of
 from raftkv.pb import paths, report_pb2, rpc_pb2
 
 ANSWER_WAIT_S = 2.0
@@ -49,6 +50,13 @@ class Survey:
     """All addresses that have answered. A member can have several, such as its own and that of a proxy."""
     replies: dict[int, Reply] = field(default_factory=dict)
     refusals: dict[str, RequestError] = field(default_factory=dict)
+    asked_at: dict[str, float] = field(default_factory=dict)
+    """The time of the request to each address."""
+
+    @property
+    def answers(self) -> list[Answer]:
+        replies = self.replies.values()
+        return [Answer(report=one.response, asked_at=one.asked_at, answered_at=one.answered_at) for one in replies]
 
     def refusals_at(self, urls: Iterable[str]) -> dict[str, RequestError]:
         """Return the errors at these URLs, by address without a scheme."""
@@ -90,19 +98,22 @@ class Reports:
             raise _nobody(survey.refusals_at(survey.refusals))
         for_peers = {without_scheme(url) for member in self.members.values() for url in member.peerURLs}
         self.reached = [self._callers[address] for address in survey.reached if address not in for_peers]
-        answers = [
-            Answer(report=one.response, asked_at=one.asked_at, answered_at=one.answered_at)
-            for one in survey.replies.values()
-        ]
         troubles = {
-            node: listed(refusals)
-            for node, member in self.members.items()
-            if node not in survey.replies and (refusals := survey.refusals_at(urls_of(member)))
+            node: self._trouble(one, survey) for node, one in self.members.items() if node not in survey.replies
         }
-        for node, member in self.members.items():
-            if node not in survey.replies and urls_of(member) and not self._urls_to_ask(member):
-                troubles[node] = ONLY_PLAIN
-        return assembled(answers, troubles)
+        if again_at := ask_again_at(survey.answers, troubles):
+            time.sleep(max(0.0, again_at - time.time()))
+            self._ask(paths.NODE_REPORT, [one.endpoint for one in survey.replies.values()], survey)
+        return assembled(survey.answers, troubles)
+
+    def _trouble(self, member: rpc_pb2.Member, survey: Survey) -> Trouble:
+        if urls_of(member) and not self._urls_to_ask(member):
+            return Trouble(ONLY_PLAIN, Hindrance.ONLY_PLAIN, min(survey.asked_at.values()))
+        refusals = survey.refusals_at(urls_of(member))
+        if not refusals:
+            return Trouble(since=min(survey.asked_at.values()))
+        address, error = next(iter(refusals.items()))
+        return Trouble(listed(refusals), hindrance_of(error), survey.asked_at[address])
 
     def records(self) -> list[Record]:
         """Return the flight records of the members that answer."""
@@ -170,6 +181,7 @@ class Reports:
         targets = {without_scheme(endpoint): endpoint for endpoint in endpoints}
         new = {at: caller_of(self._settings, [url]) for at, url in targets.items() if at not in self._callers}
         self._callers |= new
+        survey.asked_at.update(dict.fromkeys(targets, time.time()))
 
         def ask(address: str) -> Reply:
             caller = self._callers[address]
@@ -212,14 +224,11 @@ def urls_of(member: rpc_pb2.Member) -> Sequence[str]:
     return member.clientURLs or (member.peerURLs if member.name else ())
 
 
-_WHO_ARE_YOU = (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED)
-
-
 def _nobody(refusals: dict[str, RequestError]) -> Failure:
     foreign = [at for at, error in refusals.items() if isinstance(error, Unimplemented)]
     if foreign:
         return Failure(f"{', '.join(foreign)}: not a raftkv server, or an older one without reports")
-    if all(error.code in _WHO_ARE_YOU or error.message == USER_NAME_EMPTY for error in refusals.values()):
+    if all(hindrance_of(error) is Hindrance.LOGIN for error in refusals.values()):
         said = next(iter(refusals.values())).message
         return Failure(f"this needs a user with the role root or raftkv-monitor: --user NAME:PASSWORD ({said})")
     return NoAnswer("no node answers: " + listed(refusals))

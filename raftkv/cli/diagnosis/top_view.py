@@ -96,14 +96,13 @@ class Screen:
         if trouble:
             return Text(trouble, style="bold red")
         if not now["has_quorum"]:
-            return Text("no quorum: the cluster accepts no writes", style="bold red")
-        spare = now["spare"]
-        is_safe = spare and (not now["zones"] or now["zones"]["any_may_fail"])
-        style = "bold green" if now["healthy"] else "bold yellow" if is_safe else "bold red"
+            return Text("no quorum: the members that answer accept no writes", style="bold red")
+        style = "bold red" if now["level"] == "critical" else "bold green" if now["healthy"] else "bold yellow"
+        state = now["headline"] or f"{now['spare']} more may fail"
         lead = f"{now['leader']} leads term {now['term']}"
         if now["leader_since"]:
             lead += f", for {wording.duration(max(0.0, time.time() - now['leader_since']))}"
-        return Text.assemble((f"{spare} more may fail", style), f"   {lead}   revision {now['revision']:,}")
+        return Text.assemble((state, style), f"   {lead}   revision {now['revision']:,}")
 
     def _members(self) -> Table:
         table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), header_style="dim")
@@ -165,7 +164,9 @@ class Screen:
             age = wording.duration(max(0.0, time.time() - drill["at"]))
             title = "last drill of zones " if drill["hits_zones"] else "last drill "
             verdict = ("passed", "green") if drill["passed"] else ("failed", "bold red")
-            outage = f"at most {wording.duration(drill['outage_ms'] / 1000)} without a write or a read"
+            outage = "the outage was not measured"
+            if drill["outage_ms"]:
+                outage = f"at most {wording.duration(drill['outage_ms'] / 1000)} without a write or a read"
             yield Text.assemble(title, verdict, f" {age} ago: {outage}")
             drill = drill["other"]
 

@@ -84,7 +84,7 @@ def _simple(report: Report) -> Iterator[str]:
         yield "no failover in these records"
     for incident in sorted(incidents, key=lambda one: one.began_at if isinstance(one, Failover) else one.at):
         if not isinstance(incident, Failover):
-            tell = narration.absence(incident) if isinstance(incident, Absence) else narration.repair(incident)
+            tell = narration.absence(incident) if isinstance(incident, Absence) else narration.sentence(incident)
             yield from dates.lines(incident.at)
             yield f"{_time(incident.at)}  {tell}"
             continue

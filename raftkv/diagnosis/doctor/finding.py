@@ -27,6 +27,7 @@ class Finding:
         what: the problem.
         why: the consequence of the problem.
         mend: the command or action that fixes the problem.
+        headline: a few words for the top of the page, if requests fail or are unsafe now.
     """
 
     check: str
@@ -34,6 +35,7 @@ class Finding:
     what: str
     why: str
     mend: str
+    headline: str = ""
 
 
 def is_healthy(findings: Iterable[Finding]) -> bool:

@@ -31,7 +31,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             what = f"{report.name} refuses the data of {name}: {refusal.reason}"
             why = f"{name} might have lost votes and writes, so it does not vote"
         yield Finding(check="lineage", level=Level.CRITICAL, what=what, why=why, mend=_mend(cluster, report, refusal))
-    for report in _held(cluster):
+    for report in (one for one in cluster.reports if one.held):
         yield Finding(
             check="lineage",
             level=Level.CRITICAL,
@@ -79,7 +79,7 @@ def lineage_remedy(cluster: Cluster, node: NodeId | None = None) -> str:
         for report, refusal in _refusals(cluster)
         if node in (None, report.header.member_id if _is_overruled(cluster, report) else refusal.member)
     ]
-    mends += [_held_mend(report) for report in _held(cluster) if node in (None, report.header.member_id)]
+    mends += [_held_mend(one) for one in cluster.reports if one.held and node in (None, one.header.member_id)]
     return next(iter(mends), "")
 
 
@@ -95,6 +95,7 @@ def _split_brain(split: SplitBrain) -> Finding:
             "from one to the other. Otherwise, stop all members of one side now, and keep their data; after "
             "--force-new-cluster, stop the members that it has removed"
         ),
+        headline="split brain",
     )
 
 
@@ -116,10 +117,6 @@ def _is_overruled(cluster: Cluster, report: NodeReport) -> bool:
     accepted = set(cluster.membership.members) - {one.member for one in report.refusals if not one.has_diverged}
     is_follower = report.header.member_id != cluster.leader
     return is_follower and cluster.has_quorum and not has_quorum(cluster.membership, accepted)
-
-
-def _held(cluster: Cluster) -> list[NodeReport]:
-    return [report for report in cluster.reports if report.held]
 
 
 def _mend(cluster: Cluster, report: NodeReport, refusal: Refusal) -> str:
@@ -144,4 +141,4 @@ def _mend(cluster: Cluster, report: NodeReport, refusal: Refusal) -> str:
 
 
 def _held_mend(report: NodeReport) -> str:
-    return f"start the other members; if they are lost for good, restart {quote(report.name)} with --force-new-cluster"
+    return f"start the other members; if their hosts are off and lost for good, restart {quote(report.name)} with --force-new-cluster"

@@ -183,8 +183,6 @@ def _limits(report: NodeReport) -> Iterator[Finding]:
 def _clocks(cluster: Cluster) -> Iterator[Finding]:
     """Report a large difference between two clocks, unless the round trips of the requests can explain it."""
     answered = [one for one in cluster.members if one.answer is not None]
-    if not answered:
-        return
     first = max(answered, key=lambda one: clock_ahead_s(one)[0])
     last = min(answered, key=lambda one: clock_ahead_s(one)[1])
     apart_s = clock_ahead_s(first)[0] - clock_ahead_s(last)[1]

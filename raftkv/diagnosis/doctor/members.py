@@ -7,13 +7,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from raftkv.diagnosis.doctor.absence import broken_links, link_remedy, reason, remedy, replacement
+from raftkv.diagnosis.doctor.absence import CHECK_NETWORK, broken_links, link_remedy, reason, remedy, replacement
 from raftkv.diagnosis.doctor.capacity import MORE_MEMORY, memory_share
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.finding import Finding, Level
 from raftkv.diagnosis.doctor.machines import space_remedy
 from raftkv.diagnosis.doctor.symptoms import crash_loop, lag_with_cause, slow_link
-from raftkv.errors import NOT_CAUGHT_UP
+from raftkv.net.hindrance import Hindrance
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import NodeId
 from raftkv.wording import listed
@@ -36,11 +36,10 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _missing(cluster: Cluster) -> Iterator[Finding]:
-    """Report members that do not answer. If no further voter may fail, `quorum.py` reports the missing voters."""
+    """Report silent and cut-off members. If no further voter may fail, `quorum.py` reports the missing voters."""
     for member in cluster.members:
-        if member.answer is not None or member.is_heard:
-            continue
-        if not (member.is_voter and cluster.spare <= 0):
+        is_cut_off = cluster.has_quorum and member.report is not None and member.report.is_cut_off
+        if (member.is_silent or is_cut_off) and not (member.is_voter and cluster.spare <= 0):
             yield Finding(
                 check="member",
                 what="; ".join(filter(None, (reason(cluster, member), cluster.replaced.get(member.name)))),
@@ -52,45 +51,40 @@ def _missing(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _out_of_reach(cluster: Cluster) -> Iterator[Finding]:
-    """Report members that the other members can reach, but the program that runs the doctor cannot."""
+    """Report members that the other members can reach, but the caller cannot. `_cut` reports a member's broken links."""
     for member in cluster.members:
-        if member.is_heard and member.has_timed_out and member.is_trailing:
-            yield Finding(
-                check="access",
-                what=f"{member.name} is too slow to answer: {member.trouble}",
-                why="it also answers the leader late, so its network link or its host is overloaded",
-                mend=f"check the bandwidth and the processor load of the host of {member.name}",
-            )
-        elif member.is_heard and NOT_CAUGHT_UP in member.trouble:
-            yield Finding(
-                check="access",
-                what=f"{member.name} gives no report until it has caught up",
-                why="it does not know the users yet, so it sends all clients to the other members",
-                mend="wait; if it makes no progress, see its log",
-            )
-        elif member.is_heard:
-            yield Finding(
-                check="access",
-                what=f"{member.name} does not answer from here: {member.trouble}",
-                why="the other members can reach it, but clients like this one cannot",
-                mend=_access_remedy(member),
-            )
+        if not member.is_heard or frozenset({cluster.observer, member.node}) in broken_links(cluster):
+            continue
+        what = f"{member.name} does not answer from here: {member.trouble}"
+        caller = cluster.name_of(cluster.observer) if cluster.observer else "clients like this one"
+        why, mend = f"the other members can reach it, but {caller} cannot", _access_remedy(cluster, member)
+        if member.hindrance is Hindrance.SILENCE and member.is_trailing:
+            what = f"{member.name} is too slow to answer: {member.trouble}"
+            why = "it also answers the leader late, so its network link or its host is overloaded"
+            mend = f"check the bandwidth and the processor load of the host of {member.name}"
+        elif member.hindrance is Hindrance.NOT_CAUGHT_UP:
+            what = f"{member.name} gives no report until it has caught up"
+            why = "it does not know the users yet, so it sends all clients to the other members"
+            mend = "wait; if it makes no progress, see its log"
+        yield Finding(check="access", what=what, why=why, mend=mend)
 
 
-def _access_remedy(member: Member) -> str:
-    trouble = member.trouble.lower()
-    if "only http://" in trouble:
-        return f"give {member.name} a certificate, and an https:// URL in --advertise-client-urls"
-    if any(word in trouble for word in ("certificate", "tls", "ssl")):
-        return f"check the certificate of {member.name} (--cert-file), and those given here: --cacert, --cert, --key; or give --secret-file"
-    if any(word in trouble for word in ("user", "auth", "permission")):
-        return "log in as a user with the role root or raftkv-monitor: --user NAME:PASSWORD"
+def _access_remedy(cluster: Cluster, member: Member) -> str:
+    match member.hindrance:
+        case _ if cluster.observer:
+            return CHECK_NETWORK
+        case Hindrance.ONLY_PLAIN:
+            return f"give {member.name} a certificate, and an https:// URL in --advertise-client-urls"
+        case Hindrance.TLS | Hindrance.HUNG_UP:
+            return f"check the certificate of {member.name} (--cert-file), and those given here: --cacert, --cert, --key; or give --secret-file"
+        case Hindrance.LOGIN:
+            return "log in as a user with the role root or raftkv-monitor: --user NAME:PASSWORD"
     return f"check the client URLs of {member.name}, and the network path to them: raftkv member list"
 
 
 def _trailing(cluster: Cluster) -> Iterator[Finding]:
     for member in cluster.members:
-        if member.is_trailing and (member.answer is not None or member.is_heard):
+        if member.is_trailing and not member.is_silent:
             yield Finding(
                 check="lag",
                 what=f"{member.name} is {lag_with_cause(member)}",
@@ -128,7 +122,12 @@ def _alarms(cluster: Cluster) -> Iterator[Finding]:
         if kind == rpc_pb2.NOSPACE:
             what, mend = _no_space(cluster, node)
             yield Finding(
-                check="alarm", level=Level.CRITICAL, what=f"NOSPACE: {what}", why="all members refuse puts", mend=mend
+                check="alarm",
+                level=Level.CRITICAL,
+                what=f"NOSPACE: {what}",
+                why="all members refuse puts",
+                mend=mend,
+                headline="puts are refused",
             )
         elif kind == rpc_pb2.CORRUPT:
             is_alone = any(node in report.outvoted for report in cluster.reports)
@@ -138,6 +137,7 @@ def _alarms(cluster: Cluster) -> Iterator[Finding]:
                 what=f"CORRUPT: the data of {name} differs from the data of the majority",
                 why=f"{name} refuses reads and writes" if is_alone else "all members refuse writes",
                 mend=replacement(cluster, node),
+                headline=f"{name} refuses requests" if is_alone else "writes are refused",
             )
 
 
@@ -168,12 +168,12 @@ def _no_space(cluster: Cluster, node: NodeId) -> tuple[str, str]:
 
 def _cut(cluster: Cluster) -> Iterator[Finding]:
     """Report broken links between two available members."""
-    for pair, (dialed, trouble) in broken_links(cluster).items():
+    for pair, (dialed, link) in broken_links(cluster).items():
         yield Finding(
             check="link",
-            what=f"{listed(cluster.names(pair))} cannot reach each other: {', '.join(dialed.peer_urls)}: {trouble}",
+            what=f"{listed(cluster.names(pair))} cannot reach each other: {', '.join(dialed.peer_urls)}: {link.trouble}",
             why="if one of them becomes the leader, the other cannot follow it",
-            mend=link_remedy(cluster, dialed, trouble),
+            mend=link_remedy(cluster, dialed, link),
         )
 
 

@@ -19,8 +19,6 @@ DRILL_S: Final = 30 * DAY_S
 
 def findings(cluster: Cluster) -> Iterator[Finding]:
     reports = cluster.reports
-    if not reports:
-        return
     on_time = [one.report for one in cluster.members if one.report and not clock_error_s(cluster, one)] or reports
     now = max(one.clock for one in on_time)
     since = min(one.memories.since for one in on_time)

@@ -29,6 +29,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             what=f"writes are refused at {listed(refusing)}: too many requests",
             why="clients send more writes than the cluster can apply; the refused writes are not applied",
             mend="write less, or let the clients limit their requests in progress",
+            headline="some writes are refused",
         )
     for report in cluster.reports:
         if report.pacing.is_left_behind:

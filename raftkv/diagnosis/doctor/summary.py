@@ -5,7 +5,7 @@ milliseconds, and times are in seconds since 1970.
 from __future__ import annotations
 
 import re
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import Any
 
 from raftkv.diagnosis.doctor import (
@@ -24,7 +24,7 @@ from raftkv.diagnosis.doctor import (
     zone_loss,
 )
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
-from raftkv.diagnosis.doctor.finding import Finding, is_healthy
+from raftkv.diagnosis.doctor.finding import Finding, Level, is_healthy
 from raftkv.diagnosis.doctor.spares import next_change, spares_of
 from raftkv.diagnosis.doctor.symptoms import symptoms
 from raftkv.diagnosis.doctor.tie_breaker import described_as_json
@@ -38,7 +38,11 @@ _NEEDS_QUORUM = re.compile(r"raftkv (member (add|promote|replace|update)|compact
 def summary(cluster: Cluster) -> dict[str, Any]:
     """Return the state of the cluster and all findings as a dictionary, which can be encoded as JSON."""
     findings = examine(cluster)
+    worst = next((one for one in findings if one.headline), None)
+    level = Level.CRITICAL if cluster.spare <= 0 or cluster.fatal_zones else worst and worst.level
     return {
+        "level": level.name.lower() if level else "good",
+        "headline": worst and worst.headline,
         "healthy": is_healthy(findings),
         "has_quorum": cluster.has_quorum,
         "spare": max(0, cluster.spare) if cluster.has_quorum else 0,
@@ -87,13 +91,7 @@ def examine(cluster: Cluster) -> list[Finding]:
 
 
 def finding_as_json(finding: Finding) -> dict[str, str]:
-    return {
-        "check": finding.check,
-        "level": finding.level.name.lower(),
-        "what": finding.what,
-        "why": finding.why,
-        "mend": finding.mend,
-    }
+    return asdict(finding) | {"level": finding.level.name.lower()}
 
 
 def role_of(cluster: Cluster, member: Member) -> str:
@@ -116,7 +114,7 @@ def _member(cluster: Cluster, member: Member) -> dict[str, Any]:
         "is_voter": member.is_voter,
         "is_serving": member.node in cluster.serving,
         "trouble": member.trouble or None,
-        "entries_behind": member.entries_behind,
+        "entries_behind": member.entries_behind if cluster.has_quorum else None,
         "lag_ms": None if member.lag.seconds is None else round(member.lag.seconds * 1000),
         "symptoms": list(symptoms(cluster, member)),
         "client_urls": list(member.client_urls),
@@ -152,7 +150,7 @@ def _reported(cluster: Cluster, report: NodeReport) -> dict[str, Any]:
         "links": {
             cluster.name_of(link.member): {
                 "trouble": link.trouble or None,
-                "round_trip_ms": round(link.round_trip * 1000, 3),
+                "round_trip_ms": round(link.round_trip * 1000, 3) or None,
                 "heard_ms": round(link.heard * 1000),
             }
             for link in report.links
@@ -167,7 +165,7 @@ def _drill(last: Drill) -> dict[str, Any] | None:
         "at": last.at,
         "passed": last.passed,
         "passed_at": last.passed_at or None,
-        "outage_ms": round(last.outage * 1000, 1),
+        "outage_ms": round(last.outage * 1000, 1) or None,
         "summary": last.summary,
         "hits_zones": bool(fault_and_zone(last.summary)[1]),
         "other": _drill(last.other),

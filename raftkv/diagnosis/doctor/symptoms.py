@@ -8,6 +8,7 @@ from typing import Final
 
 from raftkv.diagnosis.doctor.cluster import Cluster, Member
 from raftkv.diagnosis.doctor.overload import slowing_members
+from raftkv.pb.rpc_pb2 import NOSPACE
 from raftkv.raft.lag import LAG_MAX_S, Lag
 from raftkv.wording import duration
 
@@ -25,6 +26,10 @@ def symptoms(cluster: Cluster, member: Member) -> Iterator[str]:
     if (report := member.report) is None:
         return
     yield from report.reasons
+    if report.is_cut_off:
+        yield "has no contact with a quorum"
+    if any(one.alarm == NOSPACE for one in report.alarms):
+        yield "refuses puts: NOSPACE"
     if member.is_trailing:
         yield lag_of(member.lag) if report.reasons else lag_with_cause(member)
     elif (backlog_s := report.pacing.applying) > LAG_MAX_S:

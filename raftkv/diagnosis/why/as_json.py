@@ -32,6 +32,7 @@ def failover_as_json(failover: Failover) -> dict[str, Any]:
 
 def absence_as_json(one: Absence) -> dict[str, Any]:
     return {
+        "at": one.at,
         "node": one.node,
         "how": one.how,
         "detail": one.detail,
@@ -48,7 +49,7 @@ def exchange_as_json(event: Placed) -> dict[str, Any]:
         "promoted": event.get("promoted", []),
         "demoted": event.get("demoted", []),
         "gone_s": event.get("gone_s", 0.0),
-        "summary": narration.repair(event),
+        "summary": narration.sentence(event),
     }
 
 

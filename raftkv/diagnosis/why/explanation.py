@@ -104,7 +104,7 @@ class Failover:
         stood_still_s: how long the old leader's process hung; None if it did not.
         silent_s: time from the old leader's last message to the first request for votes.
         terms: number of terms until a leader was elected, which is more than 1 if votes were split or a candidate
-            failed.
+            failed, and 0 if the leader continued in its term.
         minority: nodes that report that there is no leader, if the other nodes might have one.
         recordless: nodes that could not continue with half of the voters, because they could not reach the
             tie-breaker's record.
@@ -170,6 +170,7 @@ class _Explanation:
         self._gone = self._lost_half or self._find_unresponsive() or {self._old}
         """The members whose loss caused the failover."""
         self._last_loss = self._find_last_loss()
+        self._stalled = self._find_stalled()
 
     def failover(self) -> Failover:
         current = self._current
@@ -219,13 +220,15 @@ class _Explanation:
             return Cause.STARTED, ""
         if self._lost_half:
             return Cause.HALVED, listed(sorted(self._lost_half))
-        if failed := self._of_old("failed"):
+        if failed := self._as_leader("failed"):
             return Cause.FAILED, str(failed[-1].get("error", ""))
-        if self._of_old("stopping"):
+        if self._as_leader("stopping"):
             return Cause.STOPPED, HANDED_OVER if self._was_transferred() else ""
         sickness = self._sickness()
         if self._was_transferred():
             return (Cause.SICK, sickness) if sickness else (Cause.MOVED, self._why_it_moved())
+        if self._stalled:
+            return Cause.NO_QUORUM, listed(sorted(self._stalled))
         if self._is_dead() and self._quorum_loss is None:
             return Cause.DIED, ""
         if self._stood_still() is not None:
@@ -238,7 +241,9 @@ class _Explanation:
             return Cause.NO_QUORUM, listed(sorted(self._find_unresponsive()))
         cause = self._why_it_stepped_down()
         if cause is Cause.SILENT:
-            return cause, self._refusal()
+            poll = self._first_poll()
+            link = (poll.get("links") or {}).get(self._old, "up") if poll else "up"
+            return cause, "" if link == "up" else str(link)
         return cause, self._direction() if cause is Cause.CUT_OFF else ""
 
     def _why_it_moved(self) -> str:
@@ -350,11 +355,18 @@ class _Explanation:
             return DEAF
         return ""
 
-    def _refusal(self) -> str:
-        """Return `connection refused` if the old leader refused connections, which a process that hangs does not do."""
+    def _find_stalled(self) -> dict[str, float]:
+        """Return since when each voter hung, if a quorum did so until the first request for votes. The old leader had
+        no quorum then, even if its record is missing.
+        """
         poll = self._first_poll()
-        link = (poll.get("links") or {}).get(self._old) if poll else None
-        return "connection refused" if "refused" in str(link) else ""
+        if poll is None or self._quorum_loss is not None:
+            return {}
+        stalls = (one for one in self._before if one.kind == "held-up" and one.at > poll.at - TOGETHER_S)
+        since = {one.node: one.at - one.get("lag_ms", 0) / 1000 for one in stalls}
+        voters = self._voters_at(poll)
+        found = {node: at for node, at in since.items() if node in voters - {self._old} and at < poll.at - AFTER_S}
+        return found if 2 * len(found) > len(voters) else {}
 
     def _everybody_started(self) -> bool:
         """Return whether the records show that every member has restarted since it last followed the old leader."""
@@ -396,7 +408,12 @@ class _Explanation:
         for event in [*self._of_old("held-up"), *self._first_words()]:
             lag_s = float(event.get("lag_ms", 0)) / 1000
             is_then = self._stop_at - silent_s - lag_s - 1.0 <= event.at - lag_s <= self._stop_at
-            if event.kind == "held-up" and is_then and lag_s >= max(STOOD_STILL_S, silent_s / 2):
+            if (
+                event.kind == "held-up"
+                and is_then
+                and self._had_quorum(event.at - lag_s)
+                and lag_s >= max(STOOD_STILL_S, silent_s / 2)
+            ):
                 return lag_s
         return None
 
@@ -423,6 +440,8 @@ class _Explanation:
         current = self._current
         if current is None or not self._old or cause is Cause.STARTED:
             return None
+        if self._stalled:
+            return current.at - max(self._stalled.values())
         begun = [event for event in self._of_old("transfer") if event.get("state") == "begun"]
         if begun and self._campaigns("transfer"):
             return max(0.0, current.at - begun[-1].at)
@@ -523,26 +542,14 @@ class _Explanation:
 
     def _is_relevant(self, event: Placed) -> bool:
         """Return whether an event between the first sign of trouble and the election belongs to the failover."""
-        match event.kind:
-            case "peer":
-                return self._is_loss(event, "lost") or self._is_loss(event, "dead")
-            case "held-up":
-                return float(event.get("lag_ms", 0)) / 1000 >= STOOD_STILL_S and self._is_sign(event)
-            case "start":
-                return event.node == self._old
-            case "snapshot" | "members":
-                return False
-            case _:
-                return True
+        if event.kind == "peer":
+            return self._is_loss(event, "lost") or self._is_loss(event, "dead")
+        return self._is_sign(event) if event.kind in ("held-up", "start") else event.kind not in ("snapshot", "members")
 
     def _is_consequence(self, event: Placed) -> bool:
-        match event.kind:
-            case "leader":
-                return self._current is not None and event.term == self._current.term
-            case "stopped" | "failed":
-                return event.node == self._old and not self._of_old("start")
-            case _:
-                return False
+        if event.kind == "leader":
+            return self._current is not None and event.term == self._current.term
+        return event.kind in ("stopped", "failed") and event.node == self._old and not self._of_old("start")
 
     def _is_loss(self, event: Placed, state: str) -> bool:
         return event.kind == "peer" and event.get("state") == state and event.get("peer") in self._gone
@@ -569,6 +576,13 @@ class _Explanation:
 
     def _of_old(self, kind: str) -> Sequence[Placed]:
         return [event for event in self._before if event.node == self._old and event.kind == kind]
+
+    def _as_leader(self, kind: str) -> Sequence[Placed]:
+        return [event for event in self._of_old(kind) if self._had_quorum(event.at)]
+
+    def _had_quorum(self, at: float) -> bool:
+        """What happens to a leader after it has lost its quorum is not the cause."""
+        return self._quorum_loss is None or at < self._quorum_loss.at
 
     def _campaigns(self, cause: str) -> Sequence[Placed]:
         return [event for event in self._before if event.kind == "campaign" and event.get("cause") == cause]

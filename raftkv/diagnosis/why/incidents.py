@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from raftkv.diagnosis.why.explanation import AFTER_S, Failover, Leadership, explain, members_told
+from raftkv.diagnosis.why.explanation import AFTER_S, Cause, Failover, Leadership, explain, members_told
 from raftkv.diagnosis.why.timeline import Placed, Timeline
 
 
@@ -34,7 +34,7 @@ class Absence:
 
 
 def failovers(timeline: Timeline) -> list[Failover]:
-    """Return every change of the leader, oldest first. The last failover might still be in progress."""
+    """Return every change of the leader and every outage within a term, oldest first. The last failover might still be in progress."""
     found: list[Failover] = []
     previous: Leadership | None = None
     leaderships = _leaderships(timeline.events)
@@ -46,7 +46,16 @@ def failovers(timeline: Timeline) -> list[Failover]:
         previous = current
     if previous is not None and _is_leaderless(timeline):
         found.append(explain(timeline, previous, None, len(timeline.events)))
-    return found
+    # A leader that hangs keeps its term if the others have no quorum to replace it.
+    for event in (one for one in timeline.events if one.get("is_outage")):
+        lag_s, node = event.get("lag_ms") / 1000, event.node
+        since = event.at - lag_s
+        if not any(one.began_at < since + lag_s / 2 and since < (one.led_at or event.at) for one in found):
+            hung = Failover(
+                cause=Cause.HUNG, previous=node, leader=node, term=event.term, began_at=since, led_at=event.at
+            )
+            found.append(replace(hung, outage_s=lag_s, stood_still_s=lag_s, terms=0, events=(event,)))
+    return sorted(found, key=lambda one: (not one.leader, one.term))
 
 
 def absences(timeline: Timeline, known: Sequence[Failover] = ()) -> list[Absence]:

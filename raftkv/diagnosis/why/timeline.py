@@ -20,6 +20,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from heapq import heappop, heappush
 from itertools import pairwise
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 CONTRADICTION_S = 0.0005
 """An event is marked as contradictory if its time is this much earlier than that of an event placed before it."""
 NEIGHBOURS = 8
+_at = attrgetter("at")
 READER = ""
 """Measurements of clock differences use this empty name for the program that collects the flight records."""
 
@@ -388,7 +390,3 @@ def _nearest(samples: Sequence[Bounds], at: float) -> Bounds:
     position = bisect_left(samples, at, key=_at)
     around = samples[max(0, position - NEIGHBOURS) : position + NEIGHBOURS]
     return min(around, key=lambda sample: (round(abs(sample.at - at), 1), sample.high - sample.low))
-
-
-def _at(sample: Bounds) -> float:
-    return sample.at

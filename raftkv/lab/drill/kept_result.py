@@ -58,12 +58,13 @@ def _with_earlier_failures(new: DrillResult, earlier: DrillResult, failures: tup
 
 def _result_of(rounds: Sequence[Round], planned: int, now: float) -> DrillResult:
     passed = is_passed(rounds, planned)
+    is_measured = all(None not in (one.write_outage_s, one.read_outage_s) for one in rounds)
     worst = max(rounds, key=lambda one: (bool(one.problems), _outage_s(one)))
     return DrillResult(
         at=now,
         passed=passed,
         passed_at=now if passed else 0.0,
-        outage_s=max(map(_outage_s, rounds)),
+        outage_s=max(map(_outage_s, rounds)) if is_measured else 0.0,
         summary=_in_words(worst),
         picture={
             "bins": [[one.at_s, one.reads, one.writes] for one in worst.bins],

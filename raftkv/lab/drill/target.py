@@ -8,7 +8,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from itertools import product
 
-from raftkv.diagnosis.doctor.cluster import Answer, Cluster, assembled
+from raftkv.diagnosis.doctor.cluster import Answer, Cluster, Trouble, assembled
 from raftkv.diagnosis.doctor.quorum import may_stop
 from raftkv.diagnosis.doctor.symptoms import lag_of
 from raftkv.errors import Code, RequestError
@@ -19,6 +19,7 @@ from raftkv.net.blocking_channel import Channel
 from raftkv.net.client_tls import ClientTls
 from raftkv.net.endpoints import EndpointOrder, hosts_of, parse_endpoints
 from raftkv.net.grpc_status import CallEnded, NotConnected
+from raftkv.net.hindrance import hindrance_of
 from raftkv.net.lookup import await_answers
 from raftkv.pb import paths, report_pb2, rpc_pb2
 from raftkv.raft.lag import Lag, has_caught_up
@@ -250,7 +251,7 @@ def reported_state(target: Target) -> Cluster | None:
         try:
             report = call(member.endpoint, paths.NODE_REPORT, request, tls=target.tls)
         except RequestError as error:
-            troubles[member.member_id] = reason(error)
+            troubles[member.member_id] = Trouble(reason(error), hindrance_of(error), asked_at)
         else:
             answers.append(Answer(report=report, asked_at=asked_at, answered_at=time.time()))
     return assembled(answers, troubles) if answers else None

@@ -24,7 +24,7 @@ that they do not know.
     tie-break    asked, won, lost, unreachable (reason) or impossible (reason): half, for_term; record: [term, half] if
                  lost. Without half and for_term, `unreachable` means that the record could not be read before an election
     peer         peer: state connected, lost (reason) or dead (reason); heard_ms: since its last message
-    held-up      the event loop was stalled: lag_ms
+    held-up      the event loop was stalled: lag_ms; is_outage: for long, and the node is still the leader
     snapshot     state sent, failed or installed: peer, index
     members      voters, learners, outgoing_voters: the membership in effect
     named        member, name: earlier events identify this member by its ID, because its name was not known yet
@@ -75,6 +75,8 @@ from raftkv.version import __version__
 
 HELD_UP_S = 0.15
 """Minimum delay of the event loop that is recorded: half of the shortest useful election timeout."""
+OUTAGE_S = 2.5
+"""A leader that stalls for this long has caused an outage, even if it keeps its term. Clients wait out shorter stalls."""
 TEXT_CHARACTERS_MAX = 500
 BURST = 3
 """Number of repetitions of an event that are all recorded. Later ones are recorded less and less often."""
@@ -168,7 +170,7 @@ class FlightRecord:
         self._led = (NO_NODE, 0)
         self._objects = False
         self.leader_since = 0.0
-        """Time at which this node learned of the current leader; 0 if there is none."""
+        """Time at which this node learned of the current leader, or continued to lead after an outage; 0 if there is none."""
         self.failover_at = self.failover_s = 0.0
         """Time of the last change of the leader (0 if there was none), and the seconds without a leader before it."""
         self._last_leader = NO_NODE
@@ -290,7 +292,10 @@ class FlightRecord:
             self._lags.popleft()
         if lag_s > self._tick_ms / 1000:
             self._lags.append((now, lag_s))
-        if lag_s >= HELD_UP_S:
+        if lag_s >= OUTAGE_S and self._raft.role is RoleName.LEADER:
+            self.leader_since = self._wall()
+            self._write("held-up", lag_ms=_ms(lag_s), is_outage=True)
+        elif lag_s >= HELD_UP_S:
             self._record("held-up", lag_ms=_ms(lag_s))
 
     def snapshot(self, state: str, *, peer: NodeId = NO_NODE, index: int, reason: str = "") -> None:

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 from google.protobuf.message import Message
 
 from raftkv.errors import PeerError, RequestError
+from raftkv.net.hindrance import Hindered
 from raftkv.pb.services import method_at
 from raftkv.raft.types import NodeId
 from raftkv.server import Sources
 from raftkv.transport.peer_calls import call_method
 
 
-class NoAnswer(Exception):
+class NoAnswer(Hindered):
     """A member has not answered, for the reason in the text."""
 
 
@@ -38,6 +40,9 @@ class Members:
             if address is None:
                 raise NoAnswer("its address is not known")
             method = method_at(path)
-            return await call_method(address, method, request, timeout_s=timeout_s, tls=transport.client_context)
+            async with asyncio.timeout(timeout_s):  # The lookup, TLS and the call each have a limit of their own.
+                return await call_method(address, method, request, timeout_s=timeout_s, tls=transport.client_context)
+        except TimeoutError as error:
+            raise NoAnswer(f"no response within {timeout_s:g} s").because(error) from None
         except (PeerError, RequestError) as error:
-            raise NoAnswer(str(error)) from None
+            raise NoAnswer(str(error)).because(error) from None

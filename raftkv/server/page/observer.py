@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
-from raftkv.diagnosis.doctor.cluster import Answer, assembled
+from raftkv.diagnosis.doctor.cluster import Answer, Trouble, ask_again_at, assembled
 from raftkv.diagnosis.doctor.summary import summary
 from raftkv.diagnosis.why import narration
 from raftkv.diagnosis.why.as_json import absence_as_json, event_as_json, exchange_as_json, failover_as_json
@@ -27,9 +27,9 @@ from raftkv.version import __version__
 
 FRESH_S: Final = 0.9
 REPORT_S: Final = 2.0
-"""A member counts as silent after this time. With `ANSWER_S`, it must stay below `SILENCE_MS` of `parts.js`."""
+"""A member counts as silent after this time. With twice `ANSWER_S`, it must stay below `SILENCE_MS` of `parts.js`."""
 ANSWER_S: Final = 0.8
-"""Time limit for a flight record, and for the measured read."""
+"""Time limit for a flight record, for a second report, and for the measured read."""
 RECORD_BYTES: Final = 48 * 1024
 """Bytes to read from the end of each flight record, enough for a few hundred events. Explaining a hundred events takes
 up to 0.1 s.
@@ -48,6 +48,7 @@ class Stories:
         self._members = members
         self._records: dict[NodeId, Record] = {}
         self._events: dict[NodeId, int] = {}
+        self._answering: set[NodeId] = set()
         self._told = NOTHING
 
     async def tell(self, events: Mapping[NodeId, int]) -> bytes:
@@ -55,13 +56,15 @@ class Stories:
         changed = [node for node, count in events.items() if self._events.get(node) != count]
         found = await asyncio.gather(*map(self._read, changed))
         read = {node: record for node, record in zip(changed, found, strict=True) if record is not None}
-        if read:
+        if read or self._answering != events.keys():
+            self._answering = set(events)
             self._records |= read
             self._events |= {node: events[node] for node in read}
             there = self._members.ids  # Skip removed members, because new members might have the same names.
             records = [record for node, record in self._records.items() if node in there]
+            current = [record for node, record in self._records.items() if node in events]
             # Use another thread, because even 10 ms on the event loop would delay heartbeats.
-            self._told = await asyncio.to_thread(_tell, records)
+            self._told = await asyncio.to_thread(_tell, records, current)
         return self._told
 
     async def _read(self, member: NodeId) -> Record | None:
@@ -74,9 +77,12 @@ class Stories:
         return record_in(answer, source=answer.name, asked_at=asked_at, answered_at=time.time())
 
 
-def _tell(records: list[Record]) -> bytes:
+def _tell(records: list[Record], current: list[Record]) -> bytes:
+    """Only the `current` records show whether there is a leader now."""
     timeline = merge(records)
     found = failovers(timeline)
+    if len(current) < len(records) and all(one.leader for one in found):
+        found += [one for one in failovers(merge(current)) if not one.leader]
     told = {
         "failovers": [failover_as_json(one) | {"events": _events(one)} for one in found[-STORIES_MAX:]],
         "absences": [absence_as_json(one) for one in absences(timeline, found)[-STORIES_MAX:]],
@@ -135,12 +141,17 @@ class Observer:
 
     async def _look(self, now: float) -> View:
         members = self._members.ids
-        read_ms, *found = await asyncio.gather(self._time_a_read(), *map(self._ask, members))
+        asking = (self._ask(member, REPORT_S) for member in members)
+        read_ms, *found = await asyncio.gather(self._time_a_read(), *asking)
         answers = {node: one for node, one in zip(members, found, strict=True) if isinstance(one, Answer)}
-        troubles = {node: one for node, one in zip(members, found, strict=True) if isinstance(one, str)}
+        troubles = {node: one for node, one in zip(members, found, strict=True) if isinstance(one, Trouble)}
+        if again_at := ask_again_at(answers.values(), troubles):
+            await asyncio.sleep(again_at - time.time())
+            again = await asyncio.gather(*(self._ask(member, ANSWER_S) for member in answers))
+            answers |= {node: one for node, one in zip(answers, again, strict=True) if isinstance(one, Answer)}
         own_id = self._sources.node.raft.node_id  # In a split brain, the page shows the side of its own node.
         own_first = sorted(answers.values(), key=lambda one: one.report.header.member_id != own_id)
-        shown = summary(assembled(own_first, troubles)) | {
+        shown = summary(assembled(own_first, troubles, observer=own_id)) | {
             "by": self._sources.config.name,
             "version": __version__,
             "cluster_id": f"{self._sources.node.cluster_id:x}",
@@ -153,13 +164,13 @@ class Observer:
         events = {node: answer.report.memories.events for node, answer in answers.items()}
         return View(now, json.dumps(shown, separators=(",", ":")).encode(), await self._stories.tell(events))
 
-    async def _ask(self, member: NodeId) -> Answer | str:
+    async def _ask(self, member: NodeId, timeout_s: float) -> Answer | Trouble:
         asked_at = time.time()
         request = report_pb2.NodeRequest()
         try:
-            report = await self._members.ask(member, paths.NODE_REPORT, request, timeout_s=REPORT_S)
+            report = await self._members.ask(member, paths.NODE_REPORT, request, timeout_s=timeout_s)
         except NoAnswer as error:
-            return str(error)
+            return Trouble(str(error), error.hindrance, asked_at)
         return Answer(report=report, asked_at=asked_at, answered_at=time.time())
 
     async def _time_a_read(self) -> float | None:

@@ -10,7 +10,7 @@ import pytest
 from raftkv.cli.diagnosis import doctor
 from raftkv.cli.diagnosis.reports import NoAnswer
 from raftkv.cli.exits import Failure
-from tests.diagnosis.doctor.reports import cluster_of, healthy, without
+from tests.diagnosis.doctor.reports import REFUSED, cluster_of, healthy, without
 
 LONG_S = 1000.0
 
@@ -36,7 +36,7 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 def lacking_n3() -> Any:
     reports = healthy()
     without("n3", reports)
-    return cluster_of(reports, {3: "connection refused"})
+    return cluster_of(reports, {3: REFUSED})
 
 
 def test_doctor_wait_ends_when_the_missing_member_returns(capfd: pytest.CaptureFixture[str]) -> None:

@@ -57,9 +57,7 @@ def test_why_explains_the_last_failovers(raftkv: Command, data_dirs: dict[str, P
     assert outcome.code == 0
     assert text.startswith("records of n1, n2 and n3\n")
     assert re.search(r"^\d\d:\d\d:\d\d\.\d{3}  n3 died; n2 became leader in term 2 after 24 ms$", text, re.M)
-    assert re.search(
-        r"^    \d\d:\d\d:\d\d\.\d{3}  n1 and n2 lost n3 \(connection closed, reconnect refused", text, re.M
-    )
+    assert re.search(r"^    \d\d:\d\d:\d\d\.\d{3}  n1 and n2 lost n3 \(.* closed\), reconnect refused", text, re.M)
     assert "\x1b" not in text, "colours belong on a terminal"
 
 

@@ -5,11 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 
-from raftkv.diagnosis.doctor.cluster import Answer, Cluster, assembled
+from raftkv.diagnosis.doctor.cluster import Answer, Cluster, Trouble, assembled
+from raftkv.net.hindrance import Hindrance
 from raftkv.pb import report_pb2, rpc_pb2
 
 NOW = 1_800_000_000.0
 DAY_S = 86_400.0
+REFUSED = Trouble("connection refused", Hindrance.CLOSED_PORT, NOW - 1.2)
+SILENT = Trouble("no answer within 2 s", Hindrance.SILENCE, NOW - 2)
 
 Change = Callable[[dict[str, report_pb2.NodeReport]], object]
 
@@ -60,16 +63,16 @@ def healthy(names: str = "n1 n2 n3") -> dict[str, report_pb2.NodeReport]:
     }
 
 
-def without(name: str, reports: dict[str, report_pb2.NodeReport], trouble: str = "connection refused") -> None:
+def without(name: str, reports: dict[str, report_pb2.NodeReport], trouble: Trouble = REFUSED) -> None:
     """The member is dead: it sends no report, and the others have lost their links to it."""
     gone = reports.pop(name).header.member_id
     for report in reports.values():
         for link in report.links:
             if link.member == gone:
-                link.trouble = trouble
+                link.trouble, link.hindrance = trouble.text, trouble.hindrance
 
 
-def cluster_of(reports: Mapping[str, report_pb2.NodeReport], troubles: Mapping[int, str] | None = None) -> Cluster:
+def cluster_of(reports: Mapping[str, report_pb2.NodeReport], troubles: Mapping[int, Trouble] | None = None) -> Cluster:
     """The cluster as seen by a caller whose requests took a hundredth of a second."""
     answers = [Answer(report=one, asked_at=NOW - 0.005, answered_at=NOW + 0.005) for one in reports.values()]
     return assembled(answers, troubles or {})

@@ -6,15 +6,15 @@ import re
 
 import pytest
 
-from raftkv.diagnosis.doctor.cluster import Cluster
+from raftkv.diagnosis.doctor.cluster import Cluster, Trouble
 from raftkv.diagnosis.doctor.finding import Level
 from raftkv.diagnosis.doctor.machines import quantile_s
 from raftkv.diagnosis.doctor.quorum import may_stop
 from raftkv.diagnosis.doctor.summary import examine, summary
-from raftkv.net.blocking_channel import NO_ANSWER
+from raftkv.net.hindrance import Hindrance
 from raftkv.pb import report_pb2, rpc_pb2
 from raftkv.transport.handshake import UnsupportedRelease
-from tests.diagnosis.doctor.reports import DAY_S, NOW, Change, cluster_of, healthy, mentions, without
+from tests.diagnosis.doctor.reports import DAY_S, NOW, REFUSED, SILENT, Change, cluster_of, healthy, mentions, without
 from tests.docs.cli import follow
 
 
@@ -202,8 +202,8 @@ def test_a_missing_member_is_critical_of_three_and_a_warning_of_five() -> None:
     without("n3", three)
     without("e", five)
 
-    (of_three,) = examine(cluster_of(three, {3: "connection refused"}))
-    (of_five,) = examine(cluster_of(five, {5: "connection refused"}))
+    (of_three,) = examine(cluster_of(three, {3: REFUSED}))
+    (of_five,) = examine(cluster_of(five, {5: REFUSED}))
 
     assert (of_three.check, of_three.level) == ("quorum", Level.CRITICAL)
     assert mentions(of_three.what, "n3", "missing")
@@ -217,7 +217,7 @@ def test_a_missing_learner_does_not_lower_the_tolerated_failures() -> None:
     for report in reports.values():
         report.voters[:] = [1, 2, 3]
 
-    (found,) = examine(cluster_of(reports, {4: "connection refused"}))
+    (found,) = examine(cluster_of(reports, {4: REFUSED}))
 
     assert (found.check, found.level) == ("member", Level.WARNING)
     assert "promoted" in found.why
@@ -225,7 +225,7 @@ def test_a_missing_learner_does_not_lower_the_tolerated_failures() -> None:
 
     for report in reports.values():
         report.spares.voters = 4
-    mends = [one.mend for one in examine(cluster_of(reports, {4: "connection refused"})) if one.check == "member"]
+    mends = [one.mend for one in examine(cluster_of(reports, {4: REFUSED})) if one.check == "member"]
     assert mends == ["start n4 again, or: raftkv member replace n4 --wait 10m"]
 
 
@@ -235,7 +235,7 @@ def test_a_lost_quorum_is_the_only_finding() -> None:
     without("n3", reports)
     reports["n2"].leader = 0
 
-    (found,) = examine(cluster_of(reports, {1: "no answer", 3: "no answer"}))
+    (found,) = examine(cluster_of(reports, {1: REFUSED, 3: REFUSED}))
 
     assert mentions(found.what, "no quorum", "2 of 3", "n1 and n3")
     assert mentions(found.mend, "start n1 or n3", "stop n2", "start n2", "--force-new-cluster", "writes")
@@ -247,9 +247,9 @@ def test_after_a_lost_quorum_the_doctor_says_how_many_members_to_start() -> None
         without(name, reports)
     reports["n5"].leader = 0
 
-    (found,) = examine(cluster_of(reports, dict.fromkeys((1, 2, 3, 4), "no answer")))
+    (found,) = examine(cluster_of(reports, dict.fromkeys((1, 2, 3, 4), REFUSED)))
 
-    assert found.mend.startswith("start 2 of n1, n2, n3 and n4 again; ")
+    assert found.mend.startswith("start 2 of n1, n2, n3 and n4 again, ")
 
 
 def test_advice_that_needs_a_quorum_says_so_while_there_is_none() -> None:
@@ -259,7 +259,7 @@ def test_advice_that_needs_a_quorum_says_so_while_there_is_none() -> None:
     reports["n2"].leader = 0
     reports["n2"].storage.file_system = "tmpfs"
 
-    mends = {one.check: one.mend for one in examine(cluster_of(reports, {1: "no answer", 3: "no answer"}))}
+    mends = {one.check: one.mend for one in examine(cluster_of(reports, {1: REFUSED, 3: REFUSED}))}
 
     assert len(mends) == 2
     assert "(when there is a quorum again)" not in mends.pop("quorum")
@@ -275,16 +275,16 @@ def test_doctor_chooses_the_member_with_the_latest_log_after_a_lost_quorum() -> 
         report.leader = 0
         report.last_term, report.last_index = last
 
-    (found,) = examine(cluster_of(reports, dict.fromkeys((1, 2, 3), "no answer")))
+    (found,) = examine(cluster_of(reports, dict.fromkeys((1, 2, 3), REFUSED)))
 
     assert mentions(found.mend, "start n4", "--force-new-cluster")
 
 
 def test_a_member_that_might_still_run_is_not_to_be_started_again():
     reports = healthy()
-    without("n3", reports, "silent")
+    without("n3", reports, SILENT)
 
-    (found,) = examine(cluster_of(reports, {3: f"10.0.0.3:2379: {NO_ANSWER}"}))
+    (found,) = examine(cluster_of(reports, {3: SILENT}))
 
     assert mentions(found.mend, "n3 is paused or cut off")
 
@@ -294,7 +294,7 @@ def test_a_member_that_is_late_for_everybody_is_not_blamed_on_its_client_urls():
     del reports["n3"]
     reports["n1"].lags.add(member=3, seconds=2)
 
-    found = examine(cluster_of(reports, {3: f"10.0.0.3:2379: {NO_ANSWER}"}))
+    found = examine(cluster_of(reports, {3: SILENT}))
 
     assert [mentions(one.why, "network link") for one in found if one.check == "access"] == [True]
 
@@ -304,7 +304,9 @@ def test_a_member_that_only_the_caller_cannot_reach_is_not_missing(names: list[s
     reports = healthy()
     for name in names:
         del reports[name]
-    cluster = cluster_of(reports, dict.fromkeys((1, 3), "10.0.0.3:2379: certificate has expired"))
+    cluster = cluster_of(
+        reports, dict.fromkeys((1, 3), Trouble("10.0.0.3:2379: certificate has expired", Hindrance.TLS))
+    )
 
     found = examine(cluster)
 
@@ -314,14 +316,56 @@ def test_a_member_that_only_the_caller_cannot_reach_is_not_missing(names: list[s
     assert all(may_stop(cluster, member).may_stop for member in cluster.members)
 
 
+@pytest.mark.parametrize(("heard_s", "check"), [(1.0, "access"), (2.1, "quorum")])
+def test_only_a_message_from_after_the_silence_shows_that_a_member_works(heard_s: float, check: str) -> None:
+    reports = healthy()
+    del reports["n1"], reports["n3"]
+    reports["n2"].settings.election_timeout = 5
+    for link in reports["n2"].links:
+        link.heard = heard_s
+
+    assert {one.check for one in examine(cluster_of(reports, {1: SILENT, 3: SILENT}))} == {check}
+
+
+@pytest.mark.parametrize(
+    ("change", "level", "headline"),
+    [
+        (over_quota, "critical", "puts are refused"),
+        (alarm(rpc_pb2.CORRUPT), "critical", "writes are refused"),
+        (of_n2("pacing", is_refusing=True), "warning", "some writes are refused"),
+        (of_n2("settings", starts_as_new=True), "good", None),
+        (of_n2("storage", database_bytes_in_use=1900 << 20), "good", None),
+        (every("machine", id="a laptop"), "good", None),
+    ],
+)
+def test_the_top_shows_the_worst_finding_that_stops_requests(change: Change, level: str, headline: str) -> None:
+    reports = healthy()
+    change(reports)
+
+    state = summary(cluster_of(reports))
+
+    assert state["findings"]
+    assert (state["level"], state["headline"]) == (level, headline)
+
+
+def test_figures_that_were_not_measured_are_not_zero() -> None:
+    reports = healthy()
+    without("n1", reports)
+    without("n3", reports)
+
+    state = summary(cluster_of(reports))
+
+    assert (state["drill"]["outage_ms"], state["members"][1]["entries_behind"]) == (None, None)
+
+
 def test_a_hung_member_with_an_open_connection_is_missing() -> None:
     reports = healthy()
     del reports["n3"]
-    reports["n1"].links[1].heard = 1.5
+    reports["n1"].links[1].heard = 2.1
 
-    cluster = cluster_of(reports, {3: "no answer within 2 s"})
+    cluster = cluster_of(reports, {3: SILENT})
 
-    assert [(one.check, mentions(one.mend, "start n3")) for one in examine(cluster)] == [("quorum", True)]
+    assert [(one.check, mentions(one.mend, "n3 is paused")) for one in examine(cluster)] == [("quorum", True)]
     assert mentions(may_stop(cluster, cluster.members[0]).why, "n2", "2 of 3", "n3", "no answer within 2 s")
 
 
@@ -330,6 +374,7 @@ def test_doctor_suggests_a_new_peer_url_for_a_running_unreachable_member() -> No
     reports["n3"].leader = 0
     for name in ("n1", "n2"):
         reports[name].links[1].trouble = "connection refused"
+        reports[name].links[1].hindrance = Hindrance.CLOSED_PORT
 
     found = examine(cluster_of(reports))
 
@@ -342,6 +387,7 @@ def test_doctor_does_not_blame_the_network_if_a_member_refuses_peers_of_an_unsup
     reports["n3"].leader = 0
     for name in ("n1", "n2"):
         reports[name].links[1].trouble = str(UnsupportedRelease(1))
+        reports[name].links[1].hindrance = UnsupportedRelease.hindrance
 
     found = examine(cluster_of(reports))
 
@@ -492,7 +538,7 @@ def test_doctor_does_not_wait_for_a_dead_member_to_catch_up(match_index: int) ->
     reports["n1"].followers[1].match_index = match_index
     reports["n1"].followers[1].is_active = False
 
-    cluster = cluster_of(reports, {3: "connection refused"})
+    cluster = cluster_of(reports, {3: REFUSED})
 
     assert [(one.check, mentions(one.mend, "start n3")) for one in examine(cluster)] == [("quorum", True)]
     assert cluster.members[2].entries_behind == (50_000 if match_index else None)
@@ -518,10 +564,10 @@ def test_doctor_suggests_to_disarm_the_alarm_of_a_dead_member_only_if_the_others
     reports = healthy()
     over_quota(reports)
     without("n2", reports)
-    ((what, mend),) = alarm_advice(cluster_of(reports, {2: "connection refused"}))
+    ((what, mend),) = alarm_advice(cluster_of(reports, {2: REFUSED}))
 
     every("storage", database_bytes_in_use=3 << 30)(reports)
-    ((_, mend_if_full),) = alarm_advice(cluster_of(reports, {2: "connection refused"}))
+    ((_, mend_if_full),) = alarm_advice(cluster_of(reports, {2: REFUSED}))
 
     assert mentions(what, "NOSPACE", "n2", "gone")
     assert mend.startswith("raftkv alarm disarm")

@@ -2,15 +2,16 @@
 
 import pytest
 
+from raftkv.diagnosis.doctor.cluster import Trouble
 from raftkv.diagnosis.doctor.finding import Level
 from raftkv.diagnosis.doctor.quorum import may_stop
 from raftkv.diagnosis.doctor.summary import examine, summary
 from raftkv.diagnosis.doctor.tie_breaker import described
-from raftkv.net.connect_reason import reason_of
-from tests.diagnosis.doctor.reports import cluster_of, healthy, mentions, without
+from raftkv.net.hindrance import Hindrance
+from tests.diagnosis.doctor.reports import REFUSED, SILENT, cluster_of, healthy, mentions, without
 from tests.diagnosis.doctor.zoned import Zoned
 
-TOO_EARLY = "the server's certificate is not valid: certificate is not yet valid"
+TOO_EARLY = Trouble("certificate is not yet valid", Hindrance.TLS)
 
 
 def found(cluster):
@@ -85,11 +86,12 @@ def test_a_record_that_refuses_writes_is_no_reason_to_force_a_new_cluster():
     [
         (TOO_EARLY, "first check the certificates and the clock of n2"),
         (
-            "temporary failure in name resolution",
+            Trouble("temporary failure in name resolution", Hindrance.LOOKUP),
             "start n2 or n3 again, or if they run, repair the lookup of the host name of n2",
         ),
-        ("connection refused", "start n2 or n3 again"),
-        (reason_of(ConnectionResetError(), tls=True), "start n2 or n3 again"),
+        (REFUSED, "start n2 or n3 again"),
+        (Trouble("it closed the connection", Hindrance.HUNG_UP), "start n2 or n3 again"),
+        (SILENT, "start n2 or n3 again, or if they run, check whether they are paused or cut off"),
     ],
 )
 def test_visible_causes_precede_the_offer_to_force_a_new_cluster(trouble, beginning):
@@ -100,11 +102,12 @@ def test_visible_causes_precede_the_offer_to_force_a_new_cluster(trouble, beginn
     mend = found(cluster_of(reports))["quorum"].mend
 
     assert mend.startswith(beginning)
-    assert "--force-new-cluster" in mend
+    assert mentions(mend, "hosts are off, and only then", "n1", "recovery.md#a-quorum-is-lost-for-good")
+    assert ("--force-new-cluster" in mend) == (trouble is REFUSED)
 
 
 @pytest.mark.parametrize(
-    ("down", "outage"), [("c1", "zone c is down"), ("b1 b2 c1", "zones b and c are down"), ("b1", None)]
+    ("down", "outage"), [("c1", "zone c is down"), ("b1 b2", "zone b is down"), ("b1 b2 c1", None), ("b1", None)]
 )
 def test_a_zone_that_is_down_is_the_first_finding(down, outage):
     state = summary(Zoned.of("a1 a2 b1 b2 c1", wanted=5, down=set(down.split())).cluster())

@@ -10,7 +10,7 @@ from raftkv.diagnosis.doctor.spares import next_change, replacements
 from raftkv.diagnosis.doctor.summary import examine, summary
 from raftkv.diagnosis.why.timeline import merge
 from raftkv.pb import report_pb2
-from tests.diagnosis.doctor.reports import NOW, cluster_of, healthy, mentions, without
+from tests.diagnosis.doctor.reports import NOW, REFUSED, cluster_of, healthy, mentions, without
 from tests.diagnosis.why.flights import Book
 
 
@@ -37,7 +37,7 @@ def test_the_doctor_announces_which_spare_replaces_a_lost_member() -> None:
     gone = report_pb2.Gone(member=3, seconds=181)
     reports = with_spare(gone=[gone], promoted=[4], demoted=[3], wait=119)
     without("n3", reports)
-    cluster = cluster_of(reports, {3: "connection refused"})
+    cluster = cluster_of(reports, {3: REFUSED})
 
     (finding,) = examine(cluster)
 
@@ -49,7 +49,7 @@ def test_the_doctor_says_which_spare_has_replaced_a_member_that_has_not_come_bac
     reports = with_spare(ready=[])
     without("s1", reports)
     n1 = Book("n1").say(NOW - 720, "voters", 3, promoted=["n3"], demoted=["s1"], gone_s=300.0)
-    cluster = cluster_of(reports, {4: "connection refused"})
+    cluster = cluster_of(reports, {4: REFUSED})
 
     found = examine(replace(cluster, replaced=replacements(merge([n1.record()]), NOW)))
 
@@ -69,6 +69,6 @@ def test_the_doctor_reports_that_no_spare_is_left() -> None:
     reports = with_spare(ready=[])
     without("s1", reports)
 
-    found = {finding.check: finding.what for finding in examine(cluster_of(reports, {4: "connection refused"}))}
+    found = {finding.check: finding.what for finding in examine(cluster_of(reports, {4: REFUSED}))}
 
     assert mentions(found["spares"], "no spare", "s1")

@@ -9,7 +9,7 @@ from raftkv.diagnosis.doctor.quorum import StopVerdict, may_stop
 from raftkv.diagnosis.doctor.summary import examine
 from raftkv.diagnosis.doctor.tie_breaker import described
 from raftkv.pb import report_pb2
-from tests.diagnosis.doctor.reports import DAY_S, NOW, cluster_of, healthy, mentions, without
+from tests.diagnosis.doctor.reports import DAY_S, NOW, REFUSED, cluster_of, healthy, mentions, without
 
 ADDRESS = "http://10.0.0.9:2379"
 
@@ -56,7 +56,7 @@ def test_with_an_unreachable_record_the_advice_is_to_make_it_reachable() -> None
     reports["n1"].leader = 0
     without("n2", reports)
 
-    found = examine(cluster_of(reports, {2: "connection refused"}))
+    found = examine(cluster_of(reports, {2: REFUSED}))
 
     assert [one.why for one in found if one.check == "tie-breaker"] == ["n1 cannot continue alone"]
     assert [one.mend for one in found if one.check == "quorum"] == [
@@ -107,7 +107,7 @@ def test_the_member_that_was_lost_in_a_takeover_votes_by_itself_after_its_return
     reports["n2"].voters[:] = [2]
     reports["n2"].leader = 2
 
-    found = examine(cluster_of(reports, {1: "connection refused"}))
+    found = examine(cluster_of(reports, {1: REFUSED}))
 
     assert (found[0].check, found[0].level) == ("quorum", Level.CRITICAL)
     assert mentions(found[0].mend, "start n1", "automatically")
@@ -151,7 +151,7 @@ def test_show_says_that_nobody_serves_if_the_only_voter_is_dead() -> None:
     reports["n2"].leader = 0
     without("n1", reports)
 
-    assert mentions(described(cluster_of(reports, {1: "connection refused"}))[-1], "no quorum", "no member")
+    assert mentions(described(cluster_of(reports, {1: REFUSED}))[-1], "no quorum", "no member")
 
 
 def test_show_says_that_one_voter_does_not_need_the_record() -> None:
@@ -180,7 +180,7 @@ def test_with_one_of_four_members_missing_the_doctor_names_those_that_must_not_f
     for name in ("n2", "n3"):
         reports[name].tie_breaker.trouble = "connection refused"
 
-    (finding,) = [one for one in examine(cluster_of(reports, {4: "connection refused"})) if one.check == "quorum"]
+    (finding,) = [one for one in examine(cluster_of(reports, {4: REFUSED})) if one.check == "quorum"]
 
     assert mentions(finding.what, "n1 must not fail", "n4")
 

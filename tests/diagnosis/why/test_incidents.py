@@ -99,7 +99,7 @@ def test_the_explanation_of_a_crash_is_complete() -> None:
 
     assert story.splitlines() == [
         "n3 died; n2 became leader in term 2 after 24 ms",
-        "n1 and n2 lost n3 (connection closed, reconnect refused for n1 and n2); last message 34 ms before",
+        "n1 and n2 lost n3 (Stream removed (Socket closed), reconnect refused for n1 and n2); last message 34 ms before",
         "n1 requested pre-votes for term 2 (n3 is gone); n2 refused (last message from n3 30 ms before)",
         "n2 requested pre-votes for term 2 (n3 is gone); n1 granted",
         "n2 requested votes for term 2; n1 granted",
@@ -228,7 +228,7 @@ def test_a_node_that_stopped_by_itself_is_reported_with_its_error() -> None:
     failover = last(merged(n1, n2, n3))
 
     assert (failover.cause, failover.detail) == (Cause.FAILED, "StorageError: input/output error")
-    assert "n2 and n3 lost n1 (connection reset); last message 12 ms before" in told(failover)
+    assert "n2 and n3 lost n1 (Connection reset by peer); last message 12 ms before" in told(failover)
 
 
 def test_a_node_without_a_record_is_not_reported_as_stopped() -> None:
@@ -460,7 +460,7 @@ def test_repeated_events_are_counted() -> None:
 
     (event,) = merged(book).events
 
-    assert narration.sentence(event) == "n1 lost n2 (connection closed) (and 17 more times)"
+    assert narration.sentence(event) == "n1 lost n2 (Socket closed) (and 17 more times)"
 
 
 @pytest.mark.long
@@ -524,7 +524,9 @@ def test_a_leader_that_continues_without_half_of_the_voters_is_told() -> None:
     failover = last(merged(n1, n2))
 
     assert narration.headline(failover) == "n2 did not respond; n1 continued alone in term 2 after 20 ms"
-    assert "n1 lost n2 (connection reset, reconnect refused for n1); last message 20 ms before" in told(failover)
+    assert "n1 lost n2 (Connection reset by peer, reconnect refused for n1); last message 20 ms before" in told(
+        failover
+    )
 
 
 def without_record() -> tuple[Book, Book]:

@@ -29,6 +29,11 @@ def after(*drills, stored=None, zones="abc"):
     return stored
 
 
+def test_a_drill_has_no_longest_outage_if_one_round_was_not_measured():
+    assert after([good_round(), good_round()]).outage_s == 0.04
+    assert not after([good_round(), good_round(write_outage_s=None, problems=["no restart"])]).outage_s
+
+
 @pytest.mark.parametrize(("failing", "passing"), [("a", LEADER), (LEADER, "a"), ("a", "b")])
 def test_a_failed_drill_keeps_its_alert_until_the_same_target_passes(failing, passing):
     kept = after(passes(passing), fails(failing), passes(passing))

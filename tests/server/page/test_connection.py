@@ -63,12 +63,15 @@ def test_the_page_passes_a_hanging_member_and_shows_the_lost_quorum(cluster, pag
         page.see("#contact", "served by n3")
         page.see("#spare", "no quorum")
         page.see("#queues h2", "Not up to date: no quorum")
-        page.wait(lambda: page.run(HAS_COLOUR, "#members td") and not page.texts("#lost"), "current members")
+        page.wait(lambda: page.run(HAS_COLOUR, "#members td"), "current members")
+        page.see("#lost", "No quorum here")
+        page.see("#findings", "2 of 3 voters do not answer")
         assert not page.run(HAS_COLOUR, "#queues table")
     finally:
         cluster.resume("n1", "n2")
 
     page.wait(lambda: page.run(HAS_COLOUR, "#queues table"), "a current table")
+    assert not page.texts("#lost")
 
 
 def test_nothing_is_green_while_all_members_hang_and_one_answer_ends_that(cluster, page):
@@ -83,7 +86,7 @@ def test_nothing_is_green_while_all_members_hang_and_one_answer_ends_that(cluste
 
         cluster.resume("n1")
         page.see("#spare", "no quorum")
-        page.wait(lambda: not page.texts("#lost"), "no notice")
+        page.see("#lost", "No quorum here")
     finally:
         cluster.resume("n1", "n2", "n3")
 

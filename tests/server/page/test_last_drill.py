@@ -14,11 +14,11 @@ from tests.needs import needs
 @pytest.mark.long
 @needs("chromium", "chromedriver")
 def test_an_open_page_shows_both_kinds_of_drills_and_lets_them_age(browser, cluster):
-    zones = updated(None, [good_round(zone="a", problems=["too slow"])], 1, "a", now=time.time())
+    zones = updated(None, [good_round(zone="a", write_outage_s=None, problems=["too slow"])], 1, "a", now=time.time())
     with raftkv.connect(cluster.endpoint("n1")) as kv:
         kv.put(KEY, zones.to_bytes())
         browser.go(f"http://{cluster.endpoint('n1')}/")
-        browser.see("#drill", "Zones: failed")
+        browser.see("#drill", "Zones: failed.*the outage was not measured")
         kv.put(KEY, updated(zones, [good_round()], 1, "a", now=time.time()).to_bytes())
         browser.wait(lambda: len(browser.texts("#drill figure")) == 2)
 

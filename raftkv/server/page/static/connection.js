@@ -75,16 +75,17 @@ function judge(show) {
   const needsOther = isLost() || (!why && !cluster.has_quorum);
   if (!needsOther) elsewhere = null;
   else if (now() >= searchAt) goElsewhere();
-  showNotice();
+  showNotice(needsOther);
 }
 
-function showNotice() {
+function showNotice(needsOther) {
   const [text, button] = byId("lost").children;
   const lost = `This node does not answer. ${hasDraft() ? "Your text stays here until it is back." : "Everything in grey is old."} `;
-  say(text, isLost() ? lost : "This node is cut off from a member that is running. The others may have a quorum. ");
+  const cutOff = "This node is cut off from a member that is running. The others may have a quorum. ";
+  say(text, isLost() ? lost : elsewhere ? cutOff : "No quorum here: writes fail, and everything in grey is old. ");
   button.hidden = !elsewhere;
   button.onclick = () => continueAt(elsewhere, fragmentInView(), { inNewTab: true });
-  byId("lost").hidden = !isLost() && !elsewhere;
+  byId("lost").hidden = !needsOther;
 }
 
 /**

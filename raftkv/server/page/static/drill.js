@@ -26,7 +26,8 @@ export function showDrill(outer) {
 
 function resultOf(drill) {
   const verdict = element("b", { class: drill.passed ? "good" : "bad" }, drill.passed ? "passed" : "failed");
-  const details = ` ago, on ${day(drill.at)} at ${clock(drill.at)}; at most ${milliseconds(drill.outage_ms)} without a write or a read`;
+  const outage = drill.outage_ms ? `at most ${milliseconds(drill.outage_ms)} without a write or a read` : "the outage was not measured";
+  const details = ` ago, on ${day(drill.at)} at ${clock(drill.at)}; ${outage}`;
   return element(
     "div",
     {},

@@ -15,24 +15,26 @@ export function colourOf(name) {
 
 export function showState(cluster) {
   const dependsOnZone = cluster.zones && !cluster.zones.any_may_fail;
-  byId("state").dataset.level = cluster.has_quorum && cluster.spare > 0 && !dependsOnZone ? "good" : "critical";
+  byId("state").dataset.level = cluster.level;
   const zones = byId("zones");
   zones.hidden = !cluster.zones?.summary;
   zones.className = dependsOnZone ? "bad" : "good";
   say(zones, cluster.zones?.summary ?? "");
   const spare = byId("spare");
-  say(spare.querySelector("b"), cluster.has_quorum ? cluster.spare : "!");
-  say(spare.querySelector("span"), cluster.has_quorum ? "more may fail" : "no quorum");
+  const [figure, words] = !cluster.has_quorum ? ["!", "no quorum"] : cluster.headline ? ["!", cluster.headline] : [cluster.spare, "more may fail"];
+  say(spare.querySelector("b"), figure);
+  say(spare.querySelector("span"), words);
   const outage = cluster.zones?.outage?.replace(/^z/, "Z");
-  const lead = [outage, cluster.leader ? `${cluster.leader} leads` : "No leader"].filter(Boolean).join(" · ");
+  const noLeader = cluster.headline === words ? "No leader" : cluster.headline;
+  const lead = [outage, cluster.has_quorum ? `${cluster.leader} leads` : noLeader].filter(Boolean).join(" · ");
   say(document.querySelector("#leading h1"), lead);
-  document.title = `${cluster.has_quorum ? cluster.spare : "!"} · ${lead} · raftkv`;
-  const since = cluster.leader_since
+  document.title = `${figure} · ${lead} · raftkv`;
+  const since = cluster.has_quorum && cluster.leader_since
     ? `since ${clock(cluster.leader_since)}, for ${duration(Math.max(0, cluster.clock - cluster.leader_since))} · term ${cluster.term} · `
     : "";
-  // Without a leader, no voter serves, but some might answer.
+  // Without a quorum, no voter serves, but some might answer.
   const answering = cluster.members.filter((member) => member.is_voter && !member.trouble).length;
-  const voters = cluster.leader
+  const voters = cluster.has_quorum
     ? `${cluster.serving} of ${cluster.voters} voters available`
     : `${answering} of ${cluster.voters} voters ${answering === 1 ? "answers" : "answer"}`;
   say(byId("since"), `${since}${voters} · revision ${count(cluster.revision)}${cluster.next_change ? ` · ${cluster.next_change}` : ""}`);
@@ -172,6 +174,7 @@ function showLink(cell, member, other) {
   cell.className = trouble ? "cut" : "";
   cell.title = link ? (trouble ?? `last message ${milliseconds(link.heard_ms)} ago`) : "";
   if (member.name === other.name) say(cell, "");
-  else if (!link) say(cell, "?");
-  else say(cell, trouble ? "cut" : link.round_trip_ms.toFixed(link.round_trip_ms < 10 ? 2 : 0));
+  else if (link && trouble) say(cell, "cut");
+  else if (!link?.round_trip_ms || other.trouble) say(cell, "?"); // The time is that of earlier messages.
+  else say(cell, link.round_trip_ms.toFixed(link.round_trip_ms < 10 ? 2 : 0));
 }

@@ -7,7 +7,7 @@ const SHOWN = 12;
 export function showStories({ failovers, absences, exchanges }) {
   const stories = [
     ...failovers.map((one) => ({ ...one, at: one.began_at })),
-    ...absences.map((one) => ({ ...one, at: one.back_at ?? one.began_at, story: [], events: [] })),
+    ...absences.map((one) => ({ ...one, story: [], events: [] })),
     ...exchanges.map((one) => ({ ...one, story: [], events: [] })),
   ];
   stories.sort((one, other) => other.at - one.at);
