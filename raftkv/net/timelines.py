@@ -1,4 +1,4 @@
-"""Tells a client whether history that it has seen is gone, after a restore or `--force-new-cluster`. No I/O.
+"""Tells a client whether history that it has seen is gone, after a restore, a force or a start from a copy. No I/O.
 
 Each of these begins a new *timeline*, and the store records the *branch*: the last revision that it shares with the old one.
 
@@ -6,7 +6,7 @@ Each of these begins a new *timeline*, and the store records the *branch*: the l
     timeline B                 └────────────────────── 900
 
 A client that has seen revision 400 of A is told. One that has seen only 100 continues. Restarts, elections and rebuilt
-members begin no timeline. The ID of a timeline is that of its cluster, except after a force. A backup archive numbers
+members begin no timeline. The ID of a timeline is that of its cluster, except after a force or a copy. A backup archive numbers
 its timelines by itself, because a gap in its log also begins one.
 
 The store itself refuses lost revisions, and ends leases (`raftkv.state.machine.jumps`). This check of watches covers
@@ -14,7 +14,8 @@ what it cannot see:
 
 - A restore with `--keep-revision` that has lost writes nevertheless.
 - A cluster that was created again with the same flags. It has the same ID, but another founder (`raftkv.lineage`).
-- A restored etcd, as long as it is behind the client.
+- A restored etcd, or a disk that was rolled back, as long as it is behind the client. On the same timeline, the server
+  might only lag, so a linearizable read decides.
 
 Servers name their branches when they accept a watch. Other responses from which the client can take a revision name
 their timeline, because a new watch can begin at that revision.
@@ -25,8 +26,11 @@ Source: PostgreSQL's manual, "Timelines".
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from raftkv.pb import rpc_pb2, store_pb2
+
+_GONE_BACK: Final = "the store has gone back to revision {}, as after a restore, but this client has seen revision {}"
 
 
 def timeline_of(cluster_id: int, branches: Sequence[store_pb2.Branch]) -> int:
@@ -84,9 +88,14 @@ class SeenHistory:
 
 
 class WatchTimeline:
-    """The timeline of one watch. Its start revision is taken to be from the timeline that the client has last seen."""
+    """The timeline of one watch. Its start revision is taken to be from the timeline that the client has last seen.
+
+    Attributes:
+        unreached_revision: one that the watch has seen, and that its server lacked when it accepted the watch; 0: none.
+    """
 
     def __init__(self, history: SeenHistory) -> None:
+        self.unreached_revision = 0
         self._history = history
         self._timeline = history.timeline
         self._founder = 0
@@ -105,12 +114,20 @@ class WatchTimeline:
         if self._founder and named.founder not in (0, self._founder):
             why = "the store has gone back, because its cluster was created again or replaced"
         elif present and timeline not in (0, present) and seen > (shared := _shared(header, named.branches, timeline)):
-            seen = max(seen, history.revision_in(timeline))
-            why = f"the store has gone back to revision {shared}, as after a restore, but this client has seen revision {seen}"
+            why = _GONE_BACK.format(shared, max(seen, history.revision_in(timeline)))
         else:
             self._timeline, self._founder = present or timeline, named.founder or self._founder
+            self.unreached_revision = seen if seen > header.revision else 0
             return ""
         history.report_loss(timeline, named.founder, why)
+        return why
+
+    def check_read(self, revision: int) -> str:
+        """Like `check`, for the revision of a linearizable read at that server."""
+        if revision >= self.unreached_revision:
+            return ""
+        why = _GONE_BACK.format(revision, self.unreached_revision)
+        self._history.report_loss(self._timeline, self._founder, why)
         return why
 
 

@@ -19,10 +19,11 @@ class LeaderEntry:
     def is_due(self) -> bool:
         return self._raft.role is RoleName.LEADER and self._appended_term != self._raft.term
 
-    def append(self, command: store_pb2.Command) -> None:
-        """The entry stays due if the log accepts none now, as during a transfer of the leadership."""
+    def append(self, command: store_pb2.Command) -> bool:
+        """Returns False, and the entry stays due, if the log accepts none now, as during a transfer of the leadership."""
         try:
             self._raft.propose([Proposal(own_batch(command))])
         except ProposalDropped:
-            return
+            return False
         self._appended_term = self._raft.term
+        return True

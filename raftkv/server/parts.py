@@ -20,6 +20,7 @@ from raftkv.server.profiles import Profiles
 from raftkv.server.space.capacity import Capacity
 from raftkv.state.machine import StateMachine
 from raftkv.storage import WalWriter
+from raftkv.storage.fingerprint import Fingerprint
 from raftkv.system.disk import PinnedDirectory
 from raftkv.transport import PeerTransport
 
@@ -35,6 +36,8 @@ class Start:
         listened_urls: the member's peer URLs that lead to this node.
         publishes_peer_urls: whether the cluster's only member writes its new peer URLs to the member table.
         tie_breaker: the cluster's latest record, which might be named only in the log.
+        fingerprint: that of the data directory, which is taken.
+        own_jump: the jump that this member must propose, because its files are a copy.
     """
 
     is_new: bool
@@ -43,6 +46,8 @@ class Start:
     listened_urls: tuple[str, ...]
     publishes_peer_urls: bool
     tie_breaker: store_pb2.TieBreaker | None
+    fingerprint: Fingerprint
+    own_jump: store_pb2.Jump | None
 
 
 @dataclass(frozen=True, kw_only=True)

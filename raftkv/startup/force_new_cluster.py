@@ -59,8 +59,8 @@ READ_S = 5.0
 log = logging.getLogger("raftkv.server")
 
 
-async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: ClientContext | None) -> None:
-    """Append entries that remove all other members, unless this was done before.
+async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: ClientContext | None) -> bool:
+    """Append entries that remove all other members. Returns False if this was done before.
 
     The log and the state must not be open yet. `tls` is for checking that no other member still runs.
 
@@ -73,7 +73,7 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
         log.warning(
             "--force-new-cluster is ignored: it was carried out before. Leave it out, or remove %s to repeat it", done
         )
-        return
+        return False
     fencing = Fencing(
         keeps_revision=config.keep_revision,
         keeps_leases=config.keep_leases,
@@ -109,6 +109,7 @@ async def force_new_cluster(config: ServerConfig, data_dir: DataDir, tls: Client
     with disk_errors(f"cannot create {done}"):
         done.touch()
         sync_directory(data_dir.path)
+    return True
 
 
 def _jump_entry(after: Entry, jump: store_pb2.Jump, table: MemberTable, cluster_id: int) -> Entry:

@@ -7,6 +7,7 @@
     format        encoding of segments and records                                             format
     set_aside     keeps data that a member can no longer use                                   set_aside
     refusal       records that the data was refused, so that it stays refused                  refusal
+    Fingerprint   tells the files from copies of them                                          fingerprint
     PeerRecords   ids of the peers' data: a peer that has lost its data must not vote          peer_records
     FlightFile    lines of the flight record, limited in size                                  flight_file
     FileSystem    the file operations that this package uses; tests replace the disk           files

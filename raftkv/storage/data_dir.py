@@ -4,6 +4,7 @@
                raftkv.json    format, identity, data id, runs, first term, checksum; replaced atomically
                peers.json     ids of the peers' data (`PeerRecords`)
                refused.json   why the data must not be used again, if it was refused (`refusal`)
+               fingerprint/   tells these files from copies of them (`fingerprint`)
                wal/           the write-ahead log (`Wal`)
                state/         files of the state machine
                set-aside/     data of earlier members that was damaged or outdated (`set_aside`)
@@ -39,7 +40,9 @@ FORMAT_FILE: Final = "raftkv.json"
 LOCK_FILE: Final = "LOCK"
 _TEMPORARY: Final = FORMAT_FILE + ".tmp"
 SET_ASIDE: Final = "set-aside"
-_NOT_DATA: Final = frozenset({LOCK_FILE, _TEMPORARY, PEERS_TEMPORARY, SET_ASIDE, "lost+found", "fixtures", "flight"})
+_NOT_DATA: Final = frozenset(
+    {LOCK_FILE, _TEMPORARY, PEERS_TEMPORARY, SET_ASIDE, "lost+found", "fixtures", "flight", "fingerprint"}
+)
 """Files and directories with these names are not data of a member. `fixtures` contains self-signed certificates. The
 flight record in `flight` can cover several members that have used the directory one after the other.
 """

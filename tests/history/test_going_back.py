@@ -1,4 +1,4 @@
-"""Clients keep running while the store goes back, by a snapshot restore, a backup restore, or `--force-new-cluster`."""
+"""Clients keep running while the store goes back, by a snapshot restore, a backup restore, a force or a copy."""
 
 from __future__ import annotations
 
@@ -87,9 +87,9 @@ class Store:
         saved, data_dir = self.directory / "saved", self.node.data_dir
         self.node.kill()
         shutil.rmtree(data_dir)
-        if way == "force":
+        if way in ("force", "copy"):
             subprocess.run(["cp", "-a", saved, data_dir], check=True)
-            self.start("--force-new-cluster", *flags, has_second=has_second)
+            self.start(*["--force-new-cluster"] * (way == "force"), *flags, has_second=has_second)
             return "\n".join(self.node.lines)
         member = ("--name", "n1", "--data-dir", data_dir, "--initial-advertise-peer-urls", self.peer)
         done = command(way, "restore", saved, *member, *flags)
@@ -142,7 +142,7 @@ class Application:
             self.lock.require()
 
 
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("way", [*WAYS, "copy"])
 def test_clients_find_out_that_the_store_has_gone_back(store, way, caplog):
     connected, late = Application(store.client(), "connected"), Application(store.client(store.second), "late")
     kv, runs = connected.kv, []
@@ -220,6 +220,81 @@ def test_clients_of_a_planned_move_keep_their_leases_and_revisions(store, way, c
     )  # Renewed.
     application.lock.require()
     assert "gone back" not in caplog.text
+
+
+def shell(store, line):
+    subprocess.run(line, shell=True, check=True, cwd=store.directory)
+
+
+@pytest.mark.parametrize("is_running", [False, True], ids=["stopped", "running"])
+def test_a_copy_over_the_existing_files_lowers_no_token_and_no_term(store, is_running):
+    kv = store.client()
+    if is_running:
+        store.save("copy")
+    else:
+        store.node.stop()
+        shell(store, "cp -a n1 saved")
+        store.start()
+        store.start()
+    lost_revision, term = store.write(LOST_COUNT), kv.status().raft_term
+    store.node.stop()
+
+    shell(store, "cp -a saved/. n1")
+    store.start()
+
+    assert sum("is a copy" in line for line in store.node.lines) == 1
+    assert (kv.put("k", "new").revision > lost_revision, kv.status().raft_term > term) == (True, True)
+    expect_the_same_timeline(store, store.start)
+
+
+def expect_the_same_timeline(store, restart):
+    kv = store.client()
+    with lasting_lease(kv) as lease:
+        revision = store.write(1)
+        with kv.watch("k", revision=revision + 1) as watch:
+            restart()
+
+            assert store.client().put("k", "after the restart", lease=lease.id).revision == revision + 1
+            assert [event.text for event in watch.next(timeout=WAIT_S)] == ["after the restart"]
+
+
+def test_new_owners_and_a_new_database_file_end_nothing(store):
+    def maintain():
+        store.client().maintenance.defragment(store.first)
+        store.node.kill()
+        assert command("defrag", "--data-dir", store.node.data_dir).code == 0
+        shell(store, "chown -R $(id -u) n1 && chmod -R u+rw n1 && mv n1 moved && mv moved n1")
+        store.start()
+
+    expect_the_same_timeline(store, maintain)
+
+
+def test_a_member_among_several_voters_does_not_jump_on_a_copy(hosts):
+    hosts.up((1, 2, 3), *hosts.three)
+    hosts.stop(2, 3)
+    hosts.replace_disk(2, hosts.copy(2))
+
+    hosts.up(2, *hosts.three)
+
+    with raftkv.connect(hosts.client_urls[2], timeout=WAIT_S) as kv:
+        assert kv.put("k", "v").revision == 2
+
+
+def test_a_watch_finds_out_that_the_store_is_behind_it(store):
+    """A disk that is rolled back keeps the fingerprint, so the store does not jump."""
+    kv = store.client()
+    store.save("copy")
+    with kv.watch("k") as watch:
+        store.write(LOST_COUNT)
+        kv.put("k", "lost")
+        watch.next(timeout=WAIT_S)
+        store.node.kill()
+        shell(store, "rm -r n1/state n1/wal && cp -a saved/state saved/wal n1")
+
+        store.start()
+
+        with pytest.raises(Compacted, match="the store has gone back to revision 1,"):
+            watch.next(timeout=WAIT_S)
 
 
 @pytest.mark.parametrize("flags", [(), ("--keep-revision",)], ids=["one lost revision", "no jump"])
@@ -384,7 +459,7 @@ async def test_a_holder_finds_out_if_the_store_goes_back_before_it_watches_its_k
         assert await leader.lost.wait(WAIT_S)
 
 
-@pytest.mark.parametrize("way", ["snapshot", "force"])
+@pytest.mark.parametrize("way", ["snapshot", "force", pytest.param("copy", marks=pytest.mark.rotated)])
 def test_no_revision_repeats_and_a_member_that_joins_later_agrees(store, way):
     saved_revision = store.write(3)
     store.save(way)
@@ -421,7 +496,7 @@ def test_etcds_flags_raise_the_revision_further_and_compact_the_history(store, w
         store.client().get("other", revision=saved_revision)
 
 
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("way", [*WAYS, "copy"])
 def test_history_and_revert_reach_back_across_the_jump(store, way):
     kv = store.client()
     first = kv.put("app/k", "first").revision

@@ -51,6 +51,14 @@ def test_a_cluster_with_the_same_id_and_another_founder_has_another_history(foun
     assert bool(why_gone(watch, header(A, 900, founder=founder), 400)) is is_gone
 
 
+@pytest.mark.parametrize(("server", "store", "is_gone"), [(5, 399, True), (5, 400, False), (400, 400, False)])
+def test_a_read_tells_a_store_that_has_gone_back_from_a_member_that_lags(server, store, is_gone):
+    watch = WatchTimeline(SeenHistory())
+    why_gone(watch, header(A, server), 400)
+
+    assert (bool(watch.unreached_revision), bool(watch.check_read(store))) == (server < 400, is_gone)
+
+
 def test_a_loss_is_reported_once():
     lines = []
     history = SeenHistory(lines.append)

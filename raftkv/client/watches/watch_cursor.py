@@ -235,6 +235,16 @@ class WatchCursor:
         self._arrived += [_event(event) for event in response.events if self._is_new(event.kv.mod_revision)]
         return [] if response.fragment else self._batches()
 
+    @property
+    def is_ahead_of_server(self) -> bool:
+        """Whether the watch has resumed at a server that lacked a revision which it has seen."""
+        return bool(self.resume_count and self._timeline.unreached_revision)
+
+    def check_store(self, revision: int) -> None:
+        """Raise Compacted if the watch is also ahead of `revision`, which a linearizable read has returned since."""
+        if why_gone := self._timeline.check_read(revision):
+            raise Compacted(f"{COMPACTED}: {why_gone}", compact_revision=revision)
+
     def _check_timeline(self, header: rpc_pb2.ResponseHeader) -> None:
         why_gone = self._timeline.check(header, start_revision=self._first, received_revision=self.revision)
         if why_gone:

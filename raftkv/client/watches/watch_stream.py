@@ -73,6 +73,10 @@ class Subscription:
         self.is_left = False
         self.is_pausing = False
 
+    @property
+    def connection(self) -> Connection:
+        return self._stream.connection
+
     def pause(self) -> None:
         """Cancel the watch at the server. Responses that were already sent still arrive. To continue, add the watch to
         a stream again.

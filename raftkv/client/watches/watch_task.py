@@ -11,12 +11,14 @@ from collections import deque
 from collections.abc import Awaitable
 from typing import Final
 
-from raftkv.client.transport.outcomes import failure_of
+from raftkv.client.operation import RANGE
+from raftkv.client.transport.connection import Connection
+from raftkv.client.transport.outcomes import CallFailed, failure_of
 from raftkv.client.transport.rights import Right, name_right
 from raftkv.client.watches.watch_cursor import WatchBatch, WatchCursor, WatchEvent
-from raftkv.client.watches.watch_pool import FINAL, WatchPool
+from raftkv.client.watches.watch_pool import FINAL, LIFE_S, WatchPool
 from raftkv.client.watches.watch_stream import ALL_WATCHES, Sharing, Subscription, WatchStream
-from raftkv.errors import Cancelled, Code, Outcome, RequestError
+from raftkv.errors import Cancelled, Code, Compacted, Outcome, RequestError
 from raftkv.net.grpc_status import End
 from raftkv.pb import rpc_pb2
 
@@ -97,6 +99,7 @@ class WatchTask:
         self._task: asyncio.Task[None] | None = None
         self._place: Subscription | None = None
         """The watch on the current server's stream."""
+        self._checking: asyncio.Task[None] | None = None
         self._left: asyncio.Future[End | RequestError | None]
         """Completed when the current stream no longer serves the watch. The result is the error that has ended the
         watch, or the argument of `parted`.
@@ -197,6 +200,9 @@ class WatchTask:
             why = await self._left
         finally:
             place.leave()
+            if self._checking is not None:
+                self._checking.cancel()
+                self._checking = None
             self._place, self.cursor.is_interrupted = None, self.cursor.is_created
         if why is None:
             while not self.buffer.has_room:
@@ -211,6 +217,19 @@ class WatchTask:
             self.trouble = f"{stream.connection.address}: {error.message}"
         return place.watch_id is not None
 
+    async def _check_store(self, connection: Connection) -> None:
+        """End the watch if the whole store is behind it. It would silently miss the changes up to its position."""
+        request = rpc_pb2.RangeRequest(key=self.cursor.key, count_only=True).SerializeToString()
+        while True:
+            try:
+                self.cursor.check_store((await connection.call_unary(RANGE, request, LIFE_S)).header.revision)
+            except Compacted as error:
+                self._leave(error)
+            except CallFailed:
+                await asyncio.sleep(_RETRY_MAX_S)
+                continue
+            return
+
     # Called by the stream ---------------------------------------------------------------------------------------------
 
     def heard(self, response: rpc_pb2.WatchResponse) -> None:
@@ -220,6 +239,8 @@ class WatchTask:
         except RequestError as error:
             self._leave(error)
             return
+        if response.created and self.cursor.is_ahead_of_server and self._place is not None:
+            self._checking = asyncio.create_task(self._check_store(self._place.connection))
         for batch in batches:
             self.buffer.append(batch)
         if response.watch_id == ALL_WATCHES:

@@ -1,7 +1,7 @@
 """The *jump*: one log entry that protects the clients of a history that is gone.
 
-After `snapshot restore`, `backup restore`, `--force-new-cluster` and `migrate`, clients might know revisions, fencing
-tokens and locks that the store lacks. The jump does two things:
+After `snapshot restore`, `backup restore`, `--force-new-cluster`, `migrate` and an only voter's start from a copy, clients
+might know revisions, fencing tokens and locks that the store lacks. The jump does two things:
 
 - The revision jumps past all that any earlier history can have reached. The skipped revisions count as compacted
   (`raftkv.state.mvcc.gaps`), so a client that has seen one reads its keys again. The history before them stays.

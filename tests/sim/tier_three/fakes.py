@@ -22,6 +22,7 @@ from raftkv.node.health.flight_record import FlightRecord
 from raftkv.raft.tie_breaker import TieBreakerRecord
 from raftkv.server import Answers, server
 from raftkv.server.background import tasks, tie_breaker
+from raftkv.server.background.fingerprint import FingerprintKeeper
 from raftkv.server.calls import ranges
 from raftkv.server.services import report
 from raftkv.startup import earlier_cluster, force_new_cluster, join, node_process, own_address, rebuilding
@@ -143,6 +144,7 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
             "random": SimpleNamespace(Random=lambda: random.Random(rng.getrandbits(64))),
         },
         tasks: {"keep_giving_back": partial(asyncio.sleep, 0)},
+        FingerprintKeeper: {"run": lambda _: asyncio.sleep(0)},  # It starts real threads.
         server.Server: {
             "_open_monitor": open_monitor,
             "_open_flight_record": lambda _, data_dir: FlightRecord(run=data_dir.incarnation, clock=network.time),
