@@ -45,6 +45,8 @@ EMPTY_REVISIONS: Final = 14
 """From this cluster version on, a full store can add a revision without changes, to compact its last deletions."""
 SIGN_OUT: Final = 14
 """From this cluster version on, a single token can be revoked."""
+KNOWN_SOURCES: Final = 14
+"""From this cluster version on, a cluster records the IDs of those that were migrated into it."""
 CLUSTER_VERSION_MIN: Final = 12
 """The highest cluster version of `OLDEST_RELEASE`. A leader raises a lower one before it appends any other command.
 

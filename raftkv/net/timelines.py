@@ -46,6 +46,25 @@ def add_branches(
     return header
 
 
+def add_origins(
+    header: rpc_pb2.ResponseHeader, branches: Sequence[store_pb2.Branch], sources: Sequence[int]
+) -> rpc_pb2.ResponseHeader:
+    """Name the timelines and clusters whose data this cluster continues."""
+    origins = (header.cluster_id, *(one.parent for one in branches), *sources)
+    header.MergeFromString(store_pb2.Branches(origins=origins).SerializeToString())
+    return header
+
+
+def origins_in(header: rpc_pb2.ResponseHeader) -> frozenset[int] | None:
+    """Return what `add_origins` has named, apart from the cluster itself; None if the server names nothing."""
+    origins = _branches_in(header).origins
+    return frozenset(origins) - {header.cluster_id} if origins else None
+
+
+def parents_in(header: rpc_pb2.ResponseHeader) -> frozenset[int]:
+    return frozenset(one.parent for one in _branches_in(header).branches)
+
+
 def _branches_in(header: rpc_pb2.ResponseHeader) -> store_pb2.Branches:
     return store_pb2.Branches.FromString(header.SerializeToString())
 
@@ -58,16 +77,21 @@ class SeenHistory:
 
     Attributes:
         timeline: that of the last response; 0: unknown.
+        ancestors: timelines from which those that the client has seen are known to descend.
     """
 
     def __init__(self, on_loss: Callable[[str], object] = str) -> None:
         self.timeline = 0
+        self.ancestors: set[int] = set()
         self._on_loss = on_loss
         self._revisions: dict[int, int] = {}
         self._reported: set[tuple[int, int]] = set()
 
     def revision_in(self, timeline: int) -> int:
         return self._revisions.get(timeline, 0)
+
+    def knows(self, timeline: int) -> bool:
+        return timeline in self._revisions or timeline in self.ancestors
 
     def note(self, timeline: int, revision: int) -> None:
         """Record a response. Some proxies name no cluster, which gives the timeline 0."""
@@ -79,6 +103,7 @@ class SeenHistory:
         """Record a response outside a batch, if it names its timeline."""
         if branches := _branches_in(header).branches:
             self.note(branches[-1].timeline, header.revision)
+            self.ancestors.add(branches[-1].parent)
 
     def report_loss(self, timeline: int, founder: int, why: str) -> None:
         """`founder` is that of today's store. It tells apart the clusters that were created with the same flags."""
@@ -111,6 +136,7 @@ class WatchTimeline:
         seen = received_revision or min(start_revision - 1, history.revision_in(timeline))
         present = timeline_of(header.cluster_id, named.branches)
         history.note(present, header.revision)
+        history.ancestors.update(one.parent for one in named.branches)
         if self._founder and named.founder not in (0, self._founder):
             why = "the store has gone back, because its cluster was created again or replaced"
         elif present and timeline not in (0, present) and seen > (shared := _shared(header, named.branches, timeline)):

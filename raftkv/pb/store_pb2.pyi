@@ -432,7 +432,7 @@ class Branch(_message.Message):
     def __init__(self, parent: _Optional[int] = ..., revision: _Optional[int] = ..., timeline: _Optional[int] = ..., bump: _Optional[int] = ...) -> None: ...
 
 class Jump(_message.Message):
-    __slots__ = ("revision_by_clock", "revision_min", "bump", "compacts", "keeps_revision", "keeps_leases", "is_pending", "parent", "timeline")
+    __slots__ = ("revision_by_clock", "revision_min", "bump", "compacts", "keeps_revision", "keeps_leases", "is_pending", "parent", "timeline", "source")
     REVISION_BY_CLOCK_FIELD_NUMBER: _ClassVar[int]
     REVISION_MIN_FIELD_NUMBER: _ClassVar[int]
     BUMP_FIELD_NUMBER: _ClassVar[int]
@@ -442,6 +442,7 @@ class Jump(_message.Message):
     IS_PENDING_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
     TIMELINE_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
     revision_by_clock: int
     revision_min: int
     bump: int
@@ -451,21 +452,26 @@ class Jump(_message.Message):
     is_pending: bool
     parent: int
     timeline: int
-    def __init__(self, revision_by_clock: _Optional[int] = ..., revision_min: _Optional[int] = ..., bump: _Optional[int] = ..., compacts: _Optional[bool] = ..., keeps_revision: _Optional[bool] = ..., keeps_leases: _Optional[bool] = ..., is_pending: _Optional[bool] = ..., parent: _Optional[int] = ..., timeline: _Optional[int] = ...) -> None: ...
+    source: int
+    def __init__(self, revision_by_clock: _Optional[int] = ..., revision_min: _Optional[int] = ..., bump: _Optional[int] = ..., compacts: _Optional[bool] = ..., keeps_revision: _Optional[bool] = ..., keeps_leases: _Optional[bool] = ..., is_pending: _Optional[bool] = ..., parent: _Optional[int] = ..., timeline: _Optional[int] = ..., source: _Optional[int] = ...) -> None: ...
 
 class SkipRevisionsRequest(_message.Message):
-    __slots__ = ("revision_min",)
+    __slots__ = ("revision_min", "source")
     REVISION_MIN_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
     revision_min: int
-    def __init__(self, revision_min: _Optional[int] = ...) -> None: ...
+    source: int
+    def __init__(self, revision_min: _Optional[int] = ..., source: _Optional[int] = ...) -> None: ...
 
 class Branches(_message.Message):
-    __slots__ = ("branches", "founder")
+    __slots__ = ("branches", "founder", "origins")
     BRANCHES_FIELD_NUMBER: _ClassVar[int]
     FOUNDER_FIELD_NUMBER: _ClassVar[int]
+    ORIGINS_FIELD_NUMBER: _ClassVar[int]
     branches: _containers.RepeatedCompositeFieldContainer[Branch]
     founder: int
-    def __init__(self, branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ..., founder: _Optional[int] = ...) -> None: ...
+    origins: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ..., founder: _Optional[int] = ..., origins: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Rebuild(_message.Message):
     __slots__ = ("lost", "new")
@@ -484,18 +490,20 @@ class TieBreaker(_message.Message):
     def __init__(self, address: _Optional[str] = ..., id: _Optional[int] = ...) -> None: ...
 
 class MemberTable(_message.Message):
-    __slots__ = ("members", "removed", "tie_breaker", "branches", "pending_jump")
+    __slots__ = ("members", "removed", "tie_breaker", "branches", "pending_jump", "sources")
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     TIE_BREAKER_FIELD_NUMBER: _ClassVar[int]
     BRANCHES_FIELD_NUMBER: _ClassVar[int]
     PENDING_JUMP_FIELD_NUMBER: _ClassVar[int]
+    SOURCES_FIELD_NUMBER: _ClassVar[int]
     members: _containers.RepeatedCompositeFieldContainer[_rpc_pb2.Member]
     removed: _containers.RepeatedScalarFieldContainer[int]
     tie_breaker: TieBreaker
     branches: _containers.RepeatedCompositeFieldContainer[Branch]
     pending_jump: Jump
-    def __init__(self, members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., removed: _Optional[_Iterable[int]] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ..., pending_jump: _Optional[_Union[Jump, _Mapping]] = ...) -> None: ...
+    sources: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, members: _Optional[_Iterable[_Union[_rpc_pb2.Member, _Mapping]]] = ..., removed: _Optional[_Iterable[int]] = ..., tie_breaker: _Optional[_Union[TieBreaker, _Mapping]] = ..., branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ..., pending_jump: _Optional[_Union[Jump, _Mapping]] = ..., sources: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class CommandBatch(_message.Message):
     __slots__ = ("origin", "incarnation", "sequence", "settled_below", "callers", "commands")
@@ -588,16 +596,18 @@ class BatchRequest(_message.Message):
     def __init__(self, commands: _Optional[_Iterable[_Union[Command, _Mapping]]] = ...) -> None: ...
 
 class BatchResponse(_message.Message):
-    __slots__ = ("header", "cluster_version", "timeline", "answers")
+    __slots__ = ("header", "cluster_version", "timeline", "origin", "answers")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_VERSION_FIELD_NUMBER: _ClassVar[int]
     TIMELINE_FIELD_NUMBER: _ClassVar[int]
+    ORIGIN_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_FIELD_NUMBER: _ClassVar[int]
     header: _rpc_pb2.ResponseHeader
     cluster_version: int
     timeline: int
+    origin: int
     answers: _containers.RepeatedCompositeFieldContainer[Answer]
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., cluster_version: _Optional[int] = ..., timeline: _Optional[int] = ..., answers: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., cluster_version: _Optional[int] = ..., timeline: _Optional[int] = ..., origin: _Optional[int] = ..., answers: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ...) -> None: ...
 
 class Answer(_message.Message):
     __slots__ = ("put", "delete_range", "txn", "compaction", "range", "failure", "increment", "lock", "claim")

@@ -12,8 +12,10 @@ import raftkv
 from raftkv.client.threads.direct_line import CALLS_BEFORE
 from raftkv.client.transport import cluster_check, own_cluster
 from raftkv.client.transport.channel import Channel
+from raftkv.config import ServerConfig
 from raftkv.lab.cluster import LocalCluster
 from raftkv.net import same_cluster
+from raftkv.offline.restoring import restore
 from raftkv.pb import paths
 from tests.client.bad_network import network_to, no_name_server
 from tests.client.in_namespace import PASSWORD, USER, restrict
@@ -30,6 +32,25 @@ PATIENT = raftkv.Limits(stall_s=WAIT_S, connect_timeout_s=WAIT_S)
 def other(tmp_path_factory):
     with servers_in(tmp_path_factory.mktemp("other")) as servers:
         yield servers.start("--initial-cluster-token", "other").ready().endpoint
+
+
+def restored_from(endpoint, servers, name):
+    """Start a cluster from a snapshot of another one, and return its endpoint."""
+    saved, data_dir = servers.directory / f"{name}.db", servers.directory / name
+    with raftkv.connect(endpoint, timeout=WAIT_S) as kv:
+        kv.snapshot(saved)
+    restore(saved, ServerConfig(data_dir=data_dir, initial_advertise_peer_urls=("http://127.0.0.1:2380",)))
+    return servers.start(data_dir=data_dir).ready().endpoint
+
+
+@pytest.fixture(scope="module")
+def family(tmp_path_factory):
+    """A cluster, two restores of it, and a restore of the first of these."""
+    with servers_in(tmp_path_factory.mktemp("family")) as servers:
+        found = {"parent": servers.start("--initial-cluster-token", "parent").ready().endpoint}
+        for name, parent in (("child", "parent"), ("sibling", "parent"), ("grandchild", "child")):
+            found[name] = restored_from(found[parent], servers, name)
+        yield found
 
 
 @pytest.fixture(params=["node", "etcd"])
@@ -165,23 +186,75 @@ def test_a_user_finds_a_mistyped_etcd_with_a_shorter_log(two_etcds, key, caplog,
         wait_for(lambda: "is not used" in caplog.text)
 
 
-def test_a_neighbour_is_followed_once_all_endpoints_lead_to_it(node, other, key, caplog):
-    with client_of(node, key) as (network, kv):
-        meet_neighbour(network, kv, key, node, other, caplog)
-        reroute(network, other, other, other)
+def test_a_restore_that_was_a_neighbour_is_followed_once_all_endpoints_lead_to_it(family, key, caplog, monkeypatch):
+    own, restored = family["parent"], family["child"]
+    with client_of(own, key) as (network, kv):
+        meet_neighbour(network, kv, key, own, restored, caplog)
+        monkeypatch.setattr(same_cluster, "GONE_S", GONE_S)
+        reroute(network, nowhere(), restored, nowhere())
+        with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
+            kv.get(key, timeout=3 * GONE_S)
 
-        assert kv.get(key).value == b"other"
+        reroute(network, restored, restored, restored)
+
+        assert kv.get(key) is None
 
 
-@pytest.mark.parametrize(("count", "restored_at"), [(1, 0), (3, 0), (3, 2)])
+@pytest.mark.parametrize(
+    ("own_name", "restored_name", "count", "restored_at"),
+    [
+        ("parent", "child", 1, 0),
+        ("parent", "child", 3, 0),
+        ("parent", "grandchild", 3, 2),
+        ("child", "sibling", 3, 1),
+        ("grandchild", "sibling", 3, 1),
+    ],
+)
 def test_a_restore_at_one_address_is_followed_with_a_warning(
-    node, other, key, caplog, short_surveys, count, restored_at
+    family, key, caplog, short_surveys, own_name, restored_name, count, restored_at
 ):
-    with client_of(node, key, count) as (network, kv):
-        reroute(network, *(other if number == restored_at else nowhere() for number in range(count)))
+    with client_of(family[own_name], key, count) as (network, kv):
+        reroute(network, *(family[restored_name] if number == restored_at else nowhere() for number in range(count)))
+
+        assert kv.get(key) is None
+    assert caplog.text.count("as after a restore") == 1
+
+
+@pytest.mark.parametrize(
+    ("own_name", "other_name", "other_count"), [("other", "child", 1), ("parent", "other", 3), ("child", "parent", 1)]
+)
+def test_a_cluster_that_is_no_restore_of_the_own_is_never_followed(
+    family, other, key, short_surveys, own_name, other_name, other_count
+):
+    own, stranger = ({"other": other, **family}[name] for name in (own_name, other_name))
+    with client_of(own, key) as (network, kv):
+        reroute(network, *(stranger if number < other_count else nowhere() for number in range(3)))
+
+        with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
+            kv.get(key, timeout=4 * GONE_S)
+
+        reroute(network, own, own, own)
+        assert kv.get(key).value == b"own"
+
+
+def test_an_emptied_store_is_followed_at_the_only_endpoint(node, other, key):
+    with client_of(node, key, 1) as (network, kv):
+        reroute(network, other)
 
         assert kv.get(key).value == b"other"
-    assert caplog.text.count("as after a restore") == 1
+
+
+def test_etcd_is_followed_only_when_all_endpoints_lead_to_it(two_etcds, key, short_surveys):
+    """It cannot show that it was restored."""
+    own, restored, login = two_etcds
+    with client_of(own, key, count=2, **login) as (network, kv):
+        reroute(network, restored, nowhere())
+        with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
+            kv.get(key, timeout=4 * GONE_S)
+
+        reroute(network, restored, restored)
+
+        assert kv.get(key) is None
 
 
 def test_a_short_outage_is_no_restore(node, other, key):
@@ -252,10 +325,11 @@ def test_one_backend_of_the_only_endpoint_is_no_restore(node, other, key):
         assert kv.get(key).value == b"own"
 
 
-def test_a_restore_is_followed_only_after_the_last_old_member_has_stopped(other, key, monkeypatch, caplog):
+def test_a_restore_is_followed_only_after_the_last_old_member_has_stopped(key, tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(same_cluster, "GONE_S", 1.0)
-    with LocalCluster.temporary(nodes=2, proxy=False) as old:
+    with LocalCluster.temporary(nodes=2, proxy=False) as old, servers_in(tmp_path) as servers:
         old.up()
+        other = restored_from(old.endpoint("n1"), servers, "restored")
         with client_of(old.endpoint("n1"), key, 2) as (network, kv):
             old.kill("n2")
             wait_for(lambda: not kv.status().leader)
@@ -266,7 +340,7 @@ def test_a_restore_is_followed_only_after_the_last_old_member_has_stopped(other,
 
             old.kill("n1")
 
-            assert kv.get(key).value == b"other"
+            assert kv.get(key) is None
 
 
 def test_the_direct_line_does_not_use_the_new_owner_of_an_address(node, other, key):

@@ -24,7 +24,13 @@ LOST_COUNT = 50
 ETCDS_FLAGS = ("--bump-revision", "10", "--mark-compacted")
 """As in a runbook for etcd, with a number that is too small."""
 PLANNED = ("--keep-leases", "--keep-revision")
-WAYS_BACK = [("raftkv", "snapshot"), ("raftkv", "force"), ("raftkv", "backup"), ("etcd", "snapshot")]
+WAYS_BACK = [
+    ("raftkv", "snapshot"),
+    ("raftkv", "force"),
+    ("raftkv", "backup"),
+    ("single", "copy"),
+    ("etcd", "snapshot"),
+]
 
 
 @pytest.fixture(scope="module")
@@ -110,9 +116,10 @@ def expect_the_past(store, menu, temporary):
         ("raftkv", "force", ()),
         ("raftkv", "backup", ()),
         ("etcd", "snapshot", ()),
+        pytest.param("single", "copy", (), marks=pytest.mark.rotated),
         pytest.param("raftkv", "snapshot", ETCDS_FLAGS, marks=pytest.mark.rotated),
     ],
-    ids=["snapshot", "force", "backup", "snapshot of etcd", "snapshot with etcd's flags"],
+    ids=["snapshot", "force", "backup", "snapshot of etcd", "copy", "snapshot with etcd's flags"],
 )
 def test_every_client_finds_out_what_a_way_back_has_lost(store, start_applications, way, flags):
     applications, quiet = start_applications(), start_applications()

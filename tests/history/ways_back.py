@@ -19,7 +19,7 @@ PATIENCE = (f"--dial-timeout={WAIT_S:g}s", f"--command-timeout={WAIT_S:g}s")
 
 
 class Store:
-    """Three members of raftkv, or one of etcd, and whatever replaces them."""
+    """Three members of raftkv, a single one, or one of etcd, and whatever replaces them."""
 
     def __init__(self, hosts: Hosts, stack: ExitStack) -> None:
         self.hosts = hosts
@@ -30,6 +30,8 @@ class Store:
     def start(self, system: str) -> None:
         if system == "raftkv":
             self.hosts.up(ALL, *self.hosts.three)
+        elif system == "single":
+            self.hosts.up(1)
         else:
             urls = {"listen_client_urls": self.endpoints[0], "advertise_client_urls": self.endpoints[0]}
             self._etcd.enter_context(running_etcd(self.hosts.directory / "etcd", **urls))
@@ -43,6 +45,8 @@ class Store:
 
     def save(self, way: str) -> Path:
         """Keep the present state for `go_back`. For a force, that is the disk of member 3, which stays down."""
+        if way == "copy":
+            return self.hosts.copy(1)
         self._saved_count += 1
         saved = self.hosts.directory / f"saved-{self._saved_count}"
         if way == "snapshot":
@@ -69,6 +73,9 @@ class Store:
                 self.hosts.up(numbers, *self.hosts.three)
         elif way == "backup":
             self._restore(way, saved, 1, *flags)
+            self.hosts.up(1)
+        elif way == "copy":
+            shutil.copytree(saved, self.hosts.disk(1))
             self.hosts.up(1)
         else:
             shutil.copytree(saved, self.hosts.disk(3))

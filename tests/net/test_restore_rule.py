@@ -4,22 +4,23 @@ import random
 
 import pytest
 
-from raftkv.net.same_cluster import DIALS_FOUND, GONE_S, Observation, SameCluster, Verdict
+from raftkv.net.same_cluster import DIALS_FOUND, GONE_S, Kinship, Observation, SameCluster, Verdict
 
 OWN, OTHER = 1, 2
 ENDPOINTS = ("n1", "x")
 
 
 def answers(endpoint, cluster_id, start, end, step_s=0.25, **details):
+    details.setdefault("kinship", Kinship.RELATED)
     count = int((end - start) / step_s) + 1
     return [Observation(start + number * step_s, endpoint, cluster_id, **details) for number in range(count)]
 
 
-def followed_at(observations, **options):
+def followed_at(observations, endpoints=ENDPOINTS, **options):
     rule = SameCluster()
     rule.adopt(OWN)
     return next(
-        (one.at for one in sorted(observations) if rule.observe(one, ENDPOINTS, **options) is Verdict.FOLLOW), None
+        (one.at for one in sorted(observations) if rule.observe(one, endpoints, **options) is Verdict.FOLLOW), None
     )
 
 
@@ -41,6 +42,26 @@ CASES = {
 @pytest.mark.parametrize(("observations", "expected"), CASES.values(), ids=CASES)
 def test_another_cluster_is_followed_only_as_a_restore(observations, expected):
     assert followed_at(observations) == expected
+
+
+@pytest.mark.parametrize(
+    ("kinship", "expected"),
+    [(Kinship.RELATED, (7, 4.5, 4.5)), (Kinship.UNKNOWN, (None, 4.5, 4.5)), (Kinship.UNRELATED, (None, None, 4.5))],
+)
+def test_silence_alone_leads_to_no_other_cluster(kinship, expected):
+    at_one, at_other = (answers(endpoint, OTHER, 4, 600, kinship=kinship) for endpoint in ENDPOINTS)
+
+    assert (followed_at(at_one), followed_at(at_one + at_other), followed_at(at_one, ENDPOINTS[:1])) == expected
+
+
+def test_a_caller_returns_to_the_cluster_that_a_restore_has_replaced():
+    rule = SameCluster()
+    rule.adopt(OTHER)
+    rule.adopt(OWN)
+
+    verdicts = [rule.observe(one, ENDPOINTS) for one in answers("x", OTHER, 4, 7, kinship=Kinship.UNRELATED)]
+
+    assert verdicts[-1] is Verdict.FOLLOW
 
 
 def test_an_open_connection_gets_time_to_answer_although_all_endpoints_lead_elsewhere():

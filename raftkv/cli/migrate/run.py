@@ -60,6 +60,7 @@ class Migration:
         self._is_once = is_once
         self._allows_anonymous = allows_anonymous
         self._is_copied = False
+        self._source_id = 0
         self._progress = Progress()
 
     async def run(self) -> Migrated:
@@ -94,6 +95,7 @@ class Migration:
         """Check that both clusters are suitable for a migration, and return the number of keys to copy."""
         theirs = await source.status(timeout=self._source.command_timeout)
         ours = await destination.status(timeout=self._destination.command_timeout)
+        self._source_id = theirs.cluster_id
         before, now, after = [await revision_of(one) for one in (source, destination, source)]
         # Two different clusters can have the same cluster ID, because IDs are computed from names and URLs, which are
         # often the default ones.
@@ -174,7 +176,7 @@ class Migration:
         """
         theirs, ours = await revision_of(source), await revision_of(destination)
         try:
-            first = await asyncio.to_thread(skip_revisions, self._destination, theirs + HEADROOM)
+            first = await asyncio.to_thread(skip_revisions, self._destination, theirs + HEADROOM, self._source_id)
         except OUTAGES:
             raise
         except RequestError as error:
@@ -217,10 +219,10 @@ def shown(key: bytes) -> str:
     return text if len(key) <= KEY_SHOWN_MAX else f"{text}... ({len(key):,} bytes)"
 
 
-def skip_revisions(settings: Settings, revision_min: int) -> int:
-    """Let a cluster jump above a revision, and return the new one. Blocks."""
+def skip_revisions(settings: Settings, revision_min: int, source_id: int = 0) -> int:
+    """Let a cluster jump above a revision, and return the new one. Clients of the source may then follow it. Blocks."""
     with caller_of(settings) as caller:
-        return int(caller.call(paths.SKIP_REVISIONS, revision_min=revision_min).header.revision)
+        return int(caller.call(paths.SKIP_REVISIONS, revision_min=revision_min, source=source_id).header.revision)
 
 
 def is_open(settings: Settings, prefix: bytes) -> bool:

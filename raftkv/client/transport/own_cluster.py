@@ -16,7 +16,7 @@ from raftkv.errors import ConfigError
 from raftkv.net.discovery import Discovery
 from raftkv.net.endpoints import parse_endpoint, target_of, without_login
 from raftkv.net.lookup import answers
-from raftkv.net.same_cluster import HIDDEN, OTHER_CLUSTER, RESTORED, SameCluster
+from raftkv.net.same_cluster import HIDDEN, OTHER_CLUSTER, RESTORED, Kinship, SameCluster
 from raftkv.net.timelines import SeenHistory
 from raftkv.pb import paths, rpc_pb2
 
@@ -64,6 +64,13 @@ class OwnCluster:
 
     def matches(self, cluster_id: int) -> bool:
         return self.is_hidden if cluster_id == HIDDEN else cluster_id in (0, self.id)
+
+    def kinship(self, origins: frozenset[int] | None) -> Kinship:
+        """Judge another cluster by `Connection.origins`."""
+        if origins is None:
+            return Kinship.UNKNOWN
+        is_related = self.id in origins or any(map(self.history.knows, origins))
+        return Kinship.RELATED if is_related else Kinship.UNRELATED
 
     def adopt(self, cluster_id: int, endpoints: Iterable[str]) -> None:
         self.is_hidden = cluster_id == HIDDEN

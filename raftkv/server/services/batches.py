@@ -202,7 +202,8 @@ class StoreService:
     def _response(self, request: store_pb2.BatchRequest, answers: Sequence[Any]) -> list[bytes]:
         """The header has this node's revision, so that the client finds the highest one without reading each answer."""
         branches = self._node.branches
-        last = _last_fields(self._cluster_version(), branches[-1].timeline if branches else 0)
+        timeline, origin = (branches[-1].timeline, branches[0].parent) if branches else (0, 0)
+        last = _last_fields(self._cluster_version(), timeline, origin)
         return [*_respond(self._node, request, answers, self._checks, self._revision()), last]
 
     def _check_serving(self, request: store_pb2.BatchRequest) -> None:
@@ -368,8 +369,10 @@ class StoreService:
 
 
 @cache
-def _last_fields(cluster_version: int, timeline: int) -> bytes:
-    return store_pb2.BatchResponse(cluster_version=cluster_version, timeline=timeline).SerializeToString()
+def _last_fields(cluster_version: int, timeline: int, origin: int) -> bytes:
+    return store_pb2.BatchResponse(
+        cluster_version=cluster_version, timeline=timeline, origin=origin
+    ).SerializeToString()
 
 
 def _parse(raw: bytes, checks: WriteChecks) -> store_pb2.BatchRequest:

@@ -13,7 +13,7 @@ from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import submit_command
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine.jumps import WRONG_CLOCK, Fencing, revision_by_clock
-from raftkv.version import JUMPS
+from raftkv.version import JUMPS, KNOWN_SOURCES
 
 OLD_MEMBERS: Final = "raftkv: a member runs a version that does not support it"
 REVISION_MAX: Final = 2**62
@@ -40,11 +40,12 @@ class JumpService:
         """
         if request.revision_min > REVISION_MAX:
             raise InvalidArgument(f"raftkv: revision {request.revision_min}; allowed: up to {REVISION_MAX}")
-        if self._versions.is_undecided(JUMPS):
+        if self._versions.is_undecided(KNOWN_SOURCES):
             raise Unavailable(OLD_MEMBERS, outcome=Outcome.NOT_APPLIED)
         if self._versions.present < JUMPS:
             raise FailedPrecondition(OLD_MEMBERS)
         jump = Fencing(keeps_leases=True).jump(revision_min=request.revision_min)
+        jump.source = request.source if self._versions.present >= KNOWN_SOURCES else 0
         jump.revision_by_clock = revision_by_clock(wall_clock_ms())
         if not jump.revision_by_clock:
             raise FailedPrecondition(f"raftkv: {WRONG_CLOCK} on {self._node.name_of(self._node.raft.node_id)}")

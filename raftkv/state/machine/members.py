@@ -31,6 +31,7 @@ from raftkv.version import LEARNERS_MAX
 
 BRANCHES_MAX = 16
 """A client of an older timeline counts all that it has seen as gone."""
+SOURCES_MAX = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +46,8 @@ class MemberTable:
     """See `raftkv.net.timelines`. They are here so that a joining member has them before it has caught up."""
     pending_jump: store_pb2.Jump | None = None
     """See `raftkv.state.machine.jumps`."""
+    sources: tuple[int, ...] = ()
+    """The IDs of the last clusters that were migrated into this one, so that their clients may follow."""
 
     def member(self, node: NodeId) -> rpc_pb2.Member | None:
         return next((member for member in self.members if node == member.ID), None)
@@ -67,6 +70,8 @@ class MemberTable:
     def after_jump(self, jump: store_pb2.Jump, revision: int = 0) -> MemberTable:
         """`revision` is the store's before the jump."""
         table = replace(self, pending_jump=None)
+        if jump.source and jump.source not in self.sources:
+            table = replace(table, sources=(*self.sources, jump.source)[-SOURCES_MAX:])
         if not jump.timeline:
             return table
         return table.with_branch(store_pb2.Branch(parent=jump.parent, revision=revision, timeline=jump.timeline))
@@ -83,6 +88,7 @@ class MemberTable:
             tie_breaker=self.tie_breaker,
             branches=self.branches,
             pending_jump=self.pending_jump,
+            sources=self.sources,
         )
 
     def encode(self) -> bytes:
@@ -92,9 +98,8 @@ class MemberTable:
     def of(message: store_pb2.MemberTable) -> MemberTable:
         tie_breaker = message.tie_breaker if message.HasField("tie_breaker") else None
         jump = message.pending_jump if message.HasField("pending_jump") else None
-        return MemberTable(
-            tuple(message.members), frozenset(message.removed), tie_breaker, tuple(message.branches), jump
-        )
+        branches, sources = tuple(message.branches), tuple(message.sources)
+        return MemberTable(tuple(message.members), frozenset(message.removed), tie_breaker, branches, jump, sources)
 
     @staticmethod
     def decode(data: bytes) -> MemberTable:

@@ -118,7 +118,13 @@ def make_new_cluster(
         cluster_id = _new_cluster_id(store, old, bootstrap, jump)
         parent = timeline_of(old.cluster_id, old.table.branches)
         branch = store_pb2.Branch(parent=parent, revision=store.revision, timeline=cluster_id)
-        table = MemberTable(tuple(bootstrap.members), bootstrap.removed, branches=old.table.branches, pending_jump=jump)
+        table = MemberTable(
+            tuple(bootstrap.members),
+            bootstrap.removed,
+            branches=old.table.branches,
+            pending_jump=jump,
+            sources=old.table.sources,
+        )
         records.write_new_identity(store, old, cluster_id, table.with_branch(branch), bootstrap.membership)
         store.commit()
     finally:
