@@ -14,6 +14,7 @@
 | `join.py`, `rebuilding.py` | the steps `Add` and `Rebuild` |
 | `promotion.py` | how such a new member gets its vote |
 | `force_new_cluster.py` | `--force-new-cluster` |
+| `copied_data.py` | the jump of an only voter that starts from a copy of its files |
 | `free_ports.py`, `reachable.py` | the addresses of this node |
 | `own_address.py` | whether this node is a clone of a running member |
 | `stored_addresses.py` | the addresses that let a member restart without a name server |

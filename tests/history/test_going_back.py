@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -240,6 +241,11 @@ def test_a_copy_over_the_existing_files_lowers_no_token_and_no_term(store, is_ru
     store.node.stop()
 
     shell(store, "cp -a saved/. n1")
+    with (
+        socket.create_server(("127.0.0.1", int(store.peer.rpartition(":")[2]))),
+        pytest.raises(AssertionError, match="in use"),
+    ):
+        store.start()  # It fails after it has found the copy.
     store.start()
 
     assert sum("is a copy" in line for line in store.node.lines) == 1

@@ -191,7 +191,16 @@ def main(release: str, version: Version) -> None:
             expected |= make_member(version, root)
         (root / "expected.json").write_text(json.dumps(expected, indent=1))
         shutil.rmtree(root / "plain-work", ignore_errors=True)
-        options = ("--sparse", "--owner=0", "--group=0", "--exclude=flight", "--exclude=*.log", "-I", "xz")
+        options = (
+            "--sparse",
+            "--owner=0",
+            "--group=0",
+            "--exclude=flight",
+            "--exclude=fingerprint",
+            "--exclude=*.log",
+            "-I",
+            "xz",
+        )
         names = sorted(path.name for path in root.iterdir())
         subprocess.run(["tar", *options, "-cf", FILES / f"{release}.tar.xz", *names], cwd=root, check=True)
 

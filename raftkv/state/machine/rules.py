@@ -118,10 +118,14 @@ class Rules:
     """Whether the oldest results, sessions and tokens give way to new ones. Otherwise, sessions refuse new data at
     higher limits, and only the tokens of each user are limited.
     """
+    counts_back_from_gaps: bool = True
+    """Whether a compaction at a skipped revision keeps as many writes as it would without the jump. Scripts subtract
+    from the present revision. Otherwise, it removes all history before the jump.
+    """
 
 
 _CURRENT: Final = Rules()
-_BEFORE_14: Final = replace(_CURRENT, removes_oldest=False)
+_BEFORE_14: Final = replace(_CURRENT, removes_oldest=False, counts_back_from_gaps=False)
 _BEFORE_12: Final = replace(_BEFORE_14, checks_member_commands=False)
 _BEFORE_11: Final = replace(_BEFORE_12, work_limit=WorkLimitBefore11)
 _BEFORE_8: Final = replace(_BEFORE_11, renews_answer_limit=False)

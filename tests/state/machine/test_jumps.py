@@ -14,6 +14,7 @@ from raftkv.pb.store_pb2 import Command
 from raftkv.state.machine.jumps import EPOCH_MS, REVISIONS_PER_MS, Fencing, revision_by_clock, term_by_clock
 from raftkv.state.mvcc.gaps import Gap, Gaps
 from raftkv.state.replicated_limits import JUMP_MARGIN
+from raftkv.version import CLUSTER_VERSION
 from tests.state.machine.support import apply, compact, crash_and_reopen, get, open_machine, put, txn
 
 DAY_MS = 86_400_000
@@ -62,7 +63,19 @@ def test_skipped_revisions_count_as_compacted_also_after_a_restart(tmp_path):
             assert isinstance(apply(machine, txn(read))[0], Compacted)
 
 
-def test_a_compaction_at_a_skipped_revision_ends_at_a_readable_one(machine):
+def test_a_compaction_at_a_skipped_revision_keeps_as_many_writes_as_without_the_jumps(machine):
+    apply(machine, Command(raise_version=CLUSTER_VERSION))
+    jump(machine)
+    apply(machine, put(b"k", b"between"))
+    present = jump(machine, NOW_MS + DAY_MS)
+
+    assert isinstance(apply(machine, compact(present - 10_000))[0], Compacted)
+    apply(machine, compact(present - 2))
+
+    assert (machine.compact_revision, get(machine, b"k", 2)) == (2, b"old")
+
+
+def test_a_compaction_at_a_skipped_revision_ends_at_a_readable_one_before_cluster_version_14(machine):
     first = jump(machine)
 
     apply(machine, compact(100))
