@@ -290,10 +290,12 @@ def test_a_watch_finds_out_that_the_store_is_behind_it(store):
     """A disk that is rolled back keeps the fingerprint, so the store does not jump."""
     kv = store.client()
     store.save("copy")
+    watching, watched = store.run("watch", "--rev", "1", "k")
     with kv.watch("k") as watch:
         store.write(LOST_COUNT)
         kv.put("k", "lost")
         watch.next(timeout=WAIT_S)
+        wait_for(lambda: "lost" in watched.read_text())
         store.node.kill()
         shell(store, "rm -r n1/state n1/wal && cp -a saved/state saved/wal n1")
 
@@ -301,6 +303,7 @@ def test_a_watch_finds_out_that_the_store_is_behind_it(store):
 
         with pytest.raises(Compacted, match="the store has gone back to revision 1,"):
             watch.next(timeout=WAIT_S)
+    assert (watching.wait(WAIT_S), "the store has gone back" in watched.read_text()) == (5, True)
 
 
 @pytest.mark.parametrize("flags", [(), ("--keep-revision",)], ids=["one lost revision", "no jump"])

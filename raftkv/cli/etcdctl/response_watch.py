@@ -47,6 +47,13 @@ class _ResponseCursor(WatchCursor):
         del response.events[: len(response.events) - len(events)]  # A resumed watch repeats its last revision.
         return [_ResponseBatch(batches[-1].revision, events, response=_shown(response))]
 
+    def check_store(self, revision: int) -> None:
+        try:
+            super().check_store(revision)
+        except Compacted as error:
+            self.ending = error, _as_cancellation(WatchResponse(header={"revision": revision}), error)
+            raise
+
 
 def _as_cancellation(response: WatchResponse, error: RequestError) -> WatchResponse:
     """The client itself ends a watch that a server accepts, if the store has gone back before its position."""
