@@ -25,6 +25,7 @@ from raftkv.version import CLUSTER_VERSION
 from tests.certificate_files import Authority
 from tests.cli.serve.test_join import start
 from tests.client.in_namespace import NAMESPACE, USER, restrict
+from tests.client.test_own_cluster import restored_from
 from tests.needs import needs
 from tests.server.etcd_process import etcd_in
 from tests.server.process import WAIT_S, log, servers_in
@@ -111,7 +112,10 @@ def servers(tmp_path, monkeypatch):
 
 @pytest.fixture(params=["raftkv", pytest.param("etcd", marks=needs("etcd"))])
 def moving(request, servers):
-    """A store with users behind the address `given`, which advertises the address `learned`; and a foreign store."""
+    """A store with users behind the address `given`, which advertises the address `learned`; and a foreign store.
+
+    That passes for a restore, which a client would follow at `given`.
+    """
     with ExitStack() as stack:
         given, learned = (stack.enter_context(closing(Address())) for _ in range(2))
         url = f"http://{learned.endpoint}"
@@ -121,9 +125,9 @@ def moving(request, servers):
             )
             foreign = stack.enter_context(etcd_in(servers.directory / "foreign"))
         else:
-            nodes = start(servers, "own", "--advertise-client-urls", url), start(servers, "foreign")
-            own, foreign = (node.ready().endpoint for node in nodes)
+            own = start(servers, "own", "--advertise-client-urls", url).ready().endpoint
             wait_for_cluster_version([own], CLUSTER_VERSION)
+            foreign = restored_from(own, servers, "foreign")
         restrict(own)
         given.lead_to(own)
         learned.lead_to(own)
