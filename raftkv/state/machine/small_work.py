@@ -3,6 +3,7 @@
 The size of a command says little: 30 bytes can delete a million keys. Small work names each key that it uses, or has
 a fixed limit, as a claim does. Otherwise, a look at the store must show that the values to read are small, and the
 ranges to delete short. Unlike applying the entry, that look can stop at any key, and it brings the pages into memory.
+The execution reuses what it has read (`prior_reads`).
 
 During a commit, leases can usually be read (`Leases.is_readable`). Otherwise, small work uses only those that the store
 has cached, and none if there are users, whose permissions depend on the keys of a lease. It never creates a long key
@@ -118,7 +119,10 @@ def _of_deleted_range(store: Store, key: bytes, range_end: bytes) -> float:
     if store.disk_waits.must_stop():
         return math.inf
     found = select_whole(store, key, end, store.revision, RANGE_KEYS_MAX + 1)
-    return math.inf if found is None or found.has_leases else RANGE + 2 * found.looked_at
+    if found is None or found.has_leases:
+        return math.inf
+    store.prior_reads.keep_range(key, range_end, found, store.made)
+    return RANGE + 2 * found.looked_at
 
 
 def _of_txn(store: Store, txn: Txn, leases: Leases) -> float:
@@ -142,12 +146,11 @@ def _reads_small(store: Store, parsed: Parsed, is_wanted: bool) -> bool:
         for key, revision in _reads(command) if txn is None else _reads_of_txn(txn, is_wanted or command.session != 0):
             if revision or store.disk_waits.must_stop():
                 return False
-            if (
-                key not in seen
-                and (packed := store.latest(key)) is not None
-                and len(store.value(packed)) >= LARGE_BYTES
-            ):
-                return False
+            if key not in seen and (packed := store.latest(key)) is not None:
+                stored = store.value(packed)
+                if len(stored) >= LARGE_BYTES:
+                    return False
+                store.prior_reads.values[packed] = stored
             seen.add(key)
     return True
 

@@ -18,7 +18,7 @@ from raftkv.state.machine.plain_puts import MANY_COMMANDS
 from raftkv.state.machine.short_reads import LONG
 from raftkv.state.machine.small_work import LEASE_KEYS_MAX, RANGE_KEYS_MAX, WORK_MAX
 from raftkv.state.machine.state_machine import SMALL_BYTES_MAX
-from raftkv.state.mvcc import lease_changes, store
+from raftkv.state.mvcc import lease_changes, store, work_limit
 from raftkv.state.mvcc.environment import Environment
 from raftkv.state.mvcc.history import ChangeReader
 from raftkv.state.mvcc.large_values import LARGE_BYTES
@@ -230,6 +230,45 @@ def test_the_deletion_of_a_short_range_is_small_work_only_without_leases(machine
     apply(machine, put(b"k/1"), put(b"k/2", lease=lease))
 
     assert is_small(machine, delete(b"k/", b"k0")) == expected
+
+
+def small_answers(machine, *commands):
+    machine.lend()
+    _, (applied,), _ = machine.apply_small([batch(machine.applied_index + 1, *commands)], US)
+    machine.take_back()
+    return applied.answers
+
+
+@pytest.mark.parametrize(
+    ("before", "range_end", "deleted", "is_read_again"),
+    [
+        ([], b"k0", 2, False),
+        ([put(b"k"), put(b"k0")], b"k0", 2, False),
+        ([put(b"k/")], b"k0", 3, True),
+        ([put(b"k/1", lease=1)], b"k0", 2, True),
+        ([put(b"z")], b"\0", 4, True),
+        ([delete(b"k/2")], b"k0", 1, True),
+        ([delete(b"k/", b"k0")], b"k0", 0, True),
+    ],
+    ids=["alone", "neighbours", "new key", "new lease", "open end", "deleted key", "twice"],
+)
+def test_a_short_deletion_reads_its_range_again_only_after_a_change_in_it(
+    machine, monkeypatch, before, range_end, deleted, is_read_again
+):
+    apply(machine, put(b"k/1"), put(b"k/2"))
+    reads, select = [], work_limit.select_slices
+    monkeypatch.setattr(work_limit, "select_slices", lambda *some, **named: reads.append(1) or select(*some, **named))
+
+    *_, answer = small_answers(machine, *before, delete(b"k/", range_end))
+
+    assert (answer.deleted, bool(reads)) == (deleted, is_read_again)
+    assert machine.inspect(lambda one: one.leases.key_count(1)) == 0
+
+
+def test_each_of_many_small_reads_sees_the_write_before_it(machine):
+    answers = small_answers(machine, *(put(b"old", b"%d" % number, prev_kv=True) for number in range(2, 10)))
+
+    assert [answer.prev_kv.value for answer in answers] == [b"%d" % number for number in range(1, 9)]
 
 
 def test_a_short_deletion_among_many_deleted_keys_is_small_work(machine):
