@@ -233,7 +233,7 @@ def test_an_old_export_repeats_no_job_after_a_migration(
 
     done = raftkv("--endpoints", node.endpoint, "import", "-", stdin=exported)
 
-    assert (done.code, there.count(prefix="mails/")) == (0, 0)
+    assert (done.code, b"might not have run" in done.err, there.count(prefix="mails/")) == (1, True, 0)
 
 
 @pytest.mark.parametrize("is_borrowed", [False, True])

@@ -65,7 +65,7 @@ async def export_and_import(site: Site, run: Context) -> None:
     await (await queue.get(timeout=PATIENCE_S)).done()
     await queue.put("waiting")
     async with kv.lock(prefix + "lock", ttl=PATIENCE_S) as lock:
-        await _command(site, "import", "-", "--prefix", prefix, "--prune", stdin=exported)
+        await _command(site, "import", "-", "--prefix", prefix, "--prune", "--without-jobs", stdin=exported)
         require(await kv.exists(lock.key), "an import ends no lock", lock.key)
     values = [item.text async for item in kv.range(prefix=prefix)]
     require(values == ["waiting", "blue"], "an import restores settings, and leaves jobs alone", values)

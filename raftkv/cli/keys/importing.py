@@ -51,6 +51,7 @@ _NOT_IN_UNDO: Final = ("write_out", "hex", "debug", "password", "auth_jwt_token"
 )
 @flag("--prune", help="Also delete the keys below --prefix that the file lacks, except jobs, schedules and locks.")
 @flag("--with-jobs", help="Add the jobs and schedules of an export to a store in use, although they might run twice.")
+@flag("--without-jobs", help="Leave out the jobs and schedules of an export, and import only its other keys.")
 @flag("--dry-run", help="Only show the differences.")
 def import_(
     settings: Settings,
@@ -60,6 +61,7 @@ def import_(
     file_format: str | None,
     prune: bool,
     with_jobs: bool,
+    without_jobs: bool,
     dry_run: bool,
 ) -> None:
     """Store the keys of a file, of a folder, or of stdin for -.
@@ -70,7 +72,8 @@ def import_(
     The whole file is checked first, and unchanged keys are not written. Changes that fit into one transaction, by
     default 128, are atomic. The last line has the command that undoes the import.
 
-    The jobs and schedules in an export move to a new store. A store that is in use keeps its own.
+    The jobs and schedules in an export move to a new store. A store that is in use keeps its own. If that leaves out
+    any that might not have run, the exit code is 1, unless you choose --with-jobs or --without-jobs.
     """
     from raftkv.cli.keys.changes import Counts, changes_of, changes_of_work, print_differences, print_with_differences
     from raftkv.cli.keys.moving import Move
@@ -81,8 +84,11 @@ def import_(
     is_json, counts, move = wants_json(settings), Counts(), Move()
     if prune and not (settings.namespace if prefix is None else prefix):
         raise bad_arguments("--prune needs a --prefix that is not empty; to prune a whole --namespace, omit --prefix")
+    if with_jobs and without_jobs:
+        raise bad_arguments("--with-jobs is given with --without-jobs; allowed: one of them")
     folder = _folder_of(prefix or "")
     pruned = folder if prune else None
+    work: dict[bytes, Work] = {}
     with ExitStack() as stack:
         rows, changes = stack.enter_context(Spool[Row]()), stack.enter_context(Spool["Change"]())
         try:
@@ -101,10 +107,11 @@ def import_(
                 has_settings = counts.changed + counts.unchanged > move.unchanged_count
                 new_prefix = os.fsencode(settings.namespace) + added
                 is_renamed = any(origin + _folder_of(strip_prefix or "") != new_prefix for origin in origins)
-                with caller_of(settings) as caller:
-                    work = move.chosen(
-                        kv, caller, settings, is_forced=with_jobs, has_settings=has_settings, is_renamed=is_renamed
-                    )
+                if not without_jobs:
+                    with caller_of(settings) as caller:
+                        work = move.chosen(
+                            kv, caller, settings, is_forced=with_jobs, has_settings=has_settings, is_renamed=is_renamed
+                        )
                 changes.extend(writer.checked(changes_of_work(rows, added, work)))
         except BadInput as error:
             place = ("stdin" if arguments[0] == "-" else arguments[0]) + (f", line {error.line}" if error.line else "")
@@ -122,6 +129,11 @@ def import_(
         else:
             undo = _write(settings, writer, changes, work)
             _report(writer, counts, summary, undo, is_json=is_json)
+            if move.doubtful_count:
+                raise Failure(
+                    f"left out {counted(move.doubtful_count, 'key')} of jobs or schedules that might not have run; "
+                    "add them with --with-jobs, or confirm this with --without-jobs"
+                )
 
 
 def _folder_of(prefix: str) -> bytes:

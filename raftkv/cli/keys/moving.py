@@ -6,7 +6,7 @@ The store's keys and history tell these apart:
 | the store | what is written |
 |---|---|
 | is empty and has its whole history, or the user has passed --with-jobs | all but the work that the history shows as finished |
-| has settings of the file | nothing. The history is not read, because it can be long |
+| has settings of the file | nothing |
 | shows in its history how the file's first job was created | what it has not had since then |
 | has its whole history, and has never had these queues | all, unless the keys get another prefix or namespace |
 | any other | nothing |
@@ -62,7 +62,7 @@ class Move:
     Attributes:
         lacking: the keys that the store lacks, each with its job or schedule.
         unchanged_count: number of the keys that the store has with the same value.
-        doubtful_count: number of the keys left out that --with-jobs might write.
+        doubtful_count: number of the keys left out whose work might be undone. --with-jobs would write them.
     """
 
     def __init__(self) -> None:
@@ -98,17 +98,14 @@ class Move:
         wanted = set(self.lacking.values()) - past.present
         if not wanted:
             return {}
-        if has_settings and not is_forced:
-            self.doubtful_count = sum(work in wanted for work in self.lacking.values())
-            return {}
         readable_key = min(self.lacking)
-        is_empty = _is_empty(settings, caller, readable_key, never_had_work=is_renamed)
+        is_empty = not has_settings and _is_empty(settings, caller, readable_key, never_had_work=is_renamed)
         finished, present = self.fates(kv, caller, wanted)
         possible = wanted - present - finished
         is_whole = _has_whole_history(caller, readable_key)  # Asked last, because a compaction can happen meanwhile.
         if is_forced or (is_empty and is_whole):
             chosen = possible
-        elif past.arrived_at or (is_whole and not is_renamed and not past.has_used_queues):
+        elif not has_settings and (past.arrived_at or (is_whole and not is_renamed and not past.has_used_queues)):
             chosen = {work for work in possible if past.deleted_at.get(work, 0) <= past.arrived_at}
         else:
             chosen = set()

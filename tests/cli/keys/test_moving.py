@@ -145,6 +145,39 @@ def test_a_store_that_its_workers_have_emptied_gets_no_finished_job_again(call, 
     done = call("import", "-", stdin=exported)
 
     assert (kv.count(), b"2 left out (2 of queues and schedules)" in done.out) == (0, True)
+    assert done.code == is_compacted
+
+
+@pytest.mark.parametrize(
+    ("flags", "code", "job_count"),
+    [([], 1, 0), (["-w", "json"], 1, 0), (["--dry-run"], 0, 0), (["--without-jobs"], 0, 0), (["--with-jobs"], 0, 1)],
+)
+def test_an_import_fails_if_it_leaves_out_jobs_unasked(call, kv, app, flags, code, job_count):
+    kv.put(f"{app}mode", "blue")
+    kv.queue(app).put("a")
+    exported = call("export", app).out
+    kv.delete(prefix=app)
+    compact(kv)
+
+    done = call("import", "-", *flags, stdin=exported)
+
+    assert (done.code, kv.queue(app).count(), kv.exists(f"{app}mode")) == (code, job_count, "--dry-run" not in flags)
+    assert done.err.startswith(b"Error: left out 1 key of jobs") is bool(code)
+
+
+def test_an_import_succeeds_if_the_jobs_that_it_leaves_out_are_present_or_finished(call, kv, app):
+    kv.put(f"{app}mode", "blue")
+    kv.queue(app).put_many(["a", "b"])
+    exported = call("export", app).out
+    finish(kv, app, 1)
+
+    done = call("import", "-", stdin=exported.replace(b"blue", b"green"))
+
+    assert (done.code, kv.queue(app).count(), kv.get(f"{app}mode").text) == (0, 1, "green")
+
+
+def test_an_import_refuses_both_choices_for_jobs(call):
+    assert call("import", "-", "--with-jobs", "--without-jobs", stdin=b"a: 1").code == Exit.BAD_ARGUMENTS
 
 
 def test_a_copy_of_settings_to_another_prefix_has_no_work(call, kv, app):
