@@ -208,8 +208,11 @@ class ServerConfig:
                     raise ConfigError(f"{flag}: {url} needs a certificate: {pair}, or {tls.flag('auto_tls')}")
                 flag_of_address[address] = flag
 
-    def check_first_start(self, *, is_joining: bool = False) -> None:
-        """Raises ConfigError unless the settings describe a new member. A member with data ignores `initial_*`."""
+    def check_first_start(self, *, is_joining: bool = False, may_have_moved: bool = False) -> None:
+        """Raises ConfigError unless the settings describe a new member. A member with data ignores `initial_*`.
+
+        With `may_have_moved`, the caller lets the cluster judge a `list_mismatch`.
+        """
         if self.force_new_cluster:
             raise ConfigError(
                 f"--force-new-cluster: {self.data_dir} has no data; allowed: the data of a surviving member, also after raftkv data put-back"
@@ -225,11 +228,8 @@ class ServerConfig:
                 f"--initial-cluster: names {', '.join(sorted(self.initial_cluster))} but not this node, "
                 f"--name {self.name}"
             )
-        if self.initial_cluster and set(self.initial_cluster[self.name]) != set(self._peer_urls):
-            raise ConfigError(
-                f"--initial-cluster: has {self.name} at {','.join(self.initial_cluster[self.name])}, "
-                f"but --initial-advertise-peer-urls says {','.join(self._peer_urls)}"
-            )
+        if self.list_mismatch and not may_have_moved:
+            raise ConfigError(self.list_mismatch)
         for name, urls in self.initial_cluster.items():
             if len(self.initial_cluster) > 1 and any(map(has_wildcard, urls)):
                 raise ConfigError(
@@ -299,6 +299,17 @@ class ServerConfig:
     @property
     def members_by_name(self) -> dict[str, tuple[str, ...]]:
         return self.initial_cluster or {self.name: self._peer_urls}
+
+    @property
+    def list_mismatch(self) -> str:
+        """The error text if `--initial-cluster` has this node at other URLs than its own, by mistake or after a move."""
+        listed = self.initial_cluster.get(self.name, self._peer_urls)
+        if set(listed) == set(self._peer_urls):
+            return ""
+        return (
+            f"--initial-cluster: has {self.name} at {','.join(listed)}, "
+            f"but --initial-advertise-peer-urls says {','.join(self._peer_urls)}"
+        )
 
     @property
     def asks_all_members(self) -> bool:

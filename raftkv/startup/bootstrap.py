@@ -3,7 +3,7 @@
 - With data, it is the member to which the data belongs, and the flags `--initial-*` are ignored.
 - `--initial-cluster-state new`: it is one of the first members, which `--initial-cluster` lists.
 - `--initial-cluster-state existing`: it was added to a running cluster (`raftkv member add`). It asks its peers for the
-  cluster's ID and the member table, and finds its own ID there by its peer URLs.
+  cluster's ID and the member table, or waits for their call, and finds its own ID there by its peer URLs.
 - `--initial-cluster-state auto`, the default: like `existing` if a member says that the cluster has run, and like `new`
   after all listed members have said that it has not.
 
@@ -90,11 +90,11 @@ def member_at_own_address(
     """Return the member whose place a node without data takes.
 
     After `member update`, the flags can still name the former address. The member is then the one at the URLs that lead
-    to this node, which are in `listened`.
+    to this node, which are in `listened`. Another member might have the former address now.
     """
     advertised = [one for one in members if set(one.peerURLs) == set(config.peer_urls)]
     moved = [one for one in members if one.name in ("", config.name) and not set(one.peerURLs).isdisjoint(listened)]
-    return next(iter(advertised + moved), None)
+    return min(advertised + moved, key=lambda one: one.name not in ("", config.name), default=None)
 
 
 def replace_command(config: ServerConfig, *, other_voter_count: int) -> str:

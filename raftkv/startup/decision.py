@@ -11,6 +11,7 @@ from typing import Final
 from raftkv.config import ServerConfig, member_id
 from raftkv.errors import ConfigError, DataDirError, DataLostError, PeerError, RaftkvError
 from raftkv.pb import peer_pb2, rpc_pb2
+from raftkv.server.background.publish import at_host_of
 from raftkv.server.lineage_guard import LOST_DATA
 from raftkv.startup.bootstrap import (
     Origin,
@@ -153,10 +154,17 @@ def _with_existing_cluster(config: ServerConfig, facts: Facts, roster: peer_pb2.
         return Refuse(
             ConfigError("--initial-cluster: names no other member; a node that joins needs one to ask, or --join")
         )
-    if roster is not None and (member := _own_member(config, roster, facts.listened_urls)) is not None:
-        return _as_listed(config, facts, roster, member)
+    caller = facts.caller  # If all others have moved, they answer at none of the listed addresses.
+    if caller is not None and (not _expects_this_node(config, facts, caller) or _foreign_member(config, facts, caller)):
+        caller = None
+    for one in filter(None, (roster, caller)):
+        member = _own_member(config, one, facts.listened_urls)
+        if member is not None and not (config.list_mismatch and _has_other_name(config, member)):
+            return _as_listed(config, facts, one, member)
     if facts.waited_s <= JOIN_WAIT_S:  # The others might not have applied the addition of this node yet.
         return Wait()
+    if config.list_mismatch:
+        return Refuse(ConfigError(config.list_mismatch))
     if roster is not None:
         return Refuse(ConfigError(_not_expected(config, roster)))
     missing = "; ".join(map(str, facts.answers))
@@ -199,13 +207,15 @@ def _with_all_members(config: ServerConfig, facts: Facts, rosters: Sequence[peer
     return Wait(facts.record) if facts.record or facts.is_listening else Create(first_member(config))
 
 
-def is_relevant_call(config: ServerConfig, roster: peer_pb2.Roster) -> bool:
-    """Whether the sender's call shows that this node's cluster exists. With `auto`, any cluster counts that has run,
-    and might mean this node: after a restore or a move to other hosts, its IDs do not follow from the flags.
+def is_relevant_call(config: ServerConfig, roster: peer_pb2.Roster, listened: Collection[str] = ()) -> bool:
+    """Whether the sender's call shows that this node's cluster exists. Except with `new`, any cluster counts that has
+    run, and might mean this node: after a restore or a move to other hosts, its IDs do not follow from the flags.
+
+    `listened` is as `Facts.listened_urls`.
     """
-    if not config.asks_all_members:
+    if not (config.asks_all_members or config.initial_cluster_state == "existing"):
         return is_own_cluster(config, roster)
-    member = _own_member(config, roster) or _namesake(config, roster)
+    member = _own_member(config, roster, listened) or _namesake(config, roster)
     if member is None:  # A cluster still calls a member that it has removed. Its address is free for other clusters.
         return _is_used(roster) and roster.cluster_id == config.cluster_id
     return _is_used(roster) and (not _has_other_name(config, member) or is_own_cluster(config, roster))
@@ -247,7 +257,7 @@ def _expects_this_node(config: ServerConfig, facts: Facts, roster: peer_pb2.Rost
     member = _own_member(config, roster, facts.listened_urls)
     if member is None:
         return False
-    has_same_urls = set(member.clientURLs) == set(config.client_urls)
+    has_same_urls = set(member.clientURLs) == set(at_host_of(config, member).client_urls)
     return not member.name or has_same_urls or (_has_started(member) and is_own_cluster(config, roster))
 
 
@@ -281,15 +291,20 @@ def _missing_members(config: ServerConfig, facts: Facts) -> dict[str, str]:
 
 
 def _lost_data(config: ServerConfig, roster: peer_pb2.Roster) -> DataLostError:
+    return DataLostError(f"{config.data_dir}: {LOST_DATA}", peer_urls=_other_peer_urls(config, roster))
+
+
+def _other_peer_urls(config: ServerConfig, roster: peer_pb2.Roster) -> list[str]:
     others = [one for one in roster.table.members if set(one.peerURLs).isdisjoint(config.peer_urls)]
-    return DataLostError(f"{config.data_dir}: {LOST_DATA}", peer_urls=[url for one in others for url in one.peerURLs])
+    return [url for one in others for url in one.peerURLs]
 
 
 def _as_listed(config: ServerConfig, facts: Facts, roster: peer_pb2.Roster, member: rpc_pb2.Member) -> Step:
     """Decide for a node without data whose peer URLs are those of `member`."""
     if member.name or (facts.owner is not None and member.ID != facts.owner.member_id):
         who = f"member {member.ID:x} ({member.name or config.name})"
-        return _repair(facts, DataLostError(f"{config.data_dir}: it has lost its data: {who} has run before"))
+        reason = f"{config.data_dir}: it has lost its data: {who} has run before"
+        return _repair(facts, DataLostError(reason, peer_urls=_other_peer_urls(config, roster)))
     return Join(added_member(config, roster, member))
 
 

@@ -35,6 +35,7 @@ CALL_VALID_S: Final = 5.0
 counts for ever, because a recovery begins by stopping the members that have the data.
 """
 LISTENS: Final = "it has just started without data, and listens for a running cluster"
+ONLY_JOINS: Final = "it has no data, and waits for an existing cluster"
 
 Answers = Sequence[peer_pb2.Roster | PeerError]
 
@@ -57,7 +58,8 @@ def check_start(config: ServerConfig, *, is_joining: bool = False) -> None:
     check_exposure(config)
     refuse_unfinished_restore(config.data_dir)
     if not has_data(config.data_dir):
-        config.check_first_start(is_joining=is_joining)
+        may_have_moved = not is_joining and config.initial_cluster_state != "new" and len(config.initial_cluster) > 1
+        config.check_first_start(is_joining=is_joining, may_have_moved=may_have_moved)
 
 
 async def next_step(config: ServerConfig, known: Facts, waits_for: Callable[[str], object]) -> Step:
@@ -70,6 +72,8 @@ async def next_step(config: ServerConfig, known: Facts, waits_for: Callable[[str
         DataDirError: the data directory cannot be read.
         ListenError: the peer port or the metrics port is in use.
     """
+    if config.list_mismatch:  # Only a cluster that has moved this member can show that this is no mistake.
+        config = replace(config, initial_cluster_state="existing")
     facts = known if known.damage else _with_directory(config, known)
     if facts.damage or facts.has_data or facts.must_be_added or facts.set_aside:
         return decide(config, facts)  # No answer of another host could change this.
@@ -80,6 +84,7 @@ async def next_step(config: ServerConfig, known: Facts, waits_for: Callable[[str
     async def with_answers(earlier: Facts) -> Facts:
         latest = await ask_members(peer_addresses(config), None if tls is None else tls.client_context)
         answers = _with_earlier(config, latest, earlier.answers)
+        await calls.examine()
         rosters = [one for one in (*answers, calls.latest()) if isinstance(one, peer_pb2.Roster)]
         listened = await moved_urls(config, rosters) if config.initial_cluster_state != "new" else ()
         return replace(
@@ -102,7 +107,7 @@ async def next_step(config: ServerConfig, known: Facts, waits_for: Callable[[str
             step = decide(config, facts)
             if not isinstance(step, Wait):
                 return step
-            if (step.reason or facts.is_listening) and not calls.is_open:
+            if (step.reason or facts.is_listening or config.initial_cluster_state == "existing") and not calls.is_open:
                 peer_port = without_data(config.listen_peer_urls, tls, calls.note, sender=config.member_id)
                 await listening.enter_async_context(peer_port)
                 await listening.enter_async_context(answering_probes(config, lambda: told or LISTENS))  # noqa: B023
@@ -120,6 +125,7 @@ class _Calls:
         self._config = config
         self._now = asyncio.get_running_loop().time
         self._roster = earlier
+        self._unexamined: peer_pb2.Roster | None = None
         self._valid_until = math.inf
         self._opened_at = math.inf
 
@@ -136,14 +142,27 @@ class _Calls:
     def note(self, roster: peer_pb2.Roster) -> None:
         """Raises FailedPrecondition if the caller has no data, and must not conclude that the cluster has never run."""
         if is_relevant_call(self._config, roster):
-            self._roster = roster
-            self._valid_until = math.inf if self._config.asks_all_members else self._now() + CALL_VALID_S
+            self._keep(roster)
+        elif roster.cluster_id and self._config.initial_cluster_state != "new":
+            self._unexamined = roster
+        if not roster.cluster_id and self._config.initial_cluster_state == "existing":
+            raise FailedPrecondition(ONLY_JOINS)
         if roster.cluster_id or not self._config.asks_all_members:
             return
         if self._roster is not None:
             raise FailedPrecondition(f"{WAS_CALLED} {self._roster.cluster_id:x}")
         if self.is_listening():
             raise FailedPrecondition(LISTENS)
+
+    async def examine(self) -> None:
+        """Keep a call for a member that was added at this node's real address. This can need a name server."""
+        roster, self._unexamined = self._unexamined, None
+        if roster is not None and is_relevant_call(self._config, roster, await moved_urls(self._config, [roster])):
+            self._keep(roster)
+
+    def _keep(self, roster: peer_pb2.Roster) -> None:
+        self._roster = roster
+        self._valid_until = math.inf if self._config.asks_all_members else self._now() + CALL_VALID_S
 
     def latest(self) -> peer_pb2.Roster | None:
         return self._roster if self._now() < self._valid_until else None

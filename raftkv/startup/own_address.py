@@ -40,10 +40,13 @@ async def listened_urls(config: ServerConfig, urls: Iterable[str]) -> tuple[str,
 
 
 async def moved_urls(config: ServerConfig, rosters: Iterable[peer_pb2.Roster]) -> tuple[str, ...]:
-    """Return the peer URLs that lead to this node, from the member tables that lack those of its flags."""
-    tables = [one.table.members for one in rosters if member_at_own_address(config, one.table.members, ()) is None]
-    members = [one for table in tables for one in table if one.name in ("", config.name)]
-    return await listened_urls(config, [url for one in members for url in one.peerURLs])
+    """Return the peer URLs that lead to this node, from the member tables that lack it at those of its flags."""
+    urls: list[str] = []
+    for roster in rosters:
+        possible = [one for one in roster.table.members if one.name in ("", config.name)]
+        if member_at_own_address(config, possible, ()) is None:
+            urls += [url for one in possible for url in one.peerURLs]
+    return await listened_urls(config, urls)
 
 
 async def _leads_here(config: ServerConfig, url: str) -> bool:

@@ -103,6 +103,17 @@ async def update_peer_urls(node: Node, urls: Iterable[str]) -> None:
 
 
 def with_current_host(config: ServerConfig, member: rpc_pb2.Member | None) -> ServerConfig:
+    """Like `at_host_of`, and log a change."""
+    found = at_host_of(config, member)
+    if found is not config:
+        log.info(
+            "this member has moved since --initial-cluster was written: advertising %s to clients",
+            ", ".join(found.client_urls),
+        )
+    return found
+
+
+def at_host_of(config: ServerConfig, member: rpc_pb2.Member | None) -> ServerConfig:
     """Return `config` with the advertised host taken from the member table, if `member update` has moved this member
     since `--initial-cluster` was written.
     """
@@ -116,9 +127,4 @@ def with_current_host(config: ServerConfig, member: rpc_pb2.Member | None) -> Se
         or is_loopback(hosts[0])
     ):
         return config
-    found = replace(config, reachable_host=hosts[0])
-    log.info(
-        "this member has moved since --initial-cluster was written: advertising %s to clients",
-        ", ".join(found.client_urls),
-    )
-    return found
+    return replace(config, reachable_host=hosts[0])

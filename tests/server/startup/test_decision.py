@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from copy import deepcopy
 from dataclasses import replace
 
 import pytest
@@ -124,6 +125,45 @@ CASES |= {
 }
 
 
+def moved(answer: peer_pb2.Roster, *, list_id: int = AUTO.list_id) -> peer_pb2.Roster:
+    """The same cluster after all members have got other addresses."""
+    found = deepcopy(answer)
+    other, own = found.table.members
+    other.peerURLs[:], own.peerURLs[:] = ["http://10.0.0.8:2380"], [NEW_URL]
+    own.clientURLs[:] = [url.replace("10.0.0.1", "10.0.0.9") for url in own.clientURLs]
+    found.list_ids[own.ID] = list_id
+    return found
+
+
+def called(caller: peer_pb2.Roster, waited_s: float = 11) -> Facts:
+    return Facts(answers=[SILENT, SILENT], caller=caller, listened_urls=[NEW_URL], waited_s=waited_s)
+
+
+SHIPPED = replace(
+    AUTO,
+    listen_peer_urls=("http://0.0.0.0:2380",),
+    listen_client_urls=("http://0.0.0.0:2379",),
+    reachable_host="10.0.0.1",
+)
+SHIPPED_EXISTING = replace(SHIPPED, initial_cluster_state="existing")
+RAN_ADDED = roster(cluster_id=5, ID=77, name="n1", clientURLs=["http://10.0.0.1:2379"])
+MISMATCHED = replace(EXISTING, listen_peer_urls=(NEW_URL,))
+AT_N2 = replace(EXISTING, listen_peer_urls=URLS["n2"])
+
+CASES |= {
+    "all moved": (SHIPPED, called(moved(STARTED)), Rebuild, ""),
+    "all moved, restored and added": (SHIPPED, called(moved(ADDED_AFTER_RESTORE)), Join, "member_id=77"),
+    "all moved, empty disk after a restore": (SHIPPED, called(moved(RAN_ADDED)), Rebuild, ""),
+    "all moved, a stranger calls": (SHIPPED, called(moved(RAN_ADDED, list_id=9)), Wait, "describe another cluster"),
+    "existing, all moved": (SHIPPED_EXISTING, called(moved(STARTED)), Rebuild, "has run before"),
+    "existing, all moved, added": (SHIPPED_EXISTING, called(moved(ADDED_AFTER_RESTORE)), Join, "member_id=77"),
+    "existing, a stranger calls": (SHIPPED_EXISTING, called(moved(RAN_ADDED, list_id=9)), Refuse, "cannot join"),
+    "its own URL has changed": (MISMATCHED, called(moved(STARTED)), Rebuild, "has run before"),
+    "its own URL is a mistake": (MISMATCHED, Facts(answers=[STARTED], waited_s=11), Refuse, "has n1 at"),
+    "its own URL is another member's": (AT_N2, Facts(answers=[STARTED], waited_s=11), Refuse, "has n1 at"),
+}
+
+
 @pytest.mark.parametrize(("config", "facts", "kind", "text"), CASES.values(), ids=CASES)
 def test_the_facts_decide_how_a_node_starts(config: ServerConfig, facts: Facts, kind: type, text: str) -> None:
     step = decide(config, facts)
@@ -149,6 +189,21 @@ def test_an_empty_node_takes_the_place_at_its_address_only_if_its_list_fits(toke
     )
 
     assert isinstance(step, kind)
+
+
+def test_a_moved_node_does_not_take_the_place_of_the_member_at_its_former_address():
+    answer = moved(ADDED)
+    answer.table.members[0].peerURLs[:] = URLS["n1"]
+
+    step = decide(SHIPPED, Facts(answers=[answer, SILENT], listened_urls=[NEW_URL]))
+
+    assert step.origin.identity.member_id == 77
+
+
+@pytest.mark.parametrize("config", [SHIPPED, SHIPPED_EXISTING], ids=["auto", "existing"])
+@pytest.mark.parametrize("listened", [[], [NEW_URL]])
+def test_a_call_for_an_added_member_counts_only_if_its_url_leads_to_this_node(config, listened):
+    assert is_relevant_call(config, moved(ADDED_AFTER_RESTORE), listened) is bool(listened)
 
 
 def test_a_first_member_takes_the_id_of_a_restored_cluster_that_has_replaced_a_member():

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shutil
+
 import pytest
 
 import raftkv
@@ -82,3 +84,30 @@ def test_all_members_can_change_their_addresses_at_once(trio: Trio) -> None:
         trio.restart(name)
 
     assert_each_serves(trio)
+
+
+def test_an_empty_member_returns_at_a_new_address_that_its_list_lacks(trio: Trio) -> None:
+    trio.move("n2")
+    trio.update_peer_urls("n2")
+    assert trio.running["n2"].stop() == 0
+    shutil.rmtree(trio.running["n2"].data_dir)
+
+    trio.running["n2"] = trio.start("n2", "--initial-cluster-state", "auto")
+
+    assert_each_serves(trio)
+
+
+def test_a_node_that_only_joins_does_not_help_empty_nodes_to_create_a_cluster(servers: Servers) -> None:
+    urls = {name: f"http://127.0.0.1:{port}" for name, port in zip(NAMES[:2], servers.ports(2), strict=True)}
+    members = ",".join(f"{name}={url}" for name, url in urls.items())
+
+    def start(name: str, state: str) -> Serving:
+        own = ("--name", name, "--listen-peer-urls", urls[name], "--initial-advertise-peer-urls", urls[name])
+        flags = ("--initial-cluster", members, "--initial-cluster-state", state)
+        return servers.start(*own, *flags, data_dir=servers.directory / name)
+
+    waiting = start("n1", "auto")
+    waiting.wait_for("waits for n2")
+    start("n2", "existing")
+
+    assert "waits for n2" in waiting.wait_for("waits for an existing cluster")
