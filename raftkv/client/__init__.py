@@ -44,6 +44,7 @@ from raftkv.client.scheduling.job_queue import AsyncJobQueue, JobQueue
 from raftkv.client.scheduling.job_queues import AsyncJobQueues, JobQueues
 from raftkv.client.scheduling.job_waiting import JobFailed
 from raftkv.client.scheduling.jobs import AsyncJob, Job
+from raftkv.client.scheduling.lost_jobs import JobLost
 from raftkv.client.scheduling.periods import Missed, Period
 from raftkv.client.scheduling.semaphore import AsyncSemaphore, Semaphore
 from raftkv.client.snapshot_file import Writable
@@ -106,6 +107,7 @@ __all__ = [
     "Job",
     "JobFailed",
     "JobInfo",
+    "JobLost",
     "JobQueue",
     "JobQueues",
     "JobState",

@@ -27,6 +27,7 @@ from raftkv.client.coordination.loop_tasks import AsyncHome, EngineProvider, out
 from raftkv.client.counters import Change, CounterGroup, Counters, adding, increment_of
 from raftkv.client.limits import Limits, checked_timeout, timeout_until
 from raftkv.client.operation import Operation
+from raftkv.client.scheduling.seen_jobs import SeenJobs
 from raftkv.client.threads.check_monkeypatching import check_threads
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.access import Access
@@ -73,6 +74,7 @@ class Sender:
         counters: combines concurrent changes of the same key.
         schedules: periodic jobs of this client, by name.
         dispatchers: the objects that take jobs for this client, by the name of their queue.
+        seen_jobs: the last jobs that it has added or waited for.
         contention: keys on which transactions have recently conflicted.
     """
 
@@ -88,6 +90,7 @@ class Sender:
         self.counters: Final = Counters(self.expiry, self.backoff)
         self.schedules: Final = WeakValueDictionary[str, object]()
         self.dispatchers: Final = home.dispatchers
+        self.seen_jobs: Final = SeenJobs()
         self.contention: Final = Contention()
 
     @property

@@ -69,6 +69,11 @@ def _branches_in(header: rpc_pb2.ResponseHeader) -> store_pb2.Branches:
     return store_pb2.Branches.FromString(header.SerializeToString())
 
 
+def last_branch(header: rpc_pb2.ResponseHeader) -> store_pb2.Branch | None:
+    branches = _branches_in(header).branches
+    return branches[-1] if branches else None
+
+
 class SeenHistory:
     """The highest revision that a client has seen of each timeline. Any thread may use it.
 

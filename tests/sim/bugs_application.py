@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import ExitStack
 from copy import copy
 from dataclasses import replace
@@ -10,6 +11,7 @@ from heapq import heappop
 from raftkv.client.coordination import lease_validity
 from raftkv.client.coordination.lease_validity import LeaseValidity
 from raftkv.client.scheduling.job_store import JobStore
+from raftkv.client.scheduling.lost_jobs import MissingJob
 from raftkv.client.scheduling.semaphore import SlotQueue
 from raftkv.client.transacting import AttemptBase
 from raftkv.client.watches.following import FollowedState
@@ -31,6 +33,7 @@ from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.store import Store
 from raftkv.state.watch import Hub, cohorts
 from tests.sim.planting import Planter, bug, nothing
+from tests.sim.tier_seven.run import FIRST_RESTORE_SEED
 
 
 @bug(0, tier=7, seed=1)
@@ -291,3 +294,13 @@ def a_follow_overlooks_a_key_that_was_created_again(plant: Planter) -> None:
         return begin(self, revision, items)
 
     plant(FollowedState, "begin", by_version)
+
+
+@bug(0, tier=7, seed=FIRST_RESTORE_SEED)
+def a_wait_takes_a_lost_job_for_a_finished_one(plant: Planter) -> None:
+    plant(MissingJob, "ended_after", lambda _, sighting: asyncio.sleep(0, sighting.revision if sighting else 0))
+
+
+@bug(0, tier=7, seed=FIRST_RESTORE_SEED)
+def a_wait_overlooks_a_job_that_has_ended_after_the_restore(plant: Planter) -> None:
+    plant(MissingJob, "_has_existed_since", lambda *_: asyncio.sleep(0, result=False))

@@ -9,13 +9,13 @@ from tests.sim.planting import Planter, bug
 
 @bug(0, tier=7)
 def a_wait_ends_when_its_job_is_postponed(plant: Planter) -> None:
-    unfinished = JobEnd._unfinished
+    find = JobEnd._find
 
     async def hasty(self, reader):
-        was_seen, job = self._seen_at, await unfinished(self, reader)
+        was_seen, job = self._sighting, await find(self, reader)
         return None if was_seen and job and job.state == "delayed" else job
 
-    plant(JobEnd, "_unfinished", hasty)
+    plant(JobEnd, "_find", hasty)
 
 
 @bug(0, tier=7, seed=15)

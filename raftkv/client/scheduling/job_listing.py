@@ -74,7 +74,7 @@ class JobReader:
         return found if found is not None and state in (None, found[0].state) else None
 
     async def _find_any(self, job_id: str) -> tuple[JobInfo, Notes] | None:
-        store, name = self._store, _encoded(job_id)
+        store, name = self._store, checked_id(job_id).encode()
         key = name
         while True:
             by_name = (store.ids + name, store.failed + name, store.failed_notes + name)
@@ -89,7 +89,7 @@ class JobReader:
             key = index.value
 
     async def _find_failed(self, job_id: str) -> tuple[JobInfo, Notes] | None:
-        store, name = self._store, _encoded(job_id)
+        store, name = self._store, checked_id(job_id).encode()
         failed, notes = await self._get(store.failed + name, store.failed_notes + name)
         return _failed(name, failed, notes)
 
@@ -266,10 +266,10 @@ def checked_state(state: JobState | None) -> JobState | None:
     return state
 
 
-def _encoded(job_id: str) -> bytes:
+def checked_id(job_id: str) -> str:
     if not isinstance(job_id, str):
         raise ConfigError(f"the ID of a job is {job_id!r}; it must be a text")
-    return job_id.encode()
+    return job_id
 
 
 def _queued(key: bytes, item: KeyValue, claim: KeyValue | None, stored: KeyValue | None) -> tuple[JobInfo, Notes]:

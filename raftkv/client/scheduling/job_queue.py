@@ -22,6 +22,7 @@ from raftkv.client.scheduling.job_store import JobStore, id_of, new_key, random_
 from raftkv.client.scheduling.job_waiting import JobEnd
 from raftkv.client.scheduling.jobs import AsyncJob, J, Job, delivered, run_in_block
 from raftkv.client.scheduling.running import check_function
+from raftkv.client.scheduling.seen_jobs import Sighting
 from raftkv.client.scheduling.taking import Taker
 from raftkv.client.scheduling.worker import Worker
 from raftkv.client.sending import Requester, SendingClient
@@ -96,8 +97,18 @@ class Jobs:
         """Read a page for the program. Unlike the pages that the queue reads for itself, `raftkv.otel` traces it."""
         return await reader.page(area, pages) or []
 
-    async def _add(self, request: rpc_pb2.TxnRequest, timeout: Duration | None) -> bool:
-        return await _add(self._client.sender, self._store, request, self._client.sender.seconds(timeout))
+    async def _add(self, key: bytes, value: Value, due_ns: int, timeout: Duration | None) -> bool:
+        """Add a job with this KEY, and return whether its ID was free."""
+        sender, store, job_id = self._client.sender, self._store, id_of(key)
+        if job_id == key and not due_ns:
+            is_added, revision = True, (await sender.send(calls.put(store.jobs + key, value), timeout)).revision
+        else:
+            request = store.add(key, to_bytes(value, "value"), due_ns)
+            is_added, revision = await _add(sender, store, request, sender.seconds(timeout))
+        area = store.ids if job_id != key else store.delayed if due_ns else store.jobs
+        sighting = Sighting(area + job_id, revision, sender.access.cluster.history.timeline)
+        sender.seen_jobs.note(store.name, job_id.decode(), sighting)
+        return is_added
 
     def _reader(self, timeout: Duration | None) -> JobReader:
         return JobReader(self._client.sender, self._store, self._client.sender.seconds(timeout))
@@ -132,10 +143,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
         """
         due_ns = _due_ns(delay, at)
         key = new_key(id, due_ns)
-        if id is None and not due_ns:
-            await self._client.sender.send(calls.put(self._store.jobs + key, value), timeout)
-        else:
-            await self._add(self._store.add(key, to_bytes(value, "value"), due_ns), timeout)
+        await self._add(key, value, due_ns, timeout)
         return id_of(key).decode()
 
     async def put_many(
@@ -169,7 +177,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
     ) -> bool:
         """Like `put`, but return whether the job was added: False if one with this ID is waiting, delayed or running."""
         due_ns = _due_ns(delay, at)
-        return await self._add(self._store.add(new_key(id, due_ns), to_bytes(value, "value"), due_ns), timeout)
+        return await self._add(new_key(id, due_ns), value, due_ns, timeout)
 
     async def get(self, *, timeout: Duration | None = None) -> AsyncJob:
         """Wait for a job, and take it. While this process lives and renews its lease, no other worker can take the same
@@ -196,6 +204,7 @@ class AsyncJobQueue(Jobs, AsyncIterator[AsyncJob]):
 
         Raises:
             JobFailed: the job was given up.
+            JobLost: the store was restored, and has no record of the job.
             DeadlineExceeded: the job has not ended in time. It stays in the queue.
             Unserved: the time has ended during an outage, so the job's state is unknown. Also a `DeadlineExceeded`.
         """
@@ -322,15 +331,21 @@ class JobQueue(Jobs, Iterator[Job]):
 async def retry_job(sender: Requester, store: JobStore, job_id: str, timeout: float | None) -> bool:
     """See `AsyncJobQueue.retry`."""
     found = await JobReader(sender, store, timeout).find(job_id, "failed")
-    return found is not None and await _add(sender, store, store.retry(*found), timeout)
+    return found is not None and (await _add(sender, store, store.retry(*found), timeout))[0]
 
 
-async def _add(sender: Requester, store: JobStore, request: rpc_pb2.TxnRequest, timeout: float | None) -> bool:
-    """Send a request of `JobStore.add` or `JobStore.retry`, and return whether it has added the job."""
+async def _add(
+    sender: Requester, store: JobStore, request: rpc_pb2.TxnRequest, timeout: float | None
+) -> tuple[bool, int]:
+    """Send a request of `JobStore.add` or `JobStore.retry`. Returns whether it has added the job, and a revision at which
+    this job or the other one with its ID was unfinished.
+    """
     done = await sender.send(calls.txn(request), timeout)
     for index in (item for found in ranges_in(done) for item in found.items):
         done = await sender.send(calls.txn(store.despite_leftover(request, index)), timeout)
-    return done.succeeded
+        if not done.succeeded:
+            return False, index.create_revision
+    return done.succeeded, done.revision
 
 
 def taker_like(queue: object, client: SendingClient) -> Taker:

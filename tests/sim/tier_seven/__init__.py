@@ -6,4 +6,6 @@ connections. TLS, defragmentation and the start cache need threads or child proc
 
 The members are in zones at drawn distances from the clients (`geography.py`). Four further clients show how a client
 chooses its member (`roaming.py`). After the application has ended, they lose a zone.
+
+At last, some seeds restore or force the cluster while programs wait for jobs (`tests.application.restores`).
 """

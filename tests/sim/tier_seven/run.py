@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 import zlib
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from unittest.mock import patch
 
 import raftkv.aio
 from raftkv.client.coordination import reader_queue
+from raftkv.offline.restoring import restore
 from raftkv.server.queues import turn_waiters
+from raftkv.state.machine import jumps
 from tests.application.context import Context, Setting, call
 from tests.application.history import require
+from tests.application.restores import GoBack, wait_across_restores
 from tests.application.running import FALLBACKS, compact, draw_features, run_application
 from tests.rigs.production import PASSWORD, user_requests
 from tests.sim.checkers import Violation
@@ -42,6 +47,8 @@ REFUSAL_S = 4.0
 """Further time at a member that is cut off from its peers. It answers, and refuses requests only after this time."""
 CLOSE_S = 300
 """Several nested blocks can each wait for a timeout of 15 s."""
+FIRST_RESTORE_SEED = 10_000_000
+"""From here on, a seed only waits for jobs across restores, which is quick. A third of the others end with that."""
 
 
 class Run(tier_six.Run):
@@ -51,15 +58,20 @@ class Run(tier_six.Run):
     def run(self) -> Result:
         with checked_beliefs(), checked_writes():
             result = super().run()
+        if self.seed >= FIRST_RESTORE_SEED:
+            return replace(result, fingerprint=zlib.crc32(repr(self._outcomes).encode()), reads=len(self._outcomes))
         history = self._application.history
         fingerprint = zlib.crc32(repr([(one.key, one.item.mod_revision) for one in history.events(b"")]).encode())
         return replace(result, fingerprint=fingerprint, committed=history.revision, reads=len(self._application.checks))
 
     @contextmanager
     def _faked(self) -> Iterator[None]:
+        self._sessions = SessionChecks(self._cluster.checks.fail)
         with (
-            on_hardware(self._network, self._cluster.records, SessionChecks(self._cluster.checks.fail).looked_at),
+            on_hardware(self._network, self._cluster.records, self._sessions.looked_at),
             faked_client(random.Random(f"client {self.seed}"), self._network.time),
+            # The simulated wall clocks begin in 2001, and files have real times.
+            patch.multiple(jumps, EPOCH_MS=10**12, FILE_AHEAD_MAX_S=math.inf),
             ExitStack() as self._patches,
         ):
             yield
@@ -89,13 +101,53 @@ class Run(tier_six.Run):
         )
         self._say(f"{'maintenance' if is_calm else 'faults'} with {', '.join(features)}")
         self._process = HostProcess(CLIENTS)
-        self._application = await self._process.run(self._network.create_task, self._run_application(setting))
+        await self._process.run(self._network.create_task, self._run_clients(setting))
 
-    async def _run_application(self, setting: Setting) -> Context:
+    async def _run_clients(self, setting: Setting) -> None:
         if "login" in setting.features:
             async with raftkv.aio.connect(setting.endpoints) as kv:
                 for path, fields in user_requests():
                     await call(kv, path, **fields)
+        self._outcomes: list[str] = []
+        if self.seed < FIRST_RESTORE_SEED:
+            self._application = await self._run_application(setting)
+        if self.seed >= FIRST_RESTORE_SEED or self.seed % 3 == 1:
+            await self._strike("go_back", partial(self._wait_across_restores, setting))
+
+    async def _wait_across_restores(self, setting: Setting) -> None:
+        run = Context(replace(setting, seed=f"{setting.seed}-restores"))
+        self._outcomes = await wait_across_restores(run, self._back_up)
+        self._say(f"the waits: {', '.join(self._outcomes)}")
+
+    async def _back_up(self) -> GoBack:
+        await self._wait_until_whole()
+        source = self._cluster.leader()
+        copy = self._cluster.disks.copy(source.disk)
+        return partial(self._force, source, copy) if self._rng.random() < 0.4 else partial(self._restore, copy)
+
+    async def _crash_for_good(self) -> None:
+        for host in self._cluster.hosts:
+            host.crash(is_silent=self._rng.random() < 0.3)
+        await asyncio.sleep(self._rng.uniform(0.1, FAULT_S))
+        self._sessions.begin_anew()
+
+    async def _force(self, host: Host, copy: Path) -> None:
+        self._say(f"{host.name} IS FORCED WITH AN OLDER DISK")
+        await self._crash_for_good()
+        self._cluster.records.clear()
+        host.disk = self._cluster.disks.copy(copy)
+        host.start(force_new_cluster=True)
+
+    async def _restore(self, copy: Path) -> None:
+        self._say("ALL MEMBERS ARE RESTORED")
+        await self._crash_for_good()
+        self._cluster.records.clear()
+        for host in self._cluster.hosts:
+            host.disk = self._cluster.disks.empty()
+            restore(copy / "state" / "data.mdb", replace(host.config, data_dir=host.disk), skip_hash_check=True)
+            host.start()
+
+    async def _run_application(self, setting: Setting) -> Context:
         operator = HostProcess(CLIENTS)  # It continues while the application is paused.
         spawn = partial(operator.run, self._network.create_task)
         roaming = Roaming(self._cluster, setting)

@@ -17,6 +17,10 @@ class SessionChecks:
         self._by_index: dict[int, dict[int, bytes]] = {}
         self._loaded_index: dict[Program, int] = {}
 
+    def begin_anew(self) -> None:
+        """After a restore, an index names another entry."""
+        self._by_index.clear()
+
     def looked_at(self, program: Program, machine: StateMachine) -> None:
         """Check a member after a job of its state machine."""
         program.machine, index = machine, machine.applied_index
