@@ -8,6 +8,7 @@ import time
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ import pytest
 from raftkv import Client, LeaseLost, connect
 from raftkv.client.coordination.key_queue import LONG_WAIT_S
 from raftkv.client.coordination.lock_listing import read_lock, release
+from raftkv.client.coordination.signatures import sign
 from raftkv.client.threads.forwarding import finished
 from tests.cli.conftest import Command, Outcome
 from tests.needs import needs
@@ -143,6 +145,25 @@ def test_release_needs_the_lease_of_one_of_several_holders(call: Command, kv: Cl
     assert second.lost.wait(WAIT_S)
     assert first.is_held
     first.release()
+
+
+@pytest.mark.parametrize(
+    ("slots", "held"), [((2, 2, 4, 4, 4), [0, 1, 2, 3]), ((2, 2, 2, 4, 2), [0, 1, 3]), ((4, 4, 2, 2, 2), [0, 1])]
+)
+def test_each_member_of_a_semaphore_holds_or_waits_by_its_own_slots(
+    call: Command, kv: Client, name: str, slots: tuple[int, ...], held: list[int]
+) -> None:
+    with ExitStack() as stack:
+        leases = [stack.enter_context(kv.lease(600)) for _ in slots]
+        for lease, own in zip(leases, slots, strict=True):
+            kv.put(f"{name}/{lease.id:x}", sign(0, own), lease=lease)
+
+        found = listed(call, name)
+        cut = finished(read_lock(kv.sender, name.encode(), members_max=1))
+
+    assert [one["lease"] for one in found["holders"]] == [f"{leases[place].id:x}" for place in held]
+    assert cut is not None
+    assert (len(cut.holders), cut.holding, len(cut.waiters), cut.waiting) == (1, len(held), 1, 5 - len(held))
 
 
 def test_a_late_release_does_not_take_the_lock_from_a_later_holder(kv: Client, name: str) -> None:

@@ -49,9 +49,11 @@ class MemberInfo:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LockInfo:
-    """A lock, semaphore or election. `waiters` is in order, and can be cut off: `waiting` counts all.
+    """A lock, semaphore or election. `holders` and `waiters` are in order, and can be cut off: `holding` and `waiting`
+    count all.
 
-    A lock is "shared" while readers hold it, and `slots` is then their number.
+    A lock is "shared" while readers hold it, and `slots` is then their number. A semaphore has the highest number of
+    slots that one of its holders uses.
     """
 
     name: str
@@ -59,6 +61,7 @@ class LockInfo:
     slots: int
     holders: list[MemberInfo]
     waiters: list[MemberInfo]
+    holding: int
     waiting: int
 
 
@@ -82,29 +85,38 @@ async def lock_names(sender: Sender, prefix: bytes = b"") -> list[bytes]:
 
 
 async def read_lock(sender: Requester, name: bytes, *, members_max: int | None = None) -> LockInfo | None:
-    """Describe a lock with its first `members_max` members; None if it has none."""
-    items, count = await _current_members(sender, name, members_max)
-    if len(items) < count and all(is_shared(item.value) for item in items):  # The first writer ends the holders.
-        items, count = await _current_members(sender, name, None)
-    readers = len(list(takewhile(lambda item: is_shared(item.value), items)))
-    items = items[:members_max]
+    """Describe a lock with its first `members_max` holders, and as many waiters; None if it has no members."""
+    items, count = await _current_members(sender, name, None if members_max is None else 1 + members_max)
+    if items and len(items) < count and (is_shared(items[0].value) or _first_slots(items)):
+        items, count = await _current_members(sender, name, None)  # Later members can be holders, too.
     if not items:
         return None
+    readers = len(list(takewhile(lambda item: is_shared(item.value), items)))
+    first_slots = _first_slots(items)
     signatures = [Signature.parse(item.value) for item in items]
     members = [_member(item, signature) for item, signature in zip(items, signatures, strict=True)]
-    slots = next((one.slots for one in signatures if one is not None), 0)
     if signatures[0] is None and (leader := await _leader(sender, name, items[0].lease)) is not None:
         members[0] = replace(_member(items[0], leader), value=members[0].value or "")
-    held = readers or slots or 1
-    kind: Literal["lock", "shared", "semaphore"] = "shared" if readers else "semaphore" if slots else "lock"
+    # Each member of a semaphore enters by its own number of slots, so a holder can come after a waiter.
+    limits = [readers or (one.slots if one else first_slots) or 1 for one in signatures]
+    held = [place for place, limit in enumerate(limits) if place < limit]
+    waiters = [members[place] for place, limit in enumerate(limits) if place >= limit]
+    kind: Literal["lock", "shared", "semaphore"] = "shared" if readers else "semaphore" if first_slots else "lock"
     return LockInfo(
         name=name.decode(errors="backslashreplace"),
         kind="election" if members[0].value is not None else kind,
-        slots=held,
-        holders=members[:held],
-        waiters=members[held:],
-        waiting=max(0, count - held),
+        slots=max(limits[place] for place in held),
+        holders=[members[place] for place in held[:members_max]],
+        waiters=waiters[:members_max],
+        holding=len(held),
+        waiting=count - len(held),
     )
+
+
+def _first_slots(items: list[KeyValue]) -> int:
+    """Return the slots of the first member that records any; 0 unless this is a semaphore."""
+    signatures = (Signature.parse(item.value) for item in items)
+    return next((one.slots for one in signatures if one is not None and one.slots), 0)
 
 
 async def count_members(sender: Requester, name: bytes) -> int:
