@@ -328,10 +328,15 @@ class JobQueue(Jobs, Iterator[Job]):
         return delivered(Job, self, taken)
 
 
-async def retry_job(sender: Requester, store: JobStore, job_id: str, timeout: float | None) -> bool:
-    """See `AsyncJobQueue.retry`."""
+async def retry_job(
+    sender: Requester, store: JobStore, job_id: str, timeout: float | None, *, revision_max: int = 0
+) -> bool:
+    """See `AsyncJobQueue.retry`. With `revision_max`, a job that has failed after that revision stays."""
     found = await JobReader(sender, store, timeout).find(job_id, "failed")
-    return found is not None and (await _add(sender, store, store.retry(*found), timeout))[0]
+    if found is None or 0 < revision_max < found[0].mod_revision:
+        return False
+    is_added, _ = await _add(sender, store, store.retry(*found), timeout)
+    return is_added
 
 
 async def _add(

@@ -32,10 +32,12 @@ Json = dict[str, Any]
 
 ENTRIES_MAX: Final = 100
 ROWS_MAX: Final = 200
-FAILED_JOBS_MAX: Final = 50
+FAILED_JOBS: Final = 50
+LOCK_MEMBERS: Final = 20
+COUNT_MAX: Final = 800
+"""A question can ask for up to this many failed jobs, or holders and waiters of each lock."""
 RETRIES_MAX: Final = 100
 """The browser retries further jobs with another request, and shows the progress."""
-MEMBERS_MAX: Final = 20
 VALUE_BYTES_MAX: Final = 1000
 SEARCH_STEPS: Final = 200
 """The browser continues a longer search with another request, so a search that nobody awaits ends soon."""
@@ -50,22 +52,26 @@ class Question:
         name: a prefix, or the name of a queue.
         after: the entry after which a listing continues.
         text: the text to search, or the ID of a job.
+        revision: the revision to read; for failed jobs, the last one at which they may have failed. 0 means now.
+        count: how many failed jobs or members of a lock to list; 0 for the usual number.
     """
 
     name: bytes
     after: bytes
     text: str
     revision: int
+    count: int
 
     @staticmethod
     def parse(body: bytes) -> Question:
         try:
             asked = json.loads(body)
             name, after = (base64.b64decode(asked.get(field, ""), validate=True) for field in ("name", "after"))
-            revision = RangeRequest(revision=asked.get("revision", 0)).revision
-            return Question(name, after, asked.get("text", "").encode().decode(), max(0, revision))
+            numbers = RangeRequest(revision=asked.get("revision", 0), limit=asked.get("count", 0))
+            revision, count = max(0, numbers.revision), min(max(0, numbers.limit), COUNT_MAX)
+            return Question(name, after, asked.get("text", "").encode().decode(), revision, count)
         except MALFORMED:
-            expected = '{"name": BASE64, "after": BASE64, "text": TEXT, "revision": NUMBER}'
+            expected = '{"name": BASE64, "after": BASE64, "text": TEXT, "revision": NUMBER, "count": NUMBER}'
             raise InvalidArgument(f"invalid request; expected: {expected}") from None
 
 
@@ -141,11 +147,12 @@ class Application:
 
         return await _table(self._inventory.schedules, lambda name: stored_schedule(self, name))
 
-    async def locks(self, _asked: Question) -> Json:
+    async def locks(self, asked: Question) -> Json:
         await import_client()
         from raftkv.client.coordination.lock_listing import read_lock
 
-        return await _table(self._inventory.locks, lambda name: read_lock(self, name, members_max=MEMBERS_MAX))
+        members_max = asked.count or LOCK_MEMBERS
+        return await _table(self._inventory.locks, lambda name: read_lock(self, name, members_max=members_max))
 
     async def failed(self, asked: Question) -> Json:
         """List the jobs of a queue that have failed last, the newest first."""
@@ -154,8 +161,9 @@ class Application:
         from raftkv.client.scheduling.job_store import JobStore
 
         store = JobStore(asked.name)
-        request = RangeRequest(key=store.failed, range_end=prefix_end(store.failed), limit=FAILED_JOBS_MAX)
-        request.keys_only = True
+        request = RangeRequest(key=store.failed, range_end=prefix_end(store.failed), keys_only=True)
+        request.limit = asked.count or FAILED_JOBS
+        request.max_mod_revision = asked.revision
         request.sort_target = RangeRequest.MOD
         request.sort_order = RangeRequest.DESCEND
         newest = await self._range(request, 0)
@@ -170,11 +178,13 @@ class Application:
         return {"rows": rows, "count": newest.count, "is_cut": newest.more, "revision": newest.header.revision}
 
     async def retry(self, asked: Question) -> Json:
+        """Retry a failed job, unless one that has failed after the revision has taken its place."""
         await import_client()
         from raftkv.client.scheduling.job_queue import retry_job
         from raftkv.client.scheduling.job_store import JobStore
 
-        return {"is_retried": await retry_job(self, JobStore(asked.name), asked.text, None)}
+        store = JobStore(asked.name)
+        return {"is_retried": await retry_job(self, store, asked.text, None, revision_max=asked.revision)}
 
     async def delete_failed(self, asked: Question) -> Json:
         """Delete a failed job, if it is still the one that has failed at the revision."""
@@ -197,14 +207,16 @@ class Application:
         store = JobStore(asked.name)
         start = max(store.failed, asked.after + b"\0")
         request = RangeRequest(key=start, range_end=prefix_end(store.failed), limit=RETRIES_MAX, keys_only=True)
-        found = await self._range(request, asked.revision)
+        found = await self._range(request, 0)  # The revision of the question might be compacted.
+        revision = asked.revision or found.header.revision
+        ids = [item.key.removeprefix(store.failed).decode() for item in found.kvs if item.mod_revision <= revision]
         retried = 0
-        for item in found.kvs:
-            retried += await retry_job(self, store, item.key.removeprefix(store.failed).decode(), None)
+        for job_id in ids:
+            retried += await retry_job(self, store, job_id, None, revision_max=revision)
         return {
             "retried": retried,
-            "skipped": len(found.kvs) - retried,
-            "revision": asked.revision or found.header.revision,
+            "skipped": len(ids) - retried,
+            "revision": revision,
             "after": _base64(found.kvs[-1].key) if found.more else None,
         }
 

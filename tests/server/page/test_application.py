@@ -146,11 +146,16 @@ def test_the_page_shows_the_application_as_text_on_a_phone_and_retries_a_job(kv:
         page.click("#queues td button", "1")
         page.see("#failed summary", f"ConnectionError.'{MARKUP}")
         page.see("#locks tbody tr", rf"(?s)lock{name}.*{this_process()} for .*1\. lease {lease.id:x}")
-        page.see("#schedules tbody tr", rf"(?s)schedule{name}.*given up, \d+ days overdue.*(1970-01-01|1969-12-31)")
+        page.see(
+            "#schedules tbody tr",
+            rf"(?s)schedule{name}.*given up, [\d,]+ days( \d+ hours?)? overdue.*(1970-01-01|1969-12-31)",
+        )
         page.see("#schedules td", r"\d\d:\d\d:\d\d [A-Z]")
     width = page.run("return document.documentElement.scrollWidth")
     injected = page.run("return document.querySelectorAll('#owned').length")
-    page.click("#failed button", "Retry")
+    # A click could miss the button, because the rows of the lock and of its leases are about to disappear.
+    page.run("document.querySelector('#failed li button').focus()")
+    page.hit("Enter")
     page.see("#retried", "is back in its queue")
 
     page.resize(1280, 900)
@@ -195,10 +200,11 @@ def test_the_value_of_a_failed_job_is_cut_between_characters(kv, value, shown):
     assert (row["value"], row["value_bytes"]) == (b64(shown.encode()), len(value.encode()))
 
 
-def test_retrying_all_leaves_the_jobs_that_fail_meanwhile(kv):
+def test_retrying_all_leaves_the_jobs_that_fail_meanwhile_also_after_a_compaction(kv):
     fail_job(kv, "again", "a")
     question = {"name": b64(b"again"), "revision": kv.put("other", "").revision}
     fail_job(kv, "again", "b")
+    kv.compact(kv.put("other", "").revision)
 
     answer = Http(f"http://{kv.endpoints[0]}").post("/page/retry-all", question).json
 
@@ -216,7 +222,7 @@ def test_a_search_may_begin_in_the_name_of_its_folder(kv, text, count):
 
 
 @pytest.mark.parametrize(
-    "body", ["", "[]", '{"name": "?"}', '{"text": 1}', '{"text": "\\ud800"}', '{"revision": 1e99}']
+    "body", ["", "[]", '{"name": "?"}', '{"text": 1}', '{"text": "\\ud800"}', '{"revision": 1e99}', '{"count": "a"}']
 )
 def test_an_invalid_question_is_refused_with_the_expected_form(kv: raftkv.Client, body: str) -> None:
     answer = Http(f"http://{kv.endpoints[0]}").post("/page/search", body.encode())

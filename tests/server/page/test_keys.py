@@ -120,7 +120,7 @@ def test_an_open_key_follows_changes_and_shows_its_remaining_time(kv, browser, v
     browser.see("#key .value", "old")
 
     kv.put("live", "new", ttl=5400)
-    browser.see("#key", "(?s)expires in 1 hour.*new")
+    browser.see("#key", "(?s)expires in 1 hour \\d+ minutes.*new")
     kv.delete("live")
     browser.see("#key", "has been deleted")
 

@@ -66,6 +66,12 @@ def new_token(url: str) -> str:
     return str(Http(url).post("/v3/auth/authenticate", ROOT).json["token"])
 
 
+def wait_for_cluster_version(url: str) -> None:
+    """A new cluster raises its version soon after the start. Until then, it can neither revoke a login nor move it."""
+    login = Http(url).post("/v3/auth/authenticate", ROOT, {"Grpc-Metadata-Raftkv-Revocable": "1"})
+    wait_for(lambda: Http(url).post("/page/log-out", {}, {"Authorization": login.json["token"]}).status == 200)
+
+
 def status_with(token: str, url: str) -> int:
     return (
         Http(url).post("/v3/kv/range", {"key": b64(b"secret"), "serializable": True}, {"Authorization": token}).status
@@ -171,6 +177,7 @@ def test_a_log_out_in_the_tab_of_another_member_ends_the_first_tab_too(browser: 
         cluster.up()
         url = url_of(cluster, "n1")
         switch_on(Http(url))
+        wait_for_cluster_version(url)
         browser.go(url)
         log_in(browser, ROOT)
         browser.see("h1", "leads")
@@ -294,6 +301,7 @@ def test_a_login_survives_a_failover_and_ends_at_both_members(browser: Browser, 
     with LocalCluster.temporary(proxy=False, parent=tmp_path) as cluster:
         cluster.up()
         switch_on(Http(f"http://{cluster.endpoint('n1')}"))
+        wait_for_cluster_version(url_of(cluster, "n1"))
         browser.go(f"http://{cluster.endpoint('n1')}/#elections?key=a/b")
         log_in(browser, ROOT)
         browser.see("h1", "leads")

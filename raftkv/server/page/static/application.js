@@ -7,34 +7,38 @@ import { post } from "./server.js";
 import { visibleText } from "./text.js";
 
 const UNSEEN_AGAIN_MS = 30_000;
+const MEMBERS_MAX = 800; // As in application.py.
+const VALUE_CHARACTERS_MAX = 100;
 
 const elapsed = (seconds) => (seconds == null ? "–" : duration(seconds));
 
 class Table {
   /** `cells(row)` returns the texts of a row, and `decorate(tr, row)` does the rest. */
   constructor(name, { none, command, cells, decorate = () => {}, onDrawn = () => {}, unseenAgainMs = Infinity }) {
-    Object.assign(this, { name, none, command, cells, decorate, onDrawn, section: byId(name), asks: 0 });
+    Object.assign(this, { name, none, command, cells, decorate, onDrawn, section: byId(name), asks: 0, question: {} });
     this.part = new Part(this.section, () => this.read(), { unseenAgainMs, isEager: unseenAgainMs < Infinity });
   }
 
   async read() {
     const ask = ++this.asks;
-    const { rows, is_cut: isCut } = await post(`/page/${this.name}`, {});
+    const { rows, is_cut: isCut } = await post(`/page/${this.name}`, this.question);
     if (ask !== this.asks) return;
-    this.draw(rows ?? []);
+    this.draw(rows ?? [], isCut);
     say(this.section.querySelector(".note"), !rows ? "Searching the keys." : isCut ? `There are more; ${this.command} shows all.` : rows.length ? "" : this.none);
-    await this.onDrawn(rows ?? []);
+    await this.onDrawn(rows ?? [], isCut);
   }
 
-  draw(rows) {
+  draw(rows, isCut) {
     const table = this.section.querySelector("table");
     const headings = [...table.querySelectorAll("th")];
     const cell = (heading, at) => element("td", { class: at ? heading.className : "key", "data-label": at ? heading.textContent : null }, element("span"));
     table.hidden = !rows.length;
-    keepStill(table.tBodies[0], rows, (row) => row.key, () => element("tr", {}, headings.map(cell)), (line, row) => {
+    const update = (line, row) => {
       [row.name, ...this.cells(row)].forEach((text, at) => say(line.children[at].firstChild, visibleText(text)));
       this.decorate(line, row);
-    });
+    };
+    const isBeyond = (row) => isCut && atob(row.key) > atob(rows.at(-1)?.key ?? "");
+    keepStill(table.tBodies[0], rows, (row) => row.key, () => element("tr", {}, headings.map(cell)), update, isBeyond);
   }
 }
 
@@ -49,33 +53,48 @@ const queues = new Table("queues", {
     button.hidden = !queue.counts.failed;
     cell.firstChild.hidden = !button.hidden;
   },
-  async onDrawn(rows) {
-    showFailedCount(rows.filter((queue) => queue.counts.failed));
+  async onDrawn(rows, isCut) {
+    showFailedCount(rows.filter((queue) => queue.counts.failed), isCut);
     if (queues.part.isSeen) await showFailed();
   },
   unseenAgainMs: UNSEEN_AGAIN_MS,
 });
 
-function showFailedCount(failing) {
+function showFailedCount(failing, isCut) {
   const total = failing.reduce((sum, queue) => sum + queue.counts.failed, 0);
   const where = failing.length === 1 ? visibleText(failing[0].name) : counted(failing.length, "queue");
   byId("attention").hidden = !total;
-  say(byId("attention").firstChild, `${counted(total, "failed job")} in ${where}`);
+  say(byId("attention").firstChild, `${isCut ? "At least " : ""}${counted(total, "failed job")} in ${where}`);
 }
 
-const member = (one) => [one.process ?? `lease ${one.lease}`, one.value && one.value !== one.process ? `(${one.value})` : ""].join(" ").trim();
+const beginning = (text) => (text.length > VALUE_CHARACTERS_MAX ? `${text.slice(0, VALUE_CHARACTERS_MAX)}…` : text);
+const member = (one) => [one.process ?? `lease ${one.lease}`, one.value && one.value !== one.process ? `(${beginning(one.value)})` : ""].join(" ").trim();
+const holder = (one) => (one.duration_s == null ? member(one) : `${member(one)} for ${duration(one.duration_s)}`);
 
-new Table("locks", {
+/** Lines for the first of `total` members, and one for the rest. */
+function listOf(lines, total) {
+  const more = `and ${count(total - lines.length)} more${lines.length < MEMBERS_MAX ? "" : "; raftkv locks shows all"}`;
+  return [...lines, ...(total > lines.length ? [more] : [])].join("\n") || "–";
+}
+
+const locks = new Table("locks", {
   none: "No lock that you may read is held.",
   command: "raftkv locks",
-  cells({ kind, slots, holders, waiters, waiting }) {
-    const more = waiting > waiters.length ? [`and ${count(waiting - waiters.length)} more`] : [];
-    return [
-      kind === "semaphore" ? `semaphore, ${counted(slots, "slot")}` : kind,
-      holders.map((one) => (one.duration_s == null ? member(one) : `${member(one)} for ${duration(one.duration_s)}`)).join("\n"),
-      [...waiters.map((one, at) => `${at + 1}. ${member(one)}`), ...more].join("\n") || "–",
-    ];
+  cells: ({ kind, slots, holders, holding, waiters, waiting }) => [
+    kind === "semaphore" ? `semaphore, ${counted(slots, "slot")}` : kind,
+    listOf(holders.map(holder), holding),
+    listOf(waiters.map((one, at) => `${at + 1}. ${member(one)}`), waiting),
+  ],
+  onDrawn(rows) {
+    const isExpanded = Boolean(locks.question.count);
+    byId("all-members").hidden = !isExpanded && rows.every((lock) => lock.holding + lock.waiting === lock.holders.length + lock.waiters.length);
+    say(byId("all-members"), isExpanded ? "Show fewer holders and waiters" : "Show more holders and waiters");
   },
+});
+
+byId("all-members").addEventListener("click", () => {
+  locks.question = locks.question.count ? {} : { count: MEMBERS_MAX };
+  locks.part.readNow();
 });
 
 const LATE_S = 60;

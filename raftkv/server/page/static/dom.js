@@ -43,12 +43,19 @@ export function keep(parent, items, keyOf, make, update = () => {}) {
 
 const STILL_BELOW = 50; // More rows than a window shows. Without a limit, a resting pointer would collect removed rows for ever.
 
-/** As `keep`, for rows with buttons. While the pointer is over them, none near it moves: new ones go last, and removed ones are struck out. */
-export function keepStill(parent, items, keyOf, make, update = () => {}) {
+const itemOfRow = new WeakMap();
+
+/**
+ * As `keep`, for rows with buttons. While the pointer is over them, none near it moves: new ones go last, and removed ones are struck out.
+ * `isBeyond(item)` tells whether a missing item might only lie after the end of a list that is cut.
+ */
+export function keepStill(parent, items, keyOf, make, update = () => {}, isBeyond = () => false) {
   const revive = (child, item) => {
+    itemOfRow.set(child, item);
     setGone(child, false);
     update(child, item);
   };
+  const strike = (child) => isBeyond(itemOfRow.get(child)) || setGone(child, true);
   parent.onmouseleave = null;
   if (!parent.matches(":hover")) return keep(parent, items, keyOf, make, revive);
   const current = new Map(items.map((item) => [String(keyOf(item)), item]));
@@ -56,7 +63,7 @@ export function keepStill(parent, items, keyOf, make, update = () => {}) {
   const lastStill = rows.findIndex((row) => row.matches(":hover")) + STILL_BELOW;
   const still = rows.filter((row, at) => at <= lastStill || current.has(row.dataset.key));
   const keys = new Set([...still.map((row) => row.dataset.key), ...current.keys()]);
-  keep(parent, [...keys], String, (key) => make(current.get(key)), (child, key) => (current.has(key) ? revive(child, current.get(key)) : setGone(child, true)));
+  keep(parent, [...keys], String, (key) => make(current.get(key)), (child, key) => (current.has(key) ? revive(child, current.get(key)) : strike(child)));
   parent.onmouseleave = () => parent.children.length && keep(parent, items, keyOf, make, revive);
 }
 
@@ -85,13 +92,15 @@ export function milliseconds(ms) {
   return `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms`;
 }
 
+const UNITS = [[86400, "day"], [3600, "hour"], [60, "minute"], [1, "second"]];
+
+/** A duration in its two largest units, such as "1 hour 59 minutes". */
 export function duration(seconds) {
-  const parts = [[86400, "day"], [3600, "hour"], [60, "minute"], [1, "second"]];
-  for (const [size, name] of parts) {
-    const number = Math.floor(seconds / size);
-    if (number >= 1) return `${number} ${name}${number === 1 ? "" : "s"}`;
-  }
-  return "a moment";
+  const at = UNITS.findIndex(([size]) => seconds >= size);
+  if (at < 0) return "a moment";
+  const [[size, name], [smallerSize, smallerName] = []] = UNITS.slice(at);
+  const rest = smallerSize && Math.floor((seconds % size) / smallerSize);
+  return [counted(Math.floor(seconds / size), name), rest && counted(rest, smallerName)].filter(Boolean).join(" ");
 }
 
 /** Milliseconds on a clock that nobody can set. */

@@ -84,9 +84,11 @@ export function editor({ item, name, compared, onSaved, onCancelled }) {
   const trouble = element("div", { role: "alert" });
   let isInDoubt = false; // An earlier attempt might have stored the value.
 
-  area.addEventListener("keydown", (event) => {
-    if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && !button.disabled) form.requestSubmit();
-  });
+  function saveOnControlEnter(event) {
+    if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return;
+    event.preventDefault();
+    if (!button.disabled) form.requestSubmit();
+  }
 
   /** Say why nothing was saved, and ask. If the user cancels, the reason stays below the text. */
   async function savesAnyway(why, action, ...details) {
@@ -138,6 +140,6 @@ export function editor({ item, name, compared, onSaved, onCancelled }) {
     area.value = indented(area.value);
     area.focus();
   });
-  const form = element("form", { id: "editor", onsubmit: save }, field, area, element("p", { class: "actions" }, button, cancel, indent), trouble);
+  const form = element("form", { id: "editor", onsubmit: save, onkeydown: saveOnControlEnter }, field, area, element("p", { class: "actions" }, button, cancel, indent), trouble);
   return form;
 }

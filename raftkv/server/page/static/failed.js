@@ -7,9 +7,14 @@ import { whyNoWrite } from "./rights.js";
 import { post } from "./server.js";
 import { fromBase64, textOf, visibleText } from "./text.js";
 
+const ROWS = 50;
+const ROWS_MAX = 800; // As in application.py.
 const panel = byId("failed");
+const list = panel.querySelector("ul");
 let chosen = null;
-let listed = null;
+let listed = null; // The last response. Its rows are the newest up to the revision `until`.
+let wanted = ROWS;
+let reads = 0;
 let onChanged = null;
 
 export function chooseQueue(queue, afterChange) {
@@ -18,11 +23,13 @@ export function chooseQueue(queue, afterChange) {
   panel.hidden = false;
   byId("retry-all").hidden = true;
   say(panel.querySelector("h3"), `Failed jobs of ${visibleText(queue.name)}`);
-  panel.querySelector("ul").replaceChildren();
+  list.replaceChildren();
+  listed = null;
+  wanted = ROWS;
   tell("");
   showFailedRights();
   panel.focus({ preventScroll: true });
-  showFailed().then(() => panel.scrollIntoView({ block: "nearest", behavior: "instant" }), (error) => tell(error.message, "bad"));
+  showFailedOrError(0).then(() => panel.scrollIntoView({ block: "nearest", behavior: "instant" }));
 }
 
 /** Disable the buttons if the user may not use them, and say why. */
@@ -37,16 +44,35 @@ function tell(text, level = "") {
   say(byId("retried"), text);
 }
 
-export async function showFailed() {
+const isBeingRead = () => listed !== null && list.matches(":hover, :focus-within, :has(details[open])");
+const showFailedOrError = (until) => showFailed(until).catch((error) => tell(error.message, "bad"));
+
+/** Show the newest jobs up to a revision (0: now). While the user reads a full list, new failures must not push its rows out. */
+export async function showFailed(until = isBeingRead() && listed.is_cut ? listed.until : 0) {
   const queue = chosen;
   if (!queue) return;
-  const found = await post("/page/failed", { name: queue.key });
-  if (queue !== chosen) return;
-  listed = found;
-  keepStill(panel.querySelector("ul"), found.rows, (job) => `${job.id} ${job.mod_revision}`, (job) => failedJob(queue, job));
+  const thisRead = ++reads;
+  const found = await post("/page/failed", { name: queue.key, revision: until, count: wanted }).catch(dropIfDenied);
+  if (thisRead !== reads) return;
+  if (!until && found.is_cut && isBeingRead()) return showFailed(listed.until);
+  const isHeld = until > 0 && until < found.revision && found.count > found.rows.length;
+  listed = { ...found, until: until || found.revision, is_cut: found.is_cut || isHeld };
+  keepStill(list, found.rows, (job) => `${job.id} ${job.mod_revision}`, (job) => failedJob(queue, job));
   byId("retry-all").hidden = found.count < 2;
-  const more = `These are the newest ${found.rows.length} of ${count(found.count)}; raftkv queue list shows all.`;
-  say(panel.querySelector(":scope > .soft"), found.is_cut ? more : found.count ? "" : "None.");
+  byId("older-failed").hidden = !found.is_cut || wanted === ROWS_MAX;
+  byId("newest-failed").hidden = !isHeld;
+  const part = `${count(found.rows.length)} of ${count(found.count)}; raftkv queue list shows all.`;
+  const note = isHeld ? `These are ${part} New failures are held back while you read.` : found.is_cut ? `These are the newest ${part}` : "";
+  say(panel.querySelector(":scope > .soft"), found.count ? note : "None.");
+}
+
+function dropIfDenied(error) {
+  if (error.isDenied) {
+    chosen = null;
+    list.replaceChildren();
+    for (const part of [panel, byId("older-failed"), byId("newest-failed")]) part.hidden = true;
+  }
+  throw error;
 }
 
 function failedJob(queue, job) {
@@ -54,7 +80,7 @@ function failedJob(queue, job) {
   const value = fromBase64(job.value);
   return element(
     "li",
-    {},
+    { tabindex: -1 },
     element("div", {}, element("b", { class: "key" }, visibleText(job.id)), " ", element("span", { class: "soft" }, visibleText(facts))),
     element("button", { onclick: (event) => retry(queue, job, event.target) }, "Retry"),
     element("button", { class: "danger", onclick: (event) => remove(queue, job, event.target) }, "Delete"),
@@ -71,9 +97,9 @@ function failedJob(queue, job) {
 
 function retry(queue, job, button) {
   return change(button, async () => {
-    const { is_retried: isRetried } = await post("/page/retry", { name: queue.key, text: job.id });
+    const { is_retried: isRetried } = await post("/page/retry", { name: queue.key, text: job.id, revision: job.mod_revision });
     if (isRetried) tell(`${visibleText(job.id)} is back in its queue.`, "good");
-    else tell(`${visibleText(job.id)} was not retried: it is no longer among the failed jobs, or an unfinished job has the same ID.`, "bad");
+    else tell(`${visibleText(job.id)} was not retried: it was retried or deleted in the meantime, or an unfinished job has the same ID.`, "bad");
   });
 }
 
@@ -87,14 +113,16 @@ async function remove(queue, job, button) {
 }
 
 async function change(button, write) {
+  const row = button.closest("li");
+  // The row is about to disappear. With the focus on the next button, a second Enter would act on another job.
+  (row.nextElementSibling ?? row.previousElementSibling ?? panel).focus({ preventScroll: true });
   button.disabled = true;
   try {
     await write();
   } catch (error) {
     tell(failureOf(error), "bad");
   }
-  button.disabled = false;
-  panel.focus({ preventScroll: true }); // The button is about to disappear.
+  button.disabled = row.classList.contains("gone");
   await onChanged();
 }
 
@@ -126,3 +154,10 @@ async function retryAll({ target: button }) {
 }
 
 byId("retry-all").addEventListener("click", retryAll);
+byId("older-failed").addEventListener("click", async () => {
+  const before = list.children.length;
+  wanted = Math.min(ROWS_MAX, 2 * wanted);
+  await showFailedOrError(listed.until);
+  list.children[before]?.focus();
+});
+byId("newest-failed").addEventListener("click", () => chooseQueue(chosen, onChanged));

@@ -129,7 +129,8 @@ async function read(asked, rows, after) {
 function draw(asked, rows, after, folder = asked.folder) {
   Object.assign(asked, { rows, after });
   const showSize = (line, { keys, is_folder: isFolder }) => say(line.querySelector("small"), isFolder && keys ? counted(keys, "key") : "");
-  keepStill(entries, rows, (one) => `${one.is_folder} ${one.name} ${folder.length}`, (one) => element("li", {}, entry(one, folder)), showSize);
+  const isBeyond = (one) => after && atob(one.name) > atob(after);
+  keepStill(entries, rows, (one) => `${one.is_folder} ${one.name} ${folder.length}`, (one) => element("li", {}, entry(one, folder)), showSize, isBeyond);
   markOpenKey();
 }
 

@@ -3,7 +3,7 @@
 import { go, place } from "./address.js";
 import { confirmed } from "./confirmation.js";
 import { difference } from "./difference.js";
-import { byId, bytes as sized, count, duration, element, say } from "./dom.js";
+import { byId, bytes as sized, count, duration, element, keepStill, say } from "./dom.js";
 import { deleteIfUnchanged, discardThen, editableText, editor, failureOf, hasDraft, hasLease, leaseWarning, putIfUnchanged, secondsLeft } from "./editor.js";
 import { indented } from "./json.js";
 import { Part } from "./parts.js";
@@ -133,8 +133,8 @@ async function open(takesFocus = true, message = null) {
 async function read(state) {
   const found = await versionsOf(state.key, state.revision, state.wanted);
   if (state !== shown) return;
-  const older = state.chosen !== state.versions?.[0] && found.versions.find((one) => one.mod_revision === state.chosen.mod_revision);
-  Object.assign(state, found, { chosen: older || found.versions[0] });
+  const keepsChoice = found.versions.length && state.chosen?.mod_revision !== state.versions?.[0]?.mod_revision;
+  Object.assign(state, found, { chosen: keepsChoice ? state.chosen : found.versions[0] });
   draw(state);
   await showExpiry(state);
 }
@@ -163,18 +163,42 @@ async function showExpiry(state) {
 const title = (key) => element("h3", { class: "key" }, visible(fromBase64(key)));
 const isCurrent = ({ chosen, current }) => Boolean(chosen) && chosen.mod_revision === current?.mod_revision;
 
-/** Draw the key. The focus stays on the same button, or else in the article. */
+/** Draw the key. Its versions and its value keep their elements, and so their positions. The focus stays on the same button, or else in the article. */
 function draw(state) {
   const focused = article.contains(document.activeElement) ? document.activeElement : null;
-  const absence = state.revision ? `The key did not exist at revision ${count(state.revision)}.` : "The key does not exist.";
-  const parts = state.chosen ? partsOf(state) : [element("p", {}, absence)];
-  article.replaceChildren(...[title(state.key), ...parts, state.message].filter(Boolean));
+  if (state.chosen) {
+    state.view ??= newView(state);
+    state.view.head.replaceChildren(...headOf(state).filter(Boolean));
+    state.view.foot.replaceChildren(state.message ?? "");
+    showVersions(state);
+    showValue(state);
+  } else {
+    const absence = state.revision ? `The key did not exist at revision ${count(state.revision)}.` : "The key does not exist.";
+    state.view = null;
+    article.replaceChildren(title(state.key), element("p", {}, absence), state.message ?? "");
+  }
   showKeyRights();
-  if (focused) (byId(focused.id) ?? article).focus({ preventScroll: true });
+  if (focused && !focused.checkVisibility()) (article.querySelector(`[id="${focused.id}"]:not([hidden])`) ?? article).focus({ preventScroll: true });
 }
 
-function partsOf(state) {
-  const { versions, current, chosen } = state;
+function newView(state) {
+  const view = {
+    head: element("div"),
+    versions: element("div"),
+    older: element("button", { id: "older", onclick: () => readOlder(state) }, "Older versions"),
+    legend: element("p", { id: "legend", class: "soft" }),
+    value: element("pre", { class: "value" }),
+    foot: element("div"),
+    subject: null, // The version that `value` shows.
+    drawings: 0,
+  };
+  const versions = element("div", { class: "versions", role: "group", "aria-label": "Versions" }, view.versions, view.older);
+  article.replaceChildren(title(state.key), view.head, versions, view.legend, view.value, view.foot);
+  return view;
+}
+
+function headOf(state) {
+  const { current, chosen } = state;
   const bytes = fromBase64(chosen.value);
   const text = textOf(bytes);
   const facts = [`revision ${count(chosen.mod_revision)}`, `version ${count(chosen.version)}`, sized(bytes.length), hasCrlf(text) && "CRLF"];
@@ -195,9 +219,6 @@ function partsOf(state) {
     element("p", { class: "soft" }, facts.filter(Boolean).join(" · "), element("span", { id: "expiry", title: lease }, lease && state.expiry)),
     current ? null : element("p", { class: "warn" }, "The key has been deleted.", hasLostLease ? " This version had a lease, so it cannot be restored: it would never expire." : null),
     element("p", { class: "actions" }, actions.filter(Boolean), element("span", { id: "no-change", class: "soft" })),
-    element("div", { class: "versions", role: "group", "aria-label": "Versions" }, versions.map((version) => versionButton(state, version)), state.hasOlder ? button("older", "Older versions", () => readOlder(state)) : null),
-    current && !isCurrent(state) ? element("p", { id: "legend", class: "soft" }, `- only in revision ${chosen.mod_revision}, + only in the current value`) : null,
-    valueOf(chosen, isCurrent(state) ? null : current),
   ];
 }
 
@@ -211,24 +232,40 @@ async function readOlder(state) {
   }
 }
 
-function versionButton(state, version) {
-  const words = version.mod_revision === state.current?.mod_revision ? "now" : `revision ${version.mod_revision}`;
-  const onclick = () => {
-    state.chosen = version;
-    state.message = null;
-    draw(state);
+function showVersions(state) {
+  const labelOf = (version) => (version.mod_revision === state.current?.mod_revision ? "now" : `revision ${version.mod_revision}`);
+  const update = (button, { version, label }) => {
+    button.id = `version-${version.mod_revision}`;
+    button.onclick = () => {
+      Object.assign(state, { chosen: version, message: null });
+      draw(state);
+    };
+    say(button, label);
   };
-  return element("button", { id: `version-${version.mod_revision}`, "aria-pressed": String(version === state.chosen), onclick }, words);
+  const rows = state.versions.map((version) => ({ version, label: labelOf(version) }));
+  keepStill(state.view.versions, rows, (row) => row.label, () => element("button"), update, (row) => row.label !== "now");
+  for (const button of state.view.versions.children) button.ariaPressed = button.dataset.key === labelOf(state.chosen);
+  state.view.older.hidden = !state.hasOlder;
 }
 
 const laidOut = (text) => (text.length <= SHOWN_CHARACTERS ? indented(text) : text);
 
-/** A value, or for an older version its differences from the current one. */
-function valueOf(chosen, current) {
-  if (!current) return element("pre", { class: "value" }, readable(tidied(fromBase64(chosen.value))));
-  const box = element("pre", { class: "value", "aria-label": "Differences from the current value" }, "Comparing.");
-  differenceOf(chosen, current).then((runs) => box.replaceChildren(...runs));
-  return box;
+/** Show the value, or for an older version its differences from the current one. */
+async function showValue(state) {
+  const { chosen, current, view } = state;
+  const isCompared = Boolean(current) && !isCurrent(state);
+  const subject = isCurrent(state) ? "now" : chosen.mod_revision;
+  const drawing = ++view.drawings;
+  view.legend.hidden = !isCompared;
+  say(view.legend, `- only in revision ${chosen.mod_revision}, + only in the current value`);
+  view.value.ariaLabel = isCompared ? "Differences from the current value" : null;
+  if (subject !== view.subject) {
+    view.subject = subject;
+    view.value.scrollTop = 0;
+    if (isCompared) view.value.replaceChildren("Comparing.");
+  }
+  const runs = isCompared ? await differenceOf(chosen, current) : [readable(tidied(fromBase64(chosen.value)))];
+  if (drawing === view.drawings) view.value.replaceChildren(...runs);
 }
 
 function tidied(bytes) {
