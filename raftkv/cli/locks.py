@@ -19,6 +19,7 @@ from raftkv.errors import PermissionDenied
 
 if TYPE_CHECKING:
     from raftkv.client.coordination.lock_listing import LockInfo, MemberInfo
+    from raftkv.client.sending import Requester
 
 HEADINGS: Final = ("NAME", "KIND", "STATE", "PROCESS", "FOR", "LEASE", "VALUE")
 LIST_EXAMPLES = """
@@ -50,16 +51,20 @@ def locks_list(settings: Settings, arguments: tuple[str, ...]) -> None:
     is_json = wants_json(settings)
 
     from raftkv.cli.concurrent_reads import read_each
-    from raftkv.client.coordination.lock_listing import lock_names, read_lock
+    from raftkv.client.coordination.lock_listing import describe, find_locks, read_lock
     from raftkv.client.threads.forwarding import finished
+
+    async def read(sender: Requester, name: bytes) -> LockInfo | None:
+        items = known[name]
+        return await (read_lock(sender, name) if items is None else describe(sender, name, items, len(items)))
 
     with client_of(settings) as kv:
         try:
-            names = finished(lock_names(kv.sender, *map(os.fsencode, arguments)))
+            known = finished(find_locks(kv.sender, *map(os.fsencode, arguments)))
         except PermissionDenied:
             advice = f'use "{settings.program} locks list PREFIX" with keys that you may read'
             raise Failure(f"permission denied: {advice}") from None
-        found = filter(None, read_each(kv, read_lock, names))
+        found = filter(None, read_each(kv, read, list(known)))
         if is_json:
             for lock in found:
                 echo_json(asdict(lock))

@@ -15,7 +15,7 @@ import pytest
 
 from raftkv import Client, LeaseLost, connect
 from raftkv.client.coordination.key_queue import LONG_WAIT_S
-from raftkv.client.coordination.lock_listing import read_lock, release
+from raftkv.client.coordination.lock_listing import find_locks, read_lock, release
 from raftkv.client.coordination.signatures import sign
 from raftkv.client.threads.forwarding import finished
 from tests.cli.conftest import Command, Outcome
@@ -198,3 +198,21 @@ def test_release_ends_the_session_of_a_go_program(call: Command, kv: Client, nam
             assert b"session expired" in holder.communicate(timeout=WAIT_S)[1]
         finally:
             holder.kill()
+
+
+def test_a_lock_is_read_again_only_at_the_border_of_a_page_or_with_a_large_value(
+    call: Command, kv: Client, name: str
+) -> None:
+    values = {"a": b"", "b": b"", "b/inner": b"", "large": bytes(2000), "z": b""}
+    with kv.lease(600) as one, kv.lease(600) as other:
+        for lease in sorted((one.id, other.id), reverse=True):
+            for part, value in values.items():
+                enter_unsigned(kv, f"{name}/{part}", lease, value)
+        kv.put(f"{name}/b/abc", "data")
+
+        found = finished(find_locks(kv.sender, name.encode()))
+        together = [json.loads(line) for line in call("list", name, "-w", "json").out.splitlines()]
+
+        assert [items is not None for items in found.values()] == [False, True, True, False, False]
+        assert together[1] == json.loads(call("list", f"{name}/b/{max(one.id, other.id):x}", "-w", "json").out)
+        assert [(len(lock["holders"]), lock["waiting"]) for lock in together] == [(1, 1)] * len(values)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -65,23 +66,39 @@ class LockInfo:
     waiting: int
 
 
-async def lock_names(sender: Sender, prefix: bytes = b"") -> list[bytes]:
-    """Return the names that have members. With a prefix or in a namespace, this reads its keys, and otherwise the keys
-    of all leases.
+async def find_locks(sender: Sender, prefix: bytes = b"") -> dict[bytes, list[KeyValue] | None]:
+    """Return the names of all locks that are in use, in order, each with its keys for `describe` if the search has shown
+    them all. With a prefix or in a namespace, this reads its keys, and otherwise the keys of all leases.
     """
-    names: set[bytes | None] = set()
+    found: dict[bytes, list[KeyValue] | None] = {}
     if prefix or sender.access.namespace is not None:
         pages = Pages(calls.range_request(prefix=prefix))
         while (request := pages.next_page()) is not None:
-            names.update(requests.name_of(item.key, item.lease) for item in pages.got(await sender.send(request, None)))
+            found |= _locks_in(pages.got(await sender.send(request, None)))
             pages.revision = 0  # A compaction must not end the search.
     else:
         leases = [lease for lease in await sender.send(lease_calls.leases(), None) if lease not in EVICTABLE_LEASES]
         for first in range(0, len(leases), READS_AT_ONCE):
             part = leases[first : first + READS_AT_ONCE]
             for lease, keys in [(lease, sender.begin(lease_calls.keys(lease), sender.timeout)) for lease in part]:
-                names.update(requests.name_of(key, lease) for key in await keys)
-    return sorted(name for name in names if name is not None)
+                names = [requests.name_of(key, lease) for key in await keys]
+                found |= {name: None for name in names if name is not None}
+    return {name: found[name] for name in sorted(found)}
+
+
+def _locks_in(page: Sequence[KeyValue]) -> dict[bytes, list[KeyValue] | None]:
+    """Like `find_locks`, for one page. A lock at its border might continue elsewhere, and large values are not kept."""
+    queues: dict[bytes, list[KeyValue]] = {}
+    for item in page:
+        if (name := requests.name_of(item.key, item.lease)) is not None:
+            queues.setdefault(name, []).append(item)
+    found: dict[bytes, list[KeyValue] | None] = {}
+    for name, items in queues.items():
+        prefix = requests.prefix_of(name)
+        is_whole = page[0].key < prefix and requests.end_of(prefix) <= page[-1].key
+        is_small = all(len(item.value) <= VALUE_BYTES_MAX for item in items)
+        found[name] = sorted(items, key=attrgetter("create_revision")) if is_whole and is_small else None
+    return found
 
 
 async def read_lock(sender: Requester, name: bytes, *, members_max: int | None = None) -> LockInfo | None:
@@ -89,8 +106,13 @@ async def read_lock(sender: Requester, name: bytes, *, members_max: int | None =
     items, count = await _current_members(sender, name, None if members_max is None else 1 + members_max)
     if items and len(items) < count and (is_shared(items[0].value) or _first_slots(items)):
         items, count = await _current_members(sender, name, None)  # Later members can be holders, too.
-    if not items:
-        return None
+    return await describe(sender, name, items, count, members_max) if items else None
+
+
+async def describe(
+    sender: Requester, name: bytes, items: list[KeyValue], count: int, members_max: int | None = None
+) -> LockInfo:
+    """Like `read_lock`, given the first of the `count` keys in its queue, which include all holders."""
     readers = len(list(takewhile(lambda item: is_shared(item.value), items)))
     first_slots = _first_slots(items)
     signatures = [Signature.parse(item.value) for item in items]
