@@ -17,6 +17,7 @@ from tests.versions.programs import random_log
 
 LOCAL_CHOICES = {
     "machine.application": {"OPERATIONS_PER_STEP": [1, 500]},
+    "machine.compound": {"CANDIDATES_MAX": [2, 256]},
     "mvcc.creation_order": {"RANGE_KEYS_MIN": [1, 64], "DELETIONS_MAX": [2, 100]},
     "mvcc.leases": {"CHECKS_MAX": [1, 1000], "CHECKED_KEYS_MIN": [1, 8], "OUTSIDERS_MAX": [0, 64]},
     "mvcc.reading": {"SHORT_KEYS": [2, 6, 128], "COUNTED_KEYS": [2, 500], "SLICE_BYTES": [100, 1 << 20]},
