@@ -112,7 +112,6 @@ class Claim:
             last entries are committed.
         is_serving: whether the member knows a leader, and accepts the data of a quorum.
         voters: number of voters.
-        can_yield: always True in a member's own claim. Only release 0.13 reads it.
     """
 
     lineage: Lineage = Lineage()
@@ -126,7 +125,6 @@ class Claim:
     is_leader: bool = False
     is_serving: bool = False
     voters: int = 0
-    can_yield: bool = False
 
     def leads(self, other: Claim) -> bool:
         """Whether this member is a leader that must have all committed entries of `other` (Raft paper §5.4.3)."""

@@ -14,7 +14,7 @@ ETCD_CLUSTER_VERSION: Final = "3.7"
 ETCD_STORAGE_VERSION: Final = "3.7.0"
 """The storage version that etcd would report for the stored data."""
 
-OLDEST_RELEASE: Final = "0.13"
+OLDEST_RELEASE: Final = "0.14"
 """The oldest release that can share a cluster with this one."""
 
 LONG_KEYS: Final = 2
@@ -47,7 +47,7 @@ SIGN_OUT: Final = 14
 """From this cluster version on, a single token can be revoked."""
 KNOWN_SOURCES: Final = 14
 """From this cluster version on, a cluster records the IDs of those that were migrated into it."""
-CLUSTER_VERSION_MIN: Final = 12
+CLUSTER_VERSION_MIN: Final = 13
 """The highest cluster version of `OLDEST_RELEASE`. A leader raises a lower one before it appends any other command.
 
 The first state of a cluster still has version 1, because a member that joins replays the log from there.

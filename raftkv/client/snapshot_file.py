@@ -21,7 +21,7 @@ DIGEST_BYTES: Final = hashlib.sha256().digest_size
 
 
 def snapshot_request(*, allow_stale: bool) -> tuple[bytes, tuple[tuple[str, str], ...]]:
-    """Return the request for a snapshot, and its metadata. etcd and release 0.13 refuse only because of the metadata."""
+    """Return the request for a snapshot, and its metadata. etcd refuses only because of the metadata."""
     request = rpc_pb2.SnapshotRequest(allowStale=allow_stale).SerializeToString()
     return request, () if allow_stale else (("hasleader", "true"),)
 

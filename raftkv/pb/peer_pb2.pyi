@@ -43,7 +43,7 @@ class Roster(_message.Message):
     def __init__(self, cluster_id: _Optional[int] = ..., index: _Optional[int] = ..., table: _Optional[_Union[_store_pb2.MemberTable, _Mapping]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., sender: _Optional[int] = ..., run_id: _Optional[int] = ..., to_clone: _Optional[bool] = ..., list_ids: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class Claim(_message.Message):
-    __slots__ = ("lineage", "term", "last_index", "commit_index", "commit_checksum", "write_index", "write_index_max", "is_leader", "is_serving", "voters", "has_writes", "can_yield")
+    __slots__ = ("lineage", "term", "last_index", "commit_index", "commit_checksum", "write_index", "write_index_max", "is_leader", "is_serving", "voters", "has_writes")
     LINEAGE_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -55,7 +55,6 @@ class Claim(_message.Message):
     IS_SERVING_FIELD_NUMBER: _ClassVar[int]
     VOTERS_FIELD_NUMBER: _ClassVar[int]
     HAS_WRITES_FIELD_NUMBER: _ClassVar[int]
-    CAN_YIELD_FIELD_NUMBER: _ClassVar[int]
     lineage: _containers.RepeatedScalarFieldContainer[int]
     term: int
     last_index: int
@@ -67,8 +66,7 @@ class Claim(_message.Message):
     is_serving: bool
     voters: int
     has_writes: bool
-    can_yield: bool
-    def __init__(self, lineage: _Optional[_Iterable[int]] = ..., term: _Optional[int] = ..., last_index: _Optional[int] = ..., commit_index: _Optional[int] = ..., commit_checksum: _Optional[int] = ..., write_index: _Optional[int] = ..., write_index_max: _Optional[int] = ..., is_leader: _Optional[bool] = ..., is_serving: _Optional[bool] = ..., voters: _Optional[int] = ..., has_writes: _Optional[bool] = ..., can_yield: _Optional[bool] = ...) -> None: ...
+    def __init__(self, lineage: _Optional[_Iterable[int]] = ..., term: _Optional[int] = ..., last_index: _Optional[int] = ..., commit_index: _Optional[int] = ..., commit_checksum: _Optional[int] = ..., write_index: _Optional[int] = ..., write_index_max: _Optional[int] = ..., is_leader: _Optional[bool] = ..., is_serving: _Optional[bool] = ..., voters: _Optional[int] = ..., has_writes: _Optional[bool] = ...) -> None: ...
 
 class ChangeMembersRequest(_message.Message):
     __slots__ = ("cluster_id", "change", "sender")
@@ -127,7 +125,7 @@ class Frame(_message.Message):
     def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[Message, _Mapping]]] = ..., data_refused: _Optional[str] = ..., removed: _Optional[bool] = ..., too_old: _Optional[bool] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ..., diverged: _Optional[str] = ..., packed: _Optional[bytes] = ..., ping: _Optional[bool] = ..., pong: _Optional[bool] = ..., progress: _Optional[int] = ..., piece: _Optional[bytes] = ..., is_last_piece: _Optional[bool] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., padding: _Optional[bytes] = ..., profile: _Optional[_Union[Profile, _Mapping]] = ...) -> None: ...
 
 class Profile(_message.Message):
-    __slots__ = ("quota_bytes", "memory_bytes", "room_bytes", "retention_s", "retention_revisions", "limits_history", "voters", "version_wait_s", "wall_ms", "corrupt_check_s", "keeps_history", "has_retention", "spreads_votes", "lacks_tie_breaker", "unreached", "has_users", "candidacy")
+    __slots__ = ("quota_bytes", "memory_bytes", "room_bytes", "retention_s", "retention_revisions", "limits_history", "voters", "version_wait_s", "wall_ms", "corrupt_check_s", "keeps_history", "has_retention", "lacks_tie_breaker", "unreached", "has_users", "candidacy")
     QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
     MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
     ROOM_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -140,7 +138,6 @@ class Profile(_message.Message):
     CORRUPT_CHECK_S_FIELD_NUMBER: _ClassVar[int]
     KEEPS_HISTORY_FIELD_NUMBER: _ClassVar[int]
     HAS_RETENTION_FIELD_NUMBER: _ClassVar[int]
-    SPREADS_VOTES_FIELD_NUMBER: _ClassVar[int]
     LACKS_TIE_BREAKER_FIELD_NUMBER: _ClassVar[int]
     UNREACHED_FIELD_NUMBER: _ClassVar[int]
     HAS_USERS_FIELD_NUMBER: _ClassVar[int]
@@ -157,12 +154,11 @@ class Profile(_message.Message):
     corrupt_check_s: float
     keeps_history: bool
     has_retention: bool
-    spreads_votes: bool
     lacks_tie_breaker: bool
     unreached: _containers.RepeatedScalarFieldContainer[int]
     has_users: bool
     candidacy: Candidacy
-    def __init__(self, quota_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., room_bytes: _Optional[float] = ..., retention_s: _Optional[float] = ..., retention_revisions: _Optional[float] = ..., limits_history: _Optional[bool] = ..., voters: _Optional[int] = ..., version_wait_s: _Optional[float] = ..., wall_ms: _Optional[int] = ..., corrupt_check_s: _Optional[float] = ..., keeps_history: _Optional[bool] = ..., has_retention: _Optional[bool] = ..., spreads_votes: _Optional[bool] = ..., lacks_tie_breaker: _Optional[bool] = ..., unreached: _Optional[_Iterable[int]] = ..., has_users: _Optional[bool] = ..., candidacy: _Optional[_Union[Candidacy, _Mapping]] = ...) -> None: ...
+    def __init__(self, quota_bytes: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., room_bytes: _Optional[float] = ..., retention_s: _Optional[float] = ..., retention_revisions: _Optional[float] = ..., limits_history: _Optional[bool] = ..., voters: _Optional[int] = ..., version_wait_s: _Optional[float] = ..., wall_ms: _Optional[int] = ..., corrupt_check_s: _Optional[float] = ..., keeps_history: _Optional[bool] = ..., has_retention: _Optional[bool] = ..., lacks_tie_breaker: _Optional[bool] = ..., unreached: _Optional[_Iterable[int]] = ..., has_users: _Optional[bool] = ..., candidacy: _Optional[_Union[Candidacy, _Mapping]] = ...) -> None: ...
 
 class Candidacy(_message.Message):
     __slots__ = ("priority", "quorum_s_min", "quorum_s_max", "reached", "declines", "transfers")

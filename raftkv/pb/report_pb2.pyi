@@ -317,13 +317,12 @@ class Machine(_message.Message):
     def __init__(self, id: _Optional[str] = ..., open_files_max: _Optional[int] = ..., processor_time: _Optional[float] = ..., resident_bytes: _Optional[int] = ...) -> None: ...
 
 class Settings(_message.Message):
-    __slots__ = ("zone", "heartbeat_interval", "election_timeout", "drills", "compacts", "spreads_votes", "founds_alone", "starts_as_new")
+    __slots__ = ("zone", "heartbeat_interval", "election_timeout", "drills", "compacts", "founds_alone", "starts_as_new")
     ZONE_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_INTERVAL_FIELD_NUMBER: _ClassVar[int]
     ELECTION_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     DRILLS_FIELD_NUMBER: _ClassVar[int]
     COMPACTS_FIELD_NUMBER: _ClassVar[int]
-    SPREADS_VOTES_FIELD_NUMBER: _ClassVar[int]
     FOUNDS_ALONE_FIELD_NUMBER: _ClassVar[int]
     STARTS_AS_NEW_FIELD_NUMBER: _ClassVar[int]
     zone: str
@@ -331,10 +330,9 @@ class Settings(_message.Message):
     election_timeout: float
     drills: bool
     compacts: bool
-    spreads_votes: bool
     founds_alone: bool
     starts_as_new: bool
-    def __init__(self, zone: _Optional[str] = ..., heartbeat_interval: _Optional[float] = ..., election_timeout: _Optional[float] = ..., drills: _Optional[bool] = ..., compacts: _Optional[bool] = ..., spreads_votes: _Optional[bool] = ..., founds_alone: _Optional[bool] = ..., starts_as_new: _Optional[bool] = ...) -> None: ...
+    def __init__(self, zone: _Optional[str] = ..., heartbeat_interval: _Optional[float] = ..., election_timeout: _Optional[float] = ..., drills: _Optional[bool] = ..., compacts: _Optional[bool] = ..., founds_alone: _Optional[bool] = ..., starts_as_new: _Optional[bool] = ...) -> None: ...
 
 class Storage(_message.Message):
     __slots__ = ("disk", "file_system", "free_bytes", "total_bytes", "database_bytes", "database_bytes_in_use", "quota_bytes", "log_syncs", "history_share", "set_aside", "own_quota_bytes", "index_bytes", "memory_bytes", "own_memory_bytes", "memory_refusal")
@@ -399,7 +397,7 @@ class Certificate(_message.Message):
     def __init__(self, flag: _Optional[str] = ..., file: _Optional[str] = ..., ends_at: _Optional[float] = ...) -> None: ...
 
 class Load(_message.Message):
-    __slots__ = ("puts", "deletes", "ranges", "txns", "proposals_pending", "watches", "watches_behind", "compact_revision", "retained_revisions")
+    __slots__ = ("puts", "deletes", "ranges", "txns", "proposals_pending", "watches", "watches_behind", "compact_revision")
     PUTS_FIELD_NUMBER: _ClassVar[int]
     DELETES_FIELD_NUMBER: _ClassVar[int]
     RANGES_FIELD_NUMBER: _ClassVar[int]
@@ -408,7 +406,6 @@ class Load(_message.Message):
     WATCHES_FIELD_NUMBER: _ClassVar[int]
     WATCHES_BEHIND_FIELD_NUMBER: _ClassVar[int]
     COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
-    RETAINED_REVISIONS_FIELD_NUMBER: _ClassVar[int]
     puts: int
     deletes: int
     ranges: int
@@ -417,8 +414,7 @@ class Load(_message.Message):
     watches: int
     watches_behind: int
     compact_revision: int
-    retained_revisions: float
-    def __init__(self, puts: _Optional[int] = ..., deletes: _Optional[int] = ..., ranges: _Optional[int] = ..., txns: _Optional[int] = ..., proposals_pending: _Optional[int] = ..., watches: _Optional[int] = ..., watches_behind: _Optional[int] = ..., compact_revision: _Optional[int] = ..., retained_revisions: _Optional[float] = ...) -> None: ...
+    def __init__(self, puts: _Optional[int] = ..., deletes: _Optional[int] = ..., ranges: _Optional[int] = ..., txns: _Optional[int] = ..., proposals_pending: _Optional[int] = ..., watches: _Optional[int] = ..., watches_behind: _Optional[int] = ..., compact_revision: _Optional[int] = ...) -> None: ...
 
 class Memories(_message.Message):
     __slots__ = ("events", "since", "backup_at", "crashes")

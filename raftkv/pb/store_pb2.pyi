@@ -596,18 +596,16 @@ class BatchRequest(_message.Message):
     def __init__(self, commands: _Optional[_Iterable[_Union[Command, _Mapping]]] = ...) -> None: ...
 
 class BatchResponse(_message.Message):
-    __slots__ = ("header", "cluster_version", "timeline", "origin", "answers")
+    __slots__ = ("header", "timeline", "origin", "answers")
     HEADER_FIELD_NUMBER: _ClassVar[int]
-    CLUSTER_VERSION_FIELD_NUMBER: _ClassVar[int]
     TIMELINE_FIELD_NUMBER: _ClassVar[int]
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_FIELD_NUMBER: _ClassVar[int]
     header: _rpc_pb2.ResponseHeader
-    cluster_version: int
     timeline: int
     origin: int
     answers: _containers.RepeatedCompositeFieldContainer[Answer]
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., cluster_version: _Optional[int] = ..., timeline: _Optional[int] = ..., origin: _Optional[int] = ..., answers: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., timeline: _Optional[int] = ..., origin: _Optional[int] = ..., answers: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ...) -> None: ...
 
 class Answer(_message.Message):
     __slots__ = ("put", "delete_range", "txn", "compaction", "range", "failure", "increment", "lock", "claim")

@@ -351,7 +351,6 @@ class LineageGuard:
             is_leader=raft.role is RoleName.LEADER,
             is_serving=bool(raft.leader) and not self._refuses_quorum(),
             voters=len(raft.membership.voters),
-            can_yield=True,
         )
 
 

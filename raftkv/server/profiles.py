@@ -37,7 +37,6 @@ def profile_of(config: ServerConfig) -> Profile:
         has_retention=has_retention,
         corrupt_check_s=config.corrupt_check_time_s or inf,
         voters=config.voters or 0,
-        spreads_votes=True,
         version_wait_s=config.cluster_version_wait_s,
     )
 

@@ -90,7 +90,7 @@ def uses_tls(config: ServerConfig, join: str) -> bool:
 async def added(config: ServerConfig, join: str, login: Login | None = None) -> ServerConfig:
     """Add this node to the cluster at the client URLs `join`, and return the configuration with its members.
 
-    `login` is used if the cluster asks for one, and the environment has none.
+    `login` is used if the environment has none.
 
     Raises:
         ConfigError: the URLs, the login or this node's configuration do not fit the cluster.
@@ -109,7 +109,8 @@ async def added(config: ServerConfig, join: str, login: Login | None = None) -> 
                     )
                 _check(config, members)
                 log.info("joins the cluster with the peer URLs %s", ",".join(config.peer_urls))
-                await _add(client, config, join, login)
+                async with client_to_join(config, join, login) as logged_in:
+                    await logged_in.add_member(*config.peer_urls, learner=True)
                 continue
             except (FailedPrecondition, Unavailable, DeadlineExceeded) as error:
                 is_refused = isinstance(error, FailedPrecondition) and error.message != TOO_MANY_LEARNERS
@@ -130,17 +131,6 @@ async def added(config: ServerConfig, join: str, login: Login | None = None) -> 
                     f"({error.message})"
                 ) from None
             await asyncio.sleep(RECHECK_INTERVAL_S)
-
-
-async def _add(client: AsyncClient, config: ServerConfig, join: str, login: Login | None) -> None:
-    """The first attempt is without `login`, because the peer port of a release up to 0.13 takes none."""
-    try:
-        await client.add_member(*config.peer_urls, learner=True)
-    except RequestError as error:
-        if login is None or error.message != USER_NAME_EMPTY:
-            raise
-        async with client_to_join(config, join, login) as logged_in:
-            await logged_in.add_member(*config.peer_urls, learner=True)
 
 
 async def with_members(config: ServerConfig, join: str) -> ServerConfig:
@@ -206,7 +196,7 @@ def client_to_join(config: ServerConfig, join: str, login: Login | None = None) 
     if config.peer_tls.derived is not None:  # The certificate logs in as root, and peers use TLS at any URL.
         return AsyncClient(_endpoints(re.sub("(?i)http://", "", join), tls=True), timeout=CALL_S, tls=tls)
     endpoints = _endpoints(join, tls=tls is not None)
-    return AsyncClient(endpoints, timeout=CALL_S, tls=tls, login=login or login_of(None, None, with_environment=True))
+    return AsyncClient(endpoints, timeout=CALL_S, tls=tls, login=login_of(None, None, with_environment=True) or login)
 
 
 def _endpoints(join: str, *, tls: bool) -> tuple[str, ...]:

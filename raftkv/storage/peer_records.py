@@ -129,7 +129,7 @@ class PeerRecords:
             # An older file has no URLs.
             urls = {str(name): [str(url) for url in known] for name, known in fields.get("urls", {}).items()}
             marks = {int(member, 16): DataMark(**mark) for member, mark in peers.items()}
-            lists = fields.get("lists", {})  # Missing up to release 0.13.
+            lists = fields.get("lists", {})  # Old files lack it.
             return marks, urls, {int(member, 16): int(list_id, 16) for member, list_id in lists.items()}
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
             raise CorruptionError(f"{file} is damaged: {error}") from error

@@ -52,12 +52,12 @@ def test_a_newer_worker_replaces_the_member_of_an_older_one(home: Path, applicat
 def test_the_member_of_an_unsupported_release_keeps_running_and_the_worker_names_the_remedy(
     home, applications, tmp_path, caplog
 ):
-    old_worker = applications.start(worker_of("0.12.0", tmp_path), home, 5)
+    old_worker = applications.start(worker_of("0.13.0", tmp_path), home, 5)
     assert old_worker.line() == "ready"
     old_member = member_of(home)
 
     with raftkv.member(home) as kv:
-        wait_for(lambda: "Deploy raftkv 0.13 first" in caplog.text, "the remedy")
+        wait_for(lambda: "Deploy raftkv 0.14 first" in caplog.text, "the remedy")
         kv.put("k", "v")
 
     assert (old_worker.ask(), member_of(home)) == ("1", old_member)

@@ -30,7 +30,7 @@ class Release:
 
 LAST_RELEASE: Final = Release("0.14", "76658804902d47bb34828f6e7a464f05c89b2f6d", cluster_version=13)
 RELEASE_0_13: Final = Release("0.13", "559f399adebfcc0dc43016eac520e1655e3a5620", cluster_version=12)
-"""It can still share a cluster with this version. A few tests need behaviour that later releases lack."""
+"""The last release that stores empty passwords. It cannot share a cluster with this version."""
 
 
 @dataclass(frozen=True)

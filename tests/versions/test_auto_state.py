@@ -60,8 +60,8 @@ def installation(tmp_path, today):
         yield Installation(tmp_path, stack, today)
 
 
-def test_a_released_cluster_keeps_its_id_with_auto_and_fills_an_empty_disk(installation, release_0_13, today, tmp_path):
-    for node in [installation.start(release_0_13, name, "new") for name in NAMES]:
+def test_a_released_cluster_keeps_its_id_with_auto_and_fills_an_empty_disk(installation, released, today, tmp_path):
+    for node in [installation.start(released, name, "new") for name in NAMES]:
         node.wait_for(READY)
     installation.run("user", "add", "root", "--no-password")
     assert "Enabled" in installation.run("auth", "enable")
@@ -82,11 +82,10 @@ def test_a_released_cluster_keeps_its_id_with_auto_and_fills_an_empty_disk(insta
 
 
 def test_a_first_start_and_an_empty_disk_work_beside_members_whose_default_is_new(
-    installation, release_0_13, today, tmp_path
+    installation, released, today, tmp_path
 ):
     nodes = [
-        installation.start(version, name)
-        for version, name in zip((today, release_0_13, release_0_13), NAMES, strict=True)
+        installation.start(version, name) for version, name in zip((today, released, released), NAMES, strict=True)
     ]
     for node in nodes:
         node.wait_for(READY)

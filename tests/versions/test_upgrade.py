@@ -68,28 +68,28 @@ async def test_after_a_complete_upgrade_an_old_node_is_refused_if_the_cluster_ve
     assert identities(cluster) == ids
 
 
-def test_a_new_leader_raises_version_11_beside_the_release_and_can_return_to_it(release_0_13, today, tmp_path):
+def test_a_new_leader_raises_version_12_beside_the_release_and_can_return_to_it(released, today, tmp_path):
     """The absent n3 holds the release at the version with which the cluster was created."""
-    at_11 = "import runpy, raftkv.version as v; v.CLUSTER_VERSION = 11; runpy.run_module('raftkv', run_name='__main__')"
-    command = [*release_0_13.python, "-c", at_11, "serve"]
+    at_12 = "import runpy, raftkv.version as v; v.CLUSTER_VERSION = 12; runpy.run_module('raftkv', run_name='__main__')"
+    command = [*released.python, "-c", at_12, "serve"]
     with LocalCluster.temporary(proxy=False, command=command, parent=tmp_path) as cluster:
         cluster.up()
-        wait_for_cluster_version(cluster.endpoints.values(), 11)
+        wait_for_cluster_version(cluster.endpoints.values(), 12)
         cluster.kill(*cluster.names)
         endpoints = [cluster.endpoint("n1"), cluster.endpoint("n2")]
         cluster.use_command("n1", [*today.serve, "--election-timeout=5000"])  # So n2 leads first.
-        cluster.use_command("n2", release_0_13.serve)
+        cluster.use_command("n2", released.serve)
         cluster.start(["n1", "n2"])
 
         with raftkv.connect(endpoints[0], timeout=DEADLINE_S, prefer_leader=False) as kv:
             with kv.lock("turn"):
                 kv.increment("n")
-            assert cluster_versions(endpoints) == {11}
+            assert cluster_versions(endpoints) == {12}
             kv.move_leader(status_of(endpoints[0]).header.member_id, endpoint=endpoints[1])
             wait_for_cluster_version(endpoints, CLUSTER_VERSION_MIN)
             kv.increment("n")
             cluster.stop("n1")
-            start_with(cluster, release_0_13, "n1", "n3")
+            start_with(cluster, released, "n1", "n3")
 
             assert kv.increment("n") == 3
         assert_same_data(cluster)

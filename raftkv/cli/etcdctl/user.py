@@ -60,7 +60,7 @@ def add(
     if not no_password:
         password = new_user_password or password or new_password(name, interactive=interactive)
     password, options = secret_text(password, "the password"), {"no_password": no_password}
-    if not password and not no_password:  # etcd, and a server up to 0.13, would accept it.
+    if not password and not no_password:  # etcd would accept it.
         raise bad_arguments("the password is empty, so no user was added; allowed: a password, or --no-password")
     show_text(settings, paths.USER_ADD, f"User {name} created\n", name=name, password=password, options=options)
 

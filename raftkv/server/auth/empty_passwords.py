@@ -1,4 +1,4 @@
-"""Finds the users with the empty password, which etcd and releases up to 0.13 have stored.
+"""Finds the users with the empty password, which data from etcd and old data can have.
 
 Only hashing shows it. Each stored hash is therefore checked once, in the background, and only after a report has asked.
 """

@@ -105,11 +105,9 @@ class StoreService:
         *,
         counts: CallCounts | None = None,
         min_ttl_s: int = 1,
-        cluster_version: Callable[[], int] = lambda: 0,
         revision: Callable[[], int] = lambda: 0,
     ) -> None:
         self._min_ttl_s = min_ttl_s
-        self._cluster_version = cluster_version
         self._revision = revision
         self._node = node
         self._audit = audit
@@ -203,7 +201,7 @@ class StoreService:
         """The header has this node's revision, so that the client finds the highest one without reading each answer."""
         branches = self._node.branches
         timeline, origin = (branches[-1].timeline, branches[0].parent) if branches else (0, 0)
-        last = _last_fields(self._cluster_version(), timeline, origin)
+        last = _last_fields(timeline, origin)
         return [*_respond(self._node, request, answers, self._checks, self._revision()), last]
 
     def _check_serving(self, request: store_pb2.BatchRequest) -> None:
@@ -369,10 +367,8 @@ class StoreService:
 
 
 @cache
-def _last_fields(cluster_version: int, timeline: int, origin: int) -> bytes:
-    return store_pb2.BatchResponse(
-        cluster_version=cluster_version, timeline=timeline, origin=origin
-    ).SerializeToString()
+def _last_fields(timeline: int, origin: int) -> bytes:
+    return store_pb2.BatchResponse(timeline=timeline, origin=origin).SerializeToString()
 
 
 def _parse(raw: bytes, checks: WriteChecks) -> store_pb2.BatchRequest:

@@ -13,9 +13,9 @@ from raftkv.server.calls.dispatch import Serve
 from raftkv.server.calls.responses import submit_command
 from raftkv.state.lease.clock import wall_clock_ms
 from raftkv.state.machine.jumps import WRONG_CLOCK, Fencing, revision_by_clock
-from raftkv.version import JUMPS, KNOWN_SOURCES
+from raftkv.version import KNOWN_SOURCES
 
-OLD_MEMBERS: Final = "raftkv: a member runs a version that does not support it"
+RAISING_VERSION: Final = "raftkv: the cluster is about to raise its version"
 REVISION_MAX: Final = 2**62
 """Leaves room for later writes and jumps in 63 bits."""
 
@@ -35,15 +35,13 @@ class JumpService:
 
         Raises:
             InvalidArgument: the revision is too high.
-            FailedPrecondition: a member does not support jumps, or the clock of this member is wrong.
+            FailedPrecondition: the clock of this member is wrong.
             Unavailable: the cluster is about to raise its version.
         """
         if request.revision_min > REVISION_MAX:
             raise InvalidArgument(f"raftkv: revision {request.revision_min}; allowed: up to {REVISION_MAX}")
         if self._versions.is_undecided(KNOWN_SOURCES):
-            raise Unavailable(OLD_MEMBERS, outcome=Outcome.NOT_APPLIED)
-        if self._versions.present < JUMPS:
-            raise FailedPrecondition(OLD_MEMBERS)
+            raise Unavailable(RAISING_VERSION, outcome=Outcome.NOT_APPLIED)
         jump = Fencing(keeps_leases=True).jump(revision_min=request.revision_min)
         jump.source = request.source if self._versions.present >= KNOWN_SOURCES else 0
         jump.revision_by_clock = revision_by_clock(wall_clock_ms())

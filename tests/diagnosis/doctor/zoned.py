@@ -54,7 +54,7 @@ class Zoned:
         reports, plan, down = healthy(" ".join(self.names)), self.plan() or Exchange(), self.ids(self.down)
         for report in reports.values():
             report.voters[:] = self.ids(self.voters)
-            report.settings.zone, report.settings.spreads_votes = self.label(report.header.member_id), True
+            report.settings.zone = self.label(report.header.member_id)
             report.last_term = 3
             for link in report.links:
                 link.zone = self.label(link.member)

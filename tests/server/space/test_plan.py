@@ -7,7 +7,6 @@ import pytest
 from raftkv.cli.serve.command import serve
 from raftkv.cli.serve.node_config import config_from
 from raftkv.config import ServerConfig
-from raftkv.pb.peer_pb2 import Profile
 from raftkv.server.profiles import profile_of
 from raftkv.server.space.keeper import history_of
 from raftkv.server.space.plan import Action, Facts, History, next_action
@@ -163,14 +162,11 @@ def test_the_flags_decide_when_history_gives_way(tmp_path, flags, history):
     assert history_of(profiles_of(profile_of(ServerConfig(data_dir=tmp_path, **flags)))) is history
 
 
-@pytest.mark.parametrize(
-    ("others", "history"),
-    [({}, History.LIMITED), ({"retention_s": 3600}, History.LIMITED), ({"keeps_history": True}, History.KEPT)],
-)
-def test_a_quorum_of_release_0_13_keeps_all_history_only_if_its_flags_say_so(tmp_path, others, history):
-    earlier = Profile(**{"retention_s": inf} | others)
+@pytest.mark.parametrize(("flags", "history"), [({}, History.LIMITED), ({"keeps_history": True}, History.KEPT)])
+def test_a_quorum_keeps_all_history_only_if_its_flags_say_so(tmp_path, flags, history):
+    others = profile_of(ServerConfig(data_dir=tmp_path, **flags))
 
-    assert history_of(profiles_of(profile_of(ServerConfig(data_dir=tmp_path)), earlier, earlier)) is history
+    assert history_of(profiles_of(profile_of(ServerConfig(data_dir=tmp_path)), others, others)) is history
 
 
 def test_limit_history_does_not_turn_a_retention_of_0_into_an_hour(tmp_path):

@@ -176,7 +176,7 @@ def test_the_facts_decide_how_a_node_starts(config: ServerConfig, facts: Facts, 
 @pytest.mark.parametrize(
     ("other", "last_list_id", "kind"),
     [("n4", 0, Wait), ("n4", 9, Wait), ("n3", 9, Wait), ("n4", AUTO.list_id, Rebuild), ("n2", 9, Rebuild)],
-    ids=["release 0.13", "another list", "a dead member", "the last list", "the caller"],
+    ids=["no recorded list", "another list", "a dead member", "the last list", "the caller"],
 )
 def test_an_empty_node_takes_the_place_at_its_address_only_if_its_list_fits(token, other, last_list_id, kind):
     listed = {"n1": URLS["n1"], other: (f"http://10.0.0.{other[1]}:2380",)}

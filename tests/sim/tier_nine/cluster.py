@@ -24,7 +24,7 @@ class Member(tier_eight.Member):
             if request is not None and self.access == "write" and request.expected == cluster.record:
                 cluster.record = request.new
             self.raft.tie_breaker_read(None if self.access == "none" else cluster.record)
-        profile = Profile(spreads_votes=True, lacks_tie_breaker=self.access != "write", unreached=self.voters.unreached)
+        profile = Profile(lacks_tie_breaker=self.access != "write", unreached=self.voters.unreached)
         for node in (self.id, *self.links):
             cluster.members[node].profiles[self.id] = profile
         super().step()
