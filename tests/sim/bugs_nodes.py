@@ -149,7 +149,7 @@ def snapshot_forgets_who_has_had_what_applied(plant: Planter) -> None:
     plant(StateMachine, "install", install)
 
 
-@bug(50, tier=2, seed=3)
+@bug(50, tier=2, seed=27)
 def write_of_a_session_that_comes_again_takes_effect_again(plant: Planter) -> None:
     plant(Session, "is_new", lambda self, sequence: True)
     plant(Session, "are_new", lambda self, sequences, **_options: True)
