@@ -71,6 +71,17 @@ def lose_a_zone(bash):
         run(bash, "raftkv cluster down")
 
 
+def use_the_cluster_as_in_the_readme(bash):
+    """Its commands must be those that have started the running cluster."""
+    create, serve, log_in = block(README, "secret create").text.split("\n\n")
+    for text, words in ((create, "secret create"), (serve, "--initial-cluster")):
+        command = shlex.split(text, comments=True)
+        assert shlex.split(block(GETTING_STARTED, words).text)[: len(command)] == command
+    run(bash, " && ".join(log_in.splitlines()))
+    run(bash, shlex.join(["python", "-c", block(README, "raftkv.connect").text]))
+    assert run(bash, "raftkv get shop/mails/jobs/ --prefix --print-value-only") == ["welcome, Ann"]
+
+
 def test_a_newcomer_installs_raftkv_and_uses_it_from_another_shell(checkout, environment, inside):
     create, install = block(GETTING_STARTED, "-m venv").lines
     (serve,) = block(GETTING_STARTED, "raftkv serve\n").lines
@@ -102,3 +113,4 @@ def test_a_newcomer_installs_raftkv_and_uses_it_from_another_shell(checkout, env
         create_login, put = block(GETTING_STARTED, "login create").lines
         run(hosts, f"{create_login} && unset RAFTKV_SECRET_FILE RAFTKV_ENDPOINTS")
         assert run(hosts, put) == ["OK"]
+        use_the_cluster_as_in_the_readme(hosts)
