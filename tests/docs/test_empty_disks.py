@@ -102,7 +102,7 @@ def test_the_first_member_of_a_guide_waits_with_an_empty_disk_and_then_copies_th
 
 @pytest.mark.long
 def test_five_members_with_the_same_flags_have_three_voters_and_one_returns_from_an_empty_disk(hosts, tmp_path):
-    block = Page(ROOT / "docs/members.md").blocks[0]
+    (block,) = (one for one in Page(ROOT / "docs/members.md").blocks if one.text.startswith("MEMBERS="))
     (command,) = commands_in(block)
     members = block.lines[0].removeprefix("MEMBERS=")
     commands = [
