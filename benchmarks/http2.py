@@ -121,7 +121,7 @@ class _Call(Stream):
     body = b""
     status: tuple[int, str] | None = None
 
-    def answered(self, fields: Fields) -> None:
+    def on_response_headers(self, fields: Fields) -> None:
         self.status = status_of(fields)
 
     def received(self, piece: bytes, is_last: bool) -> None:
@@ -129,7 +129,7 @@ class _Call(Stream):
         if is_last:
             if self.body != MESSAGE or self.status != (Code.OK, ""):
                 raise click.ClickException(f"a call returned {len(self.body)} bytes, with the status {self.status}")
-            self.carrier.settle(self, ErrorCode.NO_ERROR)
+            self.connection.settle(self, ErrorCode.NO_ERROR)
 
     def lost(self) -> None:
         raise click.ClickException("the server reset a call")
@@ -139,22 +139,22 @@ def _call(port: int, *, calls: int, callers: int) -> None:
     """Make calls on a new connection, `callers` at a time."""
     headers = request_headers(f"127.0.0.1:{port}", METHOD.path, is_secure=False)
     outgoing: list[bytes] = []
-    carrier = Connection(outgoing.append, None, Limits(), on_done=lambda: None)
-    carrier.greet()
+    http2 = Connection(outgoing.append, None, Limits(), on_done=lambda: None)
+    http2.send_preface()
     with socket.create_connection(("127.0.0.1", port), TIMEOUT_S) as connection:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        while calls or carrier.streams:
-            for _ in range(min(calls, callers - len(carrier.streams))):
+        while calls or http2.streams:
+            for _ in range(min(calls, callers - len(http2.streams))):
                 calls -= 1
-                call = carrier.ask(_Call, headers)
-                carrier.send(call, MESSAGE)
-                carrier.end(call, None)
+                call = http2.send_request(_Call, headers)
+                http2.send(call, MESSAGE)
+                http2.end(call, None)
             if outgoing:
                 connection.sendall(b"".join(outgoing))
                 outgoing.clear()
             if not (data := connection.recv(1 << 16)):
                 raise click.ClickException("the server closed the connection")
-            carrier.receive(data)
+            http2.receive(data)
 
 
 # Figures --------------------------------------------------------------------------------------------------------------

@@ -149,10 +149,10 @@ async def _is_alive(link: PeerLink) -> bool:
     """Whether the member's stream answers. If the member's host has restarted, the ping ends the stream."""
     if (stream := link.stream) is None:
         return False
-    signs = stream.carrier.signs_of_life
+    signs = stream.connection.signs_of_life
     stream.ping()
     await asyncio.wait([stream.ended], timeout=DOUBT_S)
-    return not stream.ended.done() and stream.carrier.signs_of_life != signs
+    return not stream.ended.done() and stream.connection.signs_of_life != signs
 
 
 def _another_runs(link: PeerLink) -> str:

@@ -167,7 +167,7 @@ class Streams:
     def accept(self, port: Port, number: int) -> PeerStream:
         """Accept a stream from a peer."""
         port.write_at_once()
-        stream = PeerStream(port.carrier, number, is_dialed=True)
+        stream = PeerStream(port.connection, number, is_dialed=True)
         stream.socket, stream.abort_connection = port.socket, port.abort
         stream.task = self._start(self._welcome(stream, port.name), f"raftkv-peer-{port.name}")
         return stream
@@ -299,13 +299,13 @@ class Streams:
 
     async def _watch(self, link: PeerLink, stream: PeerStream, silence_s: float) -> None:
         """Ping the peer if it is silent for `silence_s`, and close the stream if it does not respond."""
-        signs = stream.carrier.signs_of_life
+        signs = stream.connection.signs_of_life
         await asyncio.wait([stream.ended], timeout=silence_s)
-        if stream.ended.done() or stream.carrier.signs_of_life != signs:
+        if stream.ended.done() or stream.connection.signs_of_life != signs:
             return
         stream.ping()
         await asyncio.wait([stream.ended], timeout=silence_s)
-        if not stream.ended.done() and stream.carrier.signs_of_life == signs:
+        if not stream.ended.done() and stream.connection.signs_of_life == signs:
             log.debug("%s does not respond to a ping", link.name)
             stream.close("no response to a ping")
 

@@ -20,7 +20,7 @@ class Network:
         endpoints: the address of the relay for each server, with the name "localhost".
         round_trip_s: added to each exchange, and to the time to connect.
         bytes_per_s: None means no limit.
-        new_connections: "served", "refused" (closed at once), "ignored" (no answer), or "greeted" (as by a proxy
+        new_connections: "served", "refused" (closed at once), "ignored" (no answer), or "preface-only" (as by a proxy
             without a server).
         holds_responses: whether data from the servers waits in the relay.
         is_cut: whether all data waits in the relay.
@@ -72,7 +72,7 @@ class Network:
                 with closing(far_writer):  # A cancellation can end `_carry` before it has begun.
                     await asyncio.gather(self._carry(reader, far_writer, "up"), self._carry(far_reader, writer, "down"))
             elif self.new_connections != "refused":
-                writer.write(b"\0\0\0\4\0\0\0\0\0" if self.new_connections == "greeted" else b"")  # SETTINGS
+                writer.write(b"\0\0\0\4\0\0\0\0\0" if self.new_connections == "preface-only" else b"")  # SETTINGS
                 self.ignored_count += 1
                 try:
                     await reader.read()

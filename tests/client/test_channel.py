@@ -93,7 +93,7 @@ async def end_of(channel: Channel) -> End:
 async def test_grpc_messages_of_any_size_are_sent_and_received(size: int) -> None:
     async with echo() as channel:
         assert await channel.ask(ECHO, bytes(size), WAIT_S, metadata=(("mark", "!"),)) == bytes(size) + b"!"
-        assert not channel._carrier.streams
+        assert not channel._connection.streams
 
 
 async def test_a_grpc_error_has_its_text_and_the_outcome_of_the_write() -> None:
@@ -129,7 +129,7 @@ async def test_a_cancelled_call_ends_its_reader() -> None:
 
         with pytest.raises(CallEnded, match="cancelled"):
             await call.read()
-        assert not channel._carrier.streams
+        assert not channel._connection.streams
 
 
 HEADERS_ONLY = frames.END_HEADERS | frames.END_STREAM

@@ -24,7 +24,7 @@ def patient_single_endpoint():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("trouble", ["no name server", "refused", "ignored", "greeted"])
+@pytest.mark.parametrize("trouble", ["no name server", "refused", "ignored", "preface-only"])
 async def test_calls_and_watches_keep_a_silent_connection_while_no_other_answers(store, caplog, monkeypatch, trouble):
     for name in ("watches.watch_pool.QUIET_S", "watches.watch_pool.LIFE_S", "transport.channel.ASK_AFTER_S"):
         monkeypatch.setattr(f"raftkv.client.{name}", 0.05)

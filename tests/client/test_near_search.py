@@ -256,7 +256,7 @@ def test_a_client_does_not_move_to_an_endpoint_that_is(kind, far, near, open_nod
     elif kind == "of another cluster":
         near.servers = [open_node]
     else:
-        near.new_connections = "greeted"
+        near.new_connections = "preface-only"
     with raftkv.connect(far.endpoints + near.endpoints, **PATIENT) as kv:
         read_until(kv, lambda: len(near.accepted_at) >= 2)
 

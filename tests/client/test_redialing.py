@@ -74,7 +74,7 @@ async def test_a_first_call_succeeds_although_a_balancer_chooses_a_hanging_membe
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("trouble", ["ignored", "greeted"])
+@pytest.mark.parametrize("trouble", ["ignored", "preface-only"])
 async def test_a_call_ends_when_a_proxy_has_a_server_again(store, long_attempts, monkeypatch, trouble):
     monkeypatch.setattr("raftkv.client.transport.endpoint.REDIAL_S", 0.2)
     with network_to([store.address]) as network:
@@ -86,7 +86,7 @@ async def test_a_call_ends_when_a_proxy_has_a_server_again(store, long_attempts,
             network.new_connections = "served"
 
             assert await get is None
-            await eventually(lambda: network.ignored_count <= 1)  # A greeted connection stays until its call ends.
+            await eventually(lambda: network.ignored_count <= 1)  # A preface-only connection stays until its call ends.
 
 
 @pytest.mark.long

@@ -115,7 +115,7 @@ class ClientStream(Stream):
     def received(self, piece, is_last):
         self.taken(len(piece))
 
-    def answered(self, fields):
+    def on_response_headers(self, fields):
         end_in_headers(fields)
 
     def was_reset(self, code):
@@ -127,9 +127,9 @@ class ClientStream(Stream):
 
 def http2_client(data, size):
     connection = Connection(lambda _: None, None, Limits(), on_done=lambda: None)
-    connection.greet()
+    connection.send_preface()
     for _ in range(2):
-        connection.send(connection.ask(ClientStream, call_headers(paths.PUT)), bytes(70_000))
+        connection.send(connection.send_request(ClientStream, call_headers(paths.PUT)), bytes(70_000))
     with suppress(Http2Error):
         for piece in pieces_of(data, size):
             connection.receive(piece)
@@ -448,8 +448,8 @@ def peer_stream(data, size):
     def received(has_fast_path):
         messages = []
         connection = Connection(lambda _: None, None, Limits(), on_done=lambda: None)
-        connection.greet()
-        stream = connection.ask(lambda *given: PeerStream(*given, is_dialed=False), call_headers("/a/b"))
+        connection.send_preface()
+        stream = connection.send_request(lambda *given: PeerStream(*given, is_dialed=False), call_headers("/a/b"))
         connection.receive(SETTINGS + head_frame(1, HEADERS))
         stream.start_receiving(messages.append, lambda: None)
         if not has_fast_path:

@@ -70,7 +70,7 @@ def test_the_next_address_is_tried_while_the_first_does_not_answer(run: Any, una
         assert connected.getpeername() == listening
 
 
-def test_a_server_that_goes_away_with_its_greeting_counts_as_not_connected() -> None:
+def test_a_server_that_goes_away_with_its_preface_counts_as_not_connected() -> None:
     settings, goaway = bytes.fromhex("000000 04 00 00000000"), bytes.fromhex("000008 07 00 00000000") + bytes(8)
     with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor() as pool:
         connecting = pool.submit(Channel, f"127.0.0.1:{server.getsockname()[1]}", None, timeout_s=WAIT_S)

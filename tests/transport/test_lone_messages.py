@@ -48,20 +48,22 @@ def effects_of(reads, *, is_short):
     """Return all that the receiver has done, and how often it has taken the short way."""
     effects, taken = [], []
     limits = Limits(stream_window_bytes=100_000, window_bytes=170_000)
-    carrier = Connection(lambda sent: effects.append(("sent", sent)), None, limits, on_done=lambda: None)
-    stream = carrier.ask(lambda carrier, number: PeerStream(carrier, number, is_dialed=False), b"")
-    carrier.receive(frames.frame(frames.SETTINGS, 0, 0) + frames.frame(frames.HEADERS, frames.END_HEADERS, 1, HEADERS))
+    connection = Connection(lambda sent: effects.append(("sent", sent)), None, limits, on_done=lambda: None)
+    stream = connection.send_request(lambda connection, number: PeerStream(connection, number, is_dialed=False), b"")
+    connection.receive(
+        frames.frame(frames.SETTINGS, 0, 0) + frames.frame(frames.HEADERS, frames.END_HEADERS, 1, HEADERS)
+    )
     stream.start_receiving(effects.append, lambda: None, lambda: effects.append("incomplete"))
-    short_way = carrier.try_lone
+    short_way = connection.try_lone
 
     def try_lone(read):
         taken.append(is_short and short_way(read))
         return taken[-1]
 
-    carrier.try_lone = try_lone
+    connection.try_lone = try_lone
     try:
         for read in reads:
-            carrier.receive(read)
+            connection.receive(read)
             effects.append((stream.received_bytes, stream.receive_window, stream.ended.done()))
     except Http2Error as error:
         effects.append(repr(error))

@@ -66,8 +66,8 @@ class Call(Stream):
         "end",
     )
 
-    def __init__(self, channel: Channel, carrier: Connection, number: int, path: str) -> None:
-        super().__init__(carrier, number)
+    def __init__(self, channel: Channel, connection: Connection, number: int, path: str) -> None:
+        super().__init__(connection, number)
         self.end: End | None = None
         self._channel = channel
         self._is_sign_of_life = path not in NO_SIGN_OF_LIFE
@@ -107,11 +107,11 @@ class Call(Stream):
         return self.unsent is None
 
     def say(self, message: bytes) -> None:
-        self.carrier.send(self, framed(message))
+        self.connection.send(self, framed(message))
         self._channel.flush()
 
     def finish(self) -> None:
-        self.carrier.end(self, None)
+        self.connection.end(self, None)
         self._channel.flush()
 
     def cancel(self) -> None:
@@ -125,7 +125,7 @@ class Call(Stream):
 
     # Events of the connection -----------------------------------------------------------------------------------------
 
-    def answered(self, fields: Fields) -> None:
+    def on_response_headers(self, fields: Fields) -> None:
         end = end_in_headers(fields)
         if end is not None:
             self._end(end, ErrorCode.CANCEL)
@@ -170,7 +170,7 @@ class Call(Stream):
             return
         self.end = end
         if code is not None:
-            self.carrier.settle(self, code)
+            self.connection.settle(self, code)
             self._channel.flush()
         self._news.set()
         if self._on_end is not None:
@@ -192,7 +192,7 @@ class Channel(asyncio.Protocol):
         self._headers: dict[tuple[str, Sequence[tuple[str, str]]], bytes] = {}
         self._outgoing: list[bytes] = []
         self._is_open = False
-        self._greeted: asyncio.Future[None] = self._loop.create_future()
+        self._settings_received: asyncio.Future[None] = self._loop.create_future()
         """This future is completed when the HTTP/2 settings of the server have arrived."""
         self._gone: asyncio.Future[None] = self._loop.create_future()
         self._timer: asyncio.TimerHandle | None = None
@@ -229,7 +229,7 @@ class Channel(asyncio.Protocol):
                 first = rotation % len(found)
                 connected = await first_to_accept(found[first:] + found[:first], small_packets=rotation > 0)
                 await hand_to_loop(connected, channel, **security)
-            await channel._greeted
+            await channel._settings_received
         except (OSError, ValueError, NotConnected) as error:
             await _let_close()
             raise NotConnected(reason_of(error, tls=target.is_secure)) from None
@@ -241,7 +241,7 @@ class Channel(asyncio.Protocol):
 
     @property
     def is_open(self) -> bool:
-        return self._is_open and not self._carrier.is_going_away
+        return self._is_open and not self._connection.is_going_away
 
     @property
     def round_trip_s(self) -> float:
@@ -253,7 +253,7 @@ class Channel(asyncio.Protocol):
 
     @property
     def has_room(self) -> bool:
-        return self._is_open and self._carrier.may_ask
+        return self._is_open and self._connection.may_send_request
 
     def keep(self, *, is_kept: bool) -> None:
         self.is_kept = is_kept
@@ -276,7 +276,7 @@ class Channel(asyncio.Protocol):
             headers = request_headers(self._authority, path, is_secure=self._is_secure, metadata=fields)
             self._headers[known] = headers
         headers += timeout_header(timeout)
-        call = self._carrier.ask(lambda carrier, number: Call(self, carrier, number, path), headers)
+        call = self._connection.send_request(lambda connection, number: Call(self, connection, number, path), headers)
         if self._timer is None:
             self._look_again()
         return call
@@ -293,7 +293,7 @@ class Channel(asyncio.Protocol):
         call = self._begin(path, metadata, timeout)
         timer = self._loop.call_later(timeout, call.expire)
         try:
-            call.carrier.send(call, framed(message))
+            call.connection.send(call, framed(message))
             call.finish()
             answer = await call.read()
             if answer is None:
@@ -338,9 +338,9 @@ class Channel(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        self._carrier = Connection(self._outgoing.append, None, LIMITS, on_done=lambda: None)
-        self._carrier.on_incomplete = self._note_data  # On a narrow link, one frame can take seconds.
-        self._carrier.greet()
+        self._connection = Connection(self._outgoing.append, None, LIMITS, on_done=lambda: None)
+        self._connection.on_incomplete = self._note_data  # On a narrow link, one frame can take seconds.
+        self._connection.send_preface()
         self.flush()
 
     def _note_data(self) -> None:
@@ -348,34 +348,34 @@ class Channel(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         try:
-            self._carrier.receive(data)
+            self._connection.receive(data)
         except Http2Error as error:
             self._fail(str(error) if isinstance(error, NotHttp2) else f"the server broke HTTP/2: {error}")
             return
         self.flush()
-        if self._carrier.has_settings and not self._greeted.done():
+        if self._connection.has_settings and not self._settings_received.done():
             self._is_open = True
-            self._greeted.set_result(None)
-        if self._carrier.is_going_away:
+            self._settings_received.set_result(None)
+        if self._connection.is_going_away:
             self.on_end()
 
     def pause_writing(self) -> None:
-        self._carrier.pause()
+        self._connection.pause()
 
     def resume_writing(self) -> None:
-        self._carrier.resume()
+        self._connection.resume()
         self.flush()
 
     def connection_lost(self, error: Exception | None) -> None:
         self._is_open = False
         if self._timer is not None:
             self._timer.cancel()
-        self._carrier.lost()
+        self._connection.lost()
         self.on_end()
-        if not self._greeted.done():
+        if not self._settings_received.done():
             known = NotConnected(self.trouble) if self._has_failed else None
-            self._greeted.set_exception(known or error or ConnectionResetError(HUNG_UP))
-            self._greeted.exception()  # Mark the exception as retrieved, so that asyncio does not log it.
+            self._settings_received.set_exception(known or error or ConnectionResetError(HUNG_UP))
+            self._settings_received.exception()  # Mark the exception as retrieved, so that asyncio does not log it.
         if not self._gone.done():
             self._gone.set_result(None)
 
@@ -384,19 +384,19 @@ class Channel(asyncio.Protocol):
     def _look_again(self) -> None:
         """As long as calls wait for responses, check at intervals whether the server still responds."""
         self._timer = None
-        if self._carrier.streams and self._is_open:
-            self._timer = self._loop.call_later(ASK_AFTER_S, self._look, self._carrier.signs_of_life)
+        if self._connection.streams and self._is_open:
+            self._timer = self._loop.call_later(ASK_AFTER_S, self._look, self._connection.signs_of_life)
 
     def _look(self, signs: int) -> None:
-        if self._carrier.streams and self._carrier.signs_of_life == signs and not self.is_kept:
-            self._carrier.ping()
+        if self._connection.streams and self._connection.signs_of_life == signs and not self.is_kept:
+            self._connection.ping()
             self.flush()
             self._timer = self._loop.call_later(SIGN_S, self._give_up, signs)
         else:
             self._look_again()
 
     def _give_up(self, signs: int) -> None:
-        if self._carrier.signs_of_life == signs:
+        if self._connection.signs_of_life == signs:
             self._fail("the server does not respond to a ping")
         else:
             self._look_again()

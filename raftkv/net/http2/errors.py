@@ -67,7 +67,7 @@ class FrameSizeError(Http2Error):
     code = ErrorCode.FRAME_SIZE_ERROR
 
 
-class TooMuch(Http2Error):
+class EnhanceYourCalm(Http2Error):
     """The peer follows the rules of HTTP/2, but exceeds this side's limit for headers or unread replies."""
 
     code = ErrorCode.ENHANCE_YOUR_CALM

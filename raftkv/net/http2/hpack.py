@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from raftkv.net.http2 import huffman
-from raftkv.net.http2.errors import CompressionError, TooMuch
+from raftkv.net.http2.errors import CompressionError, EnhanceYourCalm
 
 Field = tuple[bytes, bytes]
 Fields = tuple[Field, ...]
@@ -69,7 +69,7 @@ class Decoder:
 
         Raises:
             CompressionError: the data is not a valid header block.
-            TooMuch: the decoded headers exceed the maximum size of a header list.
+            EnhanceYourCalm: the decoded headers exceed the maximum size of a header list.
         """
         known = self._known.get(block)
         if known is not None:
@@ -118,7 +118,7 @@ class Decoder:
                 field, position = self._literal(block, position, 0x0F)
             size += len(field[0]) + len(field[1]) + FIELD_OVERHEAD_BYTES
             if size > self._list_bytes_max:
-                raise TooMuch(f"headers of more than {self._list_bytes_max} bytes")
+                raise EnhanceYourCalm(f"headers of more than {self._list_bytes_max} bytes")
             found.append(field)
         if position > end:
             raise CompressionError("a header block is cut off")

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Stream:
-    """One HTTP/2 stream of the connection `carrier`.
+    """One stream of an HTTP/2 connection.
 
     Attributes:
         number: the stream's identifier.
@@ -21,16 +21,16 @@ class Stream:
             in bytes.
         unsent: data that waits until the peer and the socket have room, or None if no data waits.
         content_due: remaining size of the received body according to its content-length, or None if unknown.
-        is_answered: whether the final headers of the response have arrived, on the client's side.
+        has_response_headers: whether the final headers of the response have arrived, on the client's side.
         is_ended_by_peer: whether the peer has finished sending.
         is_ended_by_us: whether this side has finished sending.
         is_over: whether both sides have finished sending, or the stream was reset.
     """
 
     __slots__ = (
-        "carrier",
+        "connection",
         "content_due",
-        "is_answered",
+        "has_response_headers",
         "is_ended_by_peer",
         "is_ended_by_us",
         "is_over",
@@ -42,17 +42,17 @@ class Stream:
         "window_change",
     )
 
-    def __init__(self, carrier: Connection, number: int) -> None:
-        self.carrier = carrier
+    def __init__(self, connection: Connection, number: int) -> None:
+        self.connection = connection
         self.number = number
         self.window_change = 0
-        self.receive_window = carrier.stream_window
+        self.receive_window = connection.stream_window
         self.taken_bytes = 0
         self.unsent: bytearray | None = None
         self.last_fields: bytes | None = None
         """Encoded trailers to send after the data in `unsent`, or None if more data might follow."""
         self.content_due: int | None = None
-        self.is_answered = False
+        self.has_response_headers = False
         self.is_ended_by_peer = False
         self.is_ended_by_us = False
         self.is_over = False
@@ -63,7 +63,7 @@ class Stream:
         """Called with each part of the body, which can be empty. After processing it, call `taken` with its size."""
         raise NotImplementedError
 
-    def answered(self, fields: Fields) -> None:
+    def on_response_headers(self, fields: Fields) -> None:
         """Called on the client's side when the final headers of the response, or its trailers, have arrived."""
 
     def lost(self) -> None:
@@ -86,8 +86,8 @@ class Stream:
     def taken(self, size: int) -> None:
         """Record that `size` bytes of the body were processed, so that the peer may send `size` more bytes."""
         self.taken_bytes += size
-        if 2 * self.taken_bytes < self.carrier.stream_window or self.is_ended_by_peer or self.is_over:
+        if 2 * self.taken_bytes < self.connection.stream_window or self.is_ended_by_peer or self.is_over:
             return
         self.receive_window += self.taken_bytes
-        self.carrier.write(frames.window_update(self.number, self.taken_bytes))
+        self.connection.write(frames.window_update(self.number, self.taken_bytes))
         self.taken_bytes = 0

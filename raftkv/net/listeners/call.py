@@ -44,7 +44,7 @@ class Call(Protocol):
 
     Attributes:
         deadline: time on the event loop's clock; None if the call has no deadline.
-        connection: unique name of the client's connection.
+        connection_name: unique name of the client's connection.
         identity: identity in the client's certificate; None if the client has none.
     """
 
@@ -52,7 +52,7 @@ class Call(Protocol):
     def deadline(self) -> float | None: ...
 
     @property
-    def connection(self) -> str: ...
+    def connection_name(self) -> str: ...
 
     @property
     def identity(self) -> Identity | None: ...

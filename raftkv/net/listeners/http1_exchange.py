@@ -98,7 +98,7 @@ class Http1Exchange:
         ]
         if origin:  # The host in the URL replaces the header `host` (RFC 9112, section 3.2.2).
             self.headers = [("host", origin[1]), *((name, value) for name, value in self.headers if name != "host")]
-        self.connection = connection
+        self.connection_name = connection
         self.identity = identity
         self.is_last = False
         self._is_read = False

@@ -53,7 +53,7 @@ class ShortExchange:
         self.path = path
         self.query = query
         self.headers = headers
-        self.connection = connection
+        self.connection_name = connection
         self.identity = identity
         self.is_last = False
         self.is_begun = False

@@ -169,7 +169,7 @@ class CallGroups(Generic[T]):
 
     def add(self, request: T, size: int, call: PendingCall, caller: Caller) -> None:
         """Add a call to a group, which is processed and answered soon."""
-        connection = call.connection if self._is_crowded is not None and self._is_crowded() else SEVERAL
+        connection = call.connection_name if self._is_crowded is not None and self._is_crowded() else SEVERAL
         if self._is_lone and not self._in_flight and not self._groups:
             self._serve(_Group([request], [call], size), caller, connection)
             return

@@ -50,4 +50,4 @@ class Context:
 
 
 def context_of(call: Call, caller: Caller, timeout_s: float) -> Context:
-    return Context(caller, timeout_s, call.connection, "" if call.identity is None else call.identity.common_name)
+    return Context(caller, timeout_s, call.connection_name, "" if call.identity is None else call.identity.common_name)

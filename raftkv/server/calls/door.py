@@ -253,5 +253,7 @@ def _read_sets_of(
         return isinstance(call, Served) and call.is_over
 
     return (
-        ReadSets(found, lambda position: calls[position].connection, has_left, answer_one) if calls else ReadSets(found)
+        ReadSets(found, lambda position: calls[position].connection_name, has_left, answer_one)
+        if calls
+        else ReadSets(found)
     )

@@ -69,7 +69,7 @@ class OpenStreams(Generic[S]):
             Unavailable: the server stops, or cannot serve.
             ResourceExhausted: the connection has too many streams.
         """
-        connection = call.connection
+        connection = call.connection_name
         if self._is_stopping:
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
         if refusal := self._refusal(call):

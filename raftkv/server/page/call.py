@@ -19,7 +19,7 @@ class PageCall:
 
     def __init__(self, exchange: Exchange) -> None:
         self.deadline: float | None = None
-        self.connection = exchange.connection
+        self.connection_name = exchange.connection_name
         self.identity = login_certificate(exchange)
         self.metadata: Metadata = tuple((name, value) for name, value in exchange.headers if name == "authorization")
 

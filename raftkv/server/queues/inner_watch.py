@@ -74,7 +74,7 @@ class InnerWatch:
     identity: Final = None
 
     @property
-    def connection(self) -> str:
+    def connection_name(self) -> str:
         """Return a unique connection name, so that limits per connection do not affect this watch."""
         return f"inner:{id(self):x}"
 

@@ -11,7 +11,7 @@ import raftkv.aio
 from raftkv.client.threads.forwarding import settled
 from tests.client.bad_network import network_to, no_name_server
 
-TROUBLES = ("no name server", "narrow", "refused", "distant", "greeted")
+TROUBLES = ("no name server", "narrow", "refused", "distant", "preface-only")
 VALUE_BYTES = 1_000_000
 COPIED = "a large value travelled more than once"
 
@@ -53,7 +53,7 @@ class BadNetwork:
 
         if "no name server" in self.troubles:
             troubles.enter_context(no_name_server())
-        self.network.new_connections = min({"refused", "greeted"} & self.troubles, default="served")
+        self.network.new_connections = min({"refused", "preface-only"} & self.troubles, default="served")
         faults = await (self.carry_large_value() if "narrow" in self.troubles else self.call_slowly())
 
         await self.change(b"last")

@@ -11,15 +11,15 @@ ASK = encode([(b":method", b"POST"), (b":path", b"/p"), (b":scheme", b"http"), (
 class Question(Stream):
     """A stream with everything received on it."""
 
-    def __init__(self, carrier: Connection, number: int) -> None:
-        super().__init__(carrier, number)
+    def __init__(self, connection: Connection, number: int) -> None:
+        super().__init__(connection, number)
         self.headers: list[Fields] = []
         self.body = b""
         self.is_whole = False
         self.is_lost = False
         self.mistake = ""
 
-    def answered(self, fields: Fields) -> None:
+    def on_response_headers(self, fields: Fields) -> None:
         self.headers.append(fields)
 
     def received(self, piece: bytes, is_last: bool) -> None:
@@ -38,7 +38,7 @@ class Client:
     def __init__(self, limits: Limits | None = None) -> None:
         self.said = bytearray()
         self.connection = Connection(self.said.extend, None, limits or Limits(), on_done=lambda: None)
-        self.connection.greet()
+        self.connection.send_preface()
 
     def take(self) -> bytes:
         said = bytes(self.said)

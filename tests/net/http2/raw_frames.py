@@ -81,7 +81,7 @@ class RawServer:
     def __init__(self, limits: Limits = LIMITS) -> None:
         self.client = Client(limits)
         self.client.connection.receive(SettingsFrame(0).serialize())
-        self.question = self.client.connection.ask(Question, ASK)
+        self.question = self.client.connection.send_request(Question, ASK)
         self.client.take()
 
     def say(self, *frames: Frame | bytes) -> list[Any]:

@@ -16,8 +16,8 @@ TRAILERS = encode([(b"grpc-status", b"0")])
 class Request(Stream):
     """The data received on a stream. Each piece counts as read at once, unless the test does that."""
 
-    def __init__(self, carrier: Connection, number: int, fields: Fields) -> None:
-        super().__init__(carrier, number)
+    def __init__(self, connection: Connection, number: int, fields: Fields) -> None:
+        super().__init__(connection, number)
         self.fields = fields
         self.body = b""
         self.is_whole = False
@@ -42,7 +42,7 @@ class Server:
         self.is_done = False
         self._make = make
         self.connection = Connection(self._write, self._accept, limits or Limits(), on_done=self._done)
-        self.connection.greet()
+        self.connection.send_preface()
 
     def _write(self, data: bytes) -> None:
         self.said += data
@@ -62,4 +62,4 @@ class Server:
 
     def answer(self, number: int, body: bytes = b"") -> None:
         """Send a complete response."""
-        self.connection.answer(self.requests[number], Envelope(HEADERS, TRAILERS), body)
+        self.connection.send_response(self.requests[number], Envelope(HEADERS, TRAILERS), body)

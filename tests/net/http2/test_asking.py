@@ -18,14 +18,14 @@ from tests.net.http2.serving import HEADERS, TRAILERS, Request, Server
 class Echo(Request):
     """Sends back each piece as it arrives."""
 
-    def __init__(self, carrier: Connection, number: int, fields: Fields) -> None:
-        super().__init__(carrier, number, fields)
-        carrier.begin(self, HEADERS)
+    def __init__(self, connection: Connection, number: int, fields: Fields) -> None:
+        super().__init__(connection, number, fields)
+        connection.begin(self, HEADERS)
 
     def received(self, piece: bytes, is_last: bool) -> None:
         super().received(piece, is_last)
         self.taken(len(piece))
-        self.carrier.send(self, piece)
+        self.connection.send(self, piece)
 
 
 @pytest.mark.long
@@ -42,7 +42,7 @@ def test_http2_bodies_are_complete_with_any_window_size(
     client, server = Client(limits), Server(limits, Echo)
     server.connection.receive(client.take())
     client.connection.receive(server.take())  # From here on the smaller window applies.
-    asked = client.connection.ask(Question, ASK)
+    asked = client.connection.send_request(Question, ASK)
     sent = b"".join(bytes([number]) * size for number, size in enumerate(sizes))
     for number, size in enumerate(sizes):
         client.connection.send(asked, bytes([number]) * size)
@@ -62,7 +62,7 @@ def test_http2_requests_interoperate_with_h2() -> None:
     client = Client()
     server = h2.connection.H2Connection(h2.config.H2Configuration(client_side=False, header_encoding="utf-8"))
     server.initiate_connection()
-    asked = client.connection.ask(Question, ASK)
+    asked = client.connection.send_request(Question, ASK)
     client.connection.send(asked, b"question")
 
     events = server.receive_data(client.take())
@@ -80,13 +80,13 @@ def test_http2_requests_interoperate_with_h2() -> None:
 def test_an_http2_request_fails_when_its_connection_is_lost() -> None:
     client, server = Client(), Server()
     client.connection.receive(server.take())
-    asked = client.connection.ask(Question, ASK)
+    asked = client.connection.send_request(Question, ASK)
     server.connection.receive(client.take())
     server.connection.end(server.requests[1], HEADERS + TRAILERS)
     client.connection.receive(server.take())
     assert asked.is_whole
 
-    other = client.connection.ask(Question, ASK)
+    other = client.connection.send_request(Question, ASK)
     client.connection.lost()
 
     assert other.is_lost

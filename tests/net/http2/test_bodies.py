@@ -54,20 +54,20 @@ class Echo(Request):
 
     is_streamed = False
 
-    def __init__(self, carrier: Connection, number: int, fields: Fields) -> None:
-        super().__init__(carrier, number, fields)
+    def __init__(self, connection: Connection, number: int, fields: Fields) -> None:
+        super().__init__(connection, number, fields)
         if self.is_streamed:
-            carrier.begin(self, HEADERS)
+            connection.begin(self, HEADERS)
 
     def received(self, piece: bytes, is_last: bool) -> None:
         super().received(piece, is_last)
         self.taken(len(piece))
         if self.is_streamed:
-            self.carrier.send(self, piece)
+            self.connection.send(self, piece)
             if is_last:
-                self.carrier.end(self, TRAILERS)
+                self.connection.end(self, TRAILERS)
         elif is_last:
-            self.carrier.answer(self, Envelope(HEADERS, TRAILERS), self.body)
+            self.connection.send_response(self, Envelope(HEADERS, TRAILERS), self.body)
 
 
 class Streamed(Echo):

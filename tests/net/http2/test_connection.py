@@ -127,9 +127,9 @@ def test_a_window_update_before_an_invalid_frame_is_used() -> None:
     with pytest.raises(Http2Error):
         peer.say(SettingsFrame(0, {4: 10}).serialize() + raw(6, 0, bytes(7)))
 
-    _, body, trailers, goodbye = peer.heard()
+    _, body, trailers, goaway = peer.heard()
     assert (body.data, trailers.stream_id) == (b"body", 1)
-    assert isinstance(goodbye, GoAwayFrame)
+    assert isinstance(goaway, GoAwayFrame)
 
 
 @pytest.mark.long
@@ -176,7 +176,7 @@ def test_a_graceful_http2_shutdown_loses_no_request() -> None:
     server = peer.server
     peer.say(headers(1, WHOLE))
 
-    server.connection.say_goodbye()
+    server.connection.send_goaway()
     first, ping = peer.heard()
     assert (type(first), first.last_stream_id) == (GoAwayFrame, 2**31 - 1)
     peer.say(headers(3, WHOLE))
@@ -196,7 +196,7 @@ def test_a_graceful_http2_shutdown_loses_no_request() -> None:
 
 def test_a_graceful_http2_shutdown_of_an_idle_connection_ends() -> None:
     peer = Peer()
-    peer.server.connection.say_goodbye()
+    peer.server.connection.send_goaway()
     _, ping = peer.heard()
     _, ping = peer.say(PingFrame(0, ping.opaque_data, flags=["ACK"]))
     assert not peer.server.is_done

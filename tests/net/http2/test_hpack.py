@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftkv.net.http2 import huffman
-from raftkv.net.http2.errors import CompressionError, Http2Error, TooMuch
+from raftkv.net.http2.errors import CompressionError, EnhanceYourCalm, Http2Error
 from raftkv.net.http2.hpack import STATIC, TABLE_BYTES_MAX, Decoder, encode
 
 LIST_BYTES_MAX = 1 << 16
@@ -68,7 +68,7 @@ def test_invalid_hpack_data_raises_only_http2_errors(blocks: list[bytes]) -> Non
         try:
             decoder.decode(block)
         except Http2Error as error:
-            assert isinstance(error, CompressionError | TooMuch)  # noqa: PT017 - any other is a bug
+            assert isinstance(error, CompressionError | EnhanceYourCalm)  # noqa: PT017 - any other is a bug
             return
 
 
@@ -97,7 +97,7 @@ def test_the_header_size_limit_applies_after_decompression() -> None:
     decoder.decode(encoder.encode([field]))
 
     assert decoder.decode(encoder.encode([field] * 21)) == (field,) * 21
-    with pytest.raises(TooMuch):
+    with pytest.raises(EnhanceYourCalm):
         decoder.decode(encoder.encode([field] * 22))
 
 

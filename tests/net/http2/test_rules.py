@@ -385,8 +385,8 @@ def test_a_clients_next_header_block_confirms_a_smaller_header_table() -> None:
     sent = []
     for sizes in ([100], [50, 5_000]):
         server.say(*(SettingsFrame(0, {1: size}) for size in sizes))
-        server.client.connection.ask(Question, ASK)
-        server.client.connection.ask(Question, ASK)
+        server.client.connection.send_request(Question, ASK)
+        server.client.connection.send_request(Question, ASK)
         sent += [frame.data for frame in server.heard()]
 
     assert [data.startswith(b"\x20") for data in sent] == [True, False, True, False]
@@ -404,7 +404,7 @@ def test_a_long_header_block_is_split_into_allowed_frames(frame_bytes: int) -> N
     for number in (1, 3):
         peer.server.connection.begin(peer.server.requests[number], long)
         peer.server.connection.end(peer.server.requests[number], long)
-    server.client.connection.ask(Question, ASK + long)
+    server.client.connection.send_request(Question, ASK + long)
 
     for frames, count in ((peer.heard(), 4), (server.heard(), 1)):
         blocks, pending = 0, b""
@@ -422,13 +422,13 @@ def test_an_http2_client_respects_the_servers_limit_of_streams() -> None:
     server = RawServer()
 
     server.say(SettingsFrame(0, {3: 2}))
-    assert server.client.connection.may_ask
-    server.client.connection.ask(Question, ASK)
-    assert not server.client.connection.may_ask
+    assert server.client.connection.may_send_request
+    server.client.connection.send_request(Question, ASK)
+    assert not server.client.connection.may_send_request
 
     server.say(ANSWER, headers(1, WHOLE, block(("grpc-status", "0"))))
     server.client.connection.settle(server.question, ErrorCode.CANCEL)
-    assert server.client.connection.may_ask
+    assert server.client.connection.may_send_request
 
 
 def test_an_http2_preface_may_arrive_byte_by_byte() -> None:

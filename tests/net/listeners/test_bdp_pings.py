@@ -57,13 +57,13 @@ async def test_a_waiting_reply_is_sent_after_the_pause(monkeypatch: pytest.Monke
 async def test_a_transfer_gets_its_replies_at_once_but_not_within_a_frame() -> None:
     protocol, wire = await after_pings(2)
 
-    protocol.carrier.write(bytes(TRANSFER_BYTES))
+    protocol.connection.write(bytes(TRANSFER_BYTES))
     protocol.flush()
-    protocol.carrier.write(b"rest of the frame")
+    protocol.connection.write(b"rest of the frame")
     await settled()
     assert wire.said.endswith(b"rest of the frame" + frames.frame(frames.PING, frames.ACK, 0, PAYLOAD))
 
-    protocol.carrier.write_last(bytes(TRANSFER_BYTES))
+    protocol.connection.write_last(bytes(TRANSFER_BYTES))
     protocol.data_received(frames.frame(frames.PING, 0, 0, PAYLOAD))
     await settled()
     assert replies(wire) == 3

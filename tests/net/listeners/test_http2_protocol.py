@@ -258,15 +258,15 @@ async def test_nothing_is_written_to_a_closed_http2_connection() -> None:
     wire, protocol = Wire(), Http2Protocol({}, answer_nothing, message_bytes_max=0)
     protocol.connection_made(wire)
     await settled()
-    greeting = wire.said
+    preface = wire.said
 
     protocol.stop()
     wire.has_gone = True
     protocol.connection_lost(None)
     await settled()
 
-    assert greeting
-    assert (wire.said, errors) == (greeting, [])
+    assert preface
+    assert (wire.said, errors) == (preface, [])
 
 
 async def answer_body(exchange: Exchange) -> None:

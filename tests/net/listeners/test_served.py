@@ -15,11 +15,11 @@ class Link:
 
     def __init__(self, stream_window_bytes: int) -> None:
         self.port = SimpleNamespace(written_bytes=0, delivered_bytes=0)
-        self.carrier = Connection(self._write, None, Limits(), on_done=lambda: None)
-        self.carrier.receive(frames.settings({frames.Setting.INITIAL_WINDOW_SIZE: stream_window_bytes}))
-        self.streams = [self.carrier.ask(Stream, b"") for _ in range(3)]
+        self.connection = Connection(self._write, None, Limits(), on_done=lambda: None)
+        self.connection.receive(frames.settings({frames.Setting.INITIAL_WINDOW_SIZE: stream_window_bytes}))
+        self.streams = [self.connection.send_request(Stream, b"") for _ in range(3)]
         for stream in self.streams:
-            self.carrier.send(stream, bytes(1 << 20))
+            self.connection.send(stream, bytes(1 << 20))
         self.last = Progress(self.streams[-1], self.port)
 
     def _write(self, data: bytes) -> None:
@@ -34,7 +34,7 @@ def test_a_response_that_waits_for_its_turn_makes_progress_with_the_others() -> 
     link.deliver_all()
     before, unsent_bytes = link.last(), len(link.streams[-1].unsent)
 
-    link.carrier.receive(frames.window_update(0, 1000))
+    link.connection.receive(frames.window_update(0, 1000))
 
     assert len(link.streams[-1].unsent) == unsent_bytes
     assert link.last() != before
@@ -56,7 +56,7 @@ def test_other_traffic_is_no_progress_for_a_response_that_its_client_does_not_re
     link.deliver_all()
     before = link.last()
 
-    link.carrier.receive(frames.window_update(link.streams[0].number, 1000))
+    link.connection.receive(frames.window_update(link.streams[0].number, 1000))
     link.deliver_all()
 
     assert link.last() == before
@@ -67,7 +67,7 @@ def test_pings_are_no_progress() -> None:
     link.deliver_all()
     before = link.last()
 
-    link.carrier.receive(frames.frame(frames.PING, 0, 0, bytes(8)))
+    link.connection.receive(frames.frame(frames.PING, 0, 0, bytes(8)))
     link.deliver_all()
 
     assert link.last() == before

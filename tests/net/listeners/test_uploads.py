@@ -273,7 +273,7 @@ async def requests_without_room(body: bytes, piece_bytes: int, *, may_drop: bool
     budget = MemoryBudget(lambda _: Room(0, SIZE_BYTES))
     budget.reservation(Use.UPLOADS).add(SIZE_BYTES)
     requests = RequestStream(message_bytes_max=1 << 20, encoding=b"", memory=ClientMemory(budget), may_drop=may_drop)
-    stream = SimpleNamespace(taken=lambda _: None, is_ended_by_peer=True, carrier=None)
+    stream = SimpleNamespace(taken=lambda _: None, is_ended_by_peer=True, connection=None)
     for start in range(0, len(body), piece_bytes):
         requests.add(stream, None, body[start : start + piece_bytes])
     found = [request async for request in requests.each(stream, None)]
@@ -372,18 +372,20 @@ async def test_an_upload_that_waits_behind_other_requests_is_not_stalled(
             self.taken(len(piece))
 
     checks, errors, memory = [], [], ClientMemory()
-    carrier = Connection(lambda _: None, lambda *made: Ignored(*made[:2]), Limits(), on_done=lambda: None)
+    connection = Connection(lambda _: None, lambda *made: Ignored(*made[:2]), Limits(), on_done=lambda: None)
     fields = hpack.encode([(b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/"), (b":authority", b"raftkv")])
-    carrier.receive(frames.PREFACE + frames.settings({}) + frames.frame(frames.HEADERS, frames.END_HEADERS, 1, fields))
+    connection.receive(
+        frames.PREFACE + frames.settings({}) + frames.frame(frames.HEADERS, frames.END_HEADERS, 1, fields)
+    )
     if is_short:
         memory.budget.reservation(Use.READS).refusal(1)
     timers = SimpleNamespace(call_later=lambda _, check: checks.append(check))
     monkeypatch.setattr(uploads, "asyncio", SimpleNamespace(get_running_loop=lambda: timers))
     step_bytes = len(traffic) // uploads.SILENT_CHECKS_MAX
 
-    Upload(memory, None, errors.append, carrier).expect_more(0)
+    Upload(memory, None, errors.append, connection).expect_more(0)
     for start in range(0, uploads.SILENT_CHECKS_MAX * step_bytes, step_bytes):
-        carrier.receive(traffic[start : start + step_bytes])
+        connection.receive(traffic[start : start + step_bytes])
         if checks:
             checks.pop()()
 

@@ -212,7 +212,7 @@ async def test_the_node_gets_the_reach_and_the_connection_of_each_deletion_in_a_
     store.node.submit_then = lambda *_, read_sets, **__: given.append(read_sets)
     handler = store.kv.grouped()[paths.DELETE_RANGE]
     prepared = [handler.prepare(one.delete_range) for one in (DELETION, RANGE_DELETION)]
-    calls = [SimpleNamespace(connection=name) for name in "ab"]
+    calls = [SimpleNamespace(connection_name=name) for name in "ab"]
 
     handler.execute(RequestGroup(prepared, NOBODY, TIMEOUT_S, calls=calls), lambda _: None)
 

@@ -90,7 +90,7 @@ async def test_writes_are_grouped_by_connection_while_the_queue_is_crowded():
 
     for connection in "aba":
         call = FakeCall()
-        call.connection = connection
+        call.connection_name = connection
         groups.add(b"put", 1, call, NOBODY)
     await settled()
 

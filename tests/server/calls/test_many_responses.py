@@ -178,7 +178,7 @@ async def test_only_a_watch_stream_that_finds_no_room_is_sent_elsewhere(path: st
         raise ResourceExhausted(text)
 
     node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
-    call: Any = SimpleNamespace(metadata=(), deadline=None, connection="", identity=None)
+    call: Any = SimpleNamespace(metadata=(), deadline=None, connection_name="", identity=None)
     rpc = Services(node, {}, authenticator=nobody_signs_in(node), streams={path: refuse}, timeout_s=1.0).rpcs[path]
 
     with pytest.raises(RequestError) as raised:
@@ -204,7 +204,7 @@ async def test_every_route_checks_the_leader_and_the_data_before_its_service(
 
     node: Any = SimpleNamespace(serving=Serving(timeout_s=1.0))
     setattr(node.serving, state, True)
-    call: Any = SimpleNamespace(metadata=metadata, deadline=None, connection="", identity=None)
+    call: Any = SimpleNamespace(metadata=metadata, deadline=None, connection_name="", identity=None)
     routes = {"many": {paths.RANGE_STREAM: serve}, "streams": {paths.WATCH: serve}}
     rpc = Services(
         node, {paths.LEASE_LEASES: serve}, authenticator=nobody_signs_in(node), timeout_s=1.0, **routes

@@ -162,7 +162,7 @@ async def test_a_json_request_passes_its_headers_and_deadline_to_the_method() ->
     async def lock(raw: bytes, call: Any) -> bytes:
         seen.append((lock_pb2.LockRequest.FromString(raw).name, call.metadata))
         assert 0 < call.deadline - asyncio.get_running_loop().time() <= 5
-        assert "127.0.0.1:" in call.connection
+        assert "127.0.0.1:" in call.connection_name
         return lock_pb2.LockResponse(key=b"k").SerializeToString()
 
     async with listener_to(served(LOCK, unary=lock)) as (_, port):

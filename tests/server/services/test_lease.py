@@ -290,7 +290,7 @@ class Caller:
     def __init__(self, connection: str = "127.0.0.1:1") -> None:
         self.asked = 0
         self.is_written_to = False
-        self.connection = connection
+        self.connection_name = connection
 
     async def flood(self) -> AsyncIterator[bytes]:
         """Sends as much as possible."""

@@ -77,7 +77,7 @@ class Client:
 
     deadline = identity = None
     metadata = ()
-    connection = "127.0.0.1:1"
+    connection_name = "127.0.0.1:1"
 
     def __init__(self, service):
         self.answered = []

@@ -59,9 +59,9 @@ export function continueAt(url, fragment, { inNewTab = false } = {}) {
     return;
   }
   const fields = ["user", "token"].map((name) => element("input", { type: "hidden", name, value: login[name] }));
-  const carrier = element("form", { method: "post", action: `${url}/page/continue${fragment}`, target: inNewTab && "_blank", rel: "noopener" }, fields);
-  document.body.appendChild(carrier).submit();
-  carrier.remove();
+  const connection = element("form", { method: "post", action: `${url}/page/continue${fragment}`, target: inNewTab && "_blank", rel: "noopener" }, fields);
+  document.body.appendChild(connection).submit();
+  connection.remove();
 }
 
 /**
