@@ -85,7 +85,7 @@ class GroupHandler(Generic[T]):
         prepare: converts a request for `execute` or `read`. Returns None if the request must be processed alone, and
             raises RequestError if it is invalid.
         execute: processes the converted requests, and responds to them at once or later.
-        read: answers requests from the state. If there is also `execute`, that gets those that the door has checked.
+        read: answers requests from the state. If there is also `execute`, that gets the validated writes.
         read_long: takes over each `ReadRequest` with ranges for which `read` has returned `LONG`.
         short_reads_max: see `ReadCalls`.
         prepare_plain: like `prepare`, but takes a serialized request. Returns None if the request must be parsed.

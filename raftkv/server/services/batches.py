@@ -42,7 +42,7 @@ from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.encode_responses import answer_head, put_answers
 from raftkv.pb.fast_parse import batch_field_count, plain_key
 from raftkv.server.audit import AuditLog
-from raftkv.server.calls import door
+from raftkv.server.calls import validation
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.counts import CallCounts
 from raftkv.server.calls.dispatch import Serve
@@ -78,7 +78,7 @@ LONE_BYTES_MAX = 16 * 1024
 QUIET_S = 0.05
 SEND_AWAY_MAX_S = 0.4
 
-_Writes = dict[int, door.Checked]
+_Writes = dict[int, validation.ValidatedWrite]
 """The writes of a batch, by their positions."""
 
 
@@ -156,8 +156,10 @@ class StoreService:
             respond(self._response(request, answers))
 
         caller, timeout_s = context.caller, context.timeout_s
-        if (put := door.check_if_plain(request)) is not None and checks.admits(len(raw)):
-            return door.submit_then(node, put, complete, caller=caller, timeout_s=timeout_s, connection=context.address)
+        if (put := validation.check_if_plain(request)) is not None and checks.admits(len(raw)):
+            return validation.submit_then(
+                node, put, complete, caller=caller, timeout_s=timeout_s, connection=context.address
+            )
         if type(key := plain_key(request.commands[0].range.SerializeToString())) is bytes:
             return node.read_then(
                 lambda machine: machine.gets([key], caller), complete, timeout_s=timeout_s, is_short=True
@@ -185,7 +187,7 @@ class StoreService:
         answers: Sequence[Any] = known
         try:
             self._check_serving(request)
-            if self._checks.admits(len(raw)) and (puts := door.check_if_plain(request)) is not None:
+            if self._checks.admits(len(raw)) and (puts := validation.check_if_plain(request)) is not None:
                 answers = await self._submit(puts, context)
             else:
                 with self._long_reads.memory.reservation(Use.READS, context.caller.user) as reservation:
@@ -246,14 +248,14 @@ class StoreService:
         for position, command in enumerate(request.commands):
             try:
                 operation = command.WhichOneof("operation")
-                if operation not in door.WRITES:
+                if operation not in validation.WRITES:
                     validate.check_command(command)  # Only a range passes.
                     checks.check_size(command)
                     (steps.local_reads if command.range.serializable else steps.reads).append(position)
                     continue
                 if operation == "lock" and command.lock.grant_ttl:
                     command.lock.grant_ttl = granted_ttl_s(command.lock.grant_ttl, min_s=self._min_ttl_s)
-                write = door.check_command(command, checks)
+                write = validation.check_command(command, checks)
                 (steps.writes if admits_all or checks.try_admit(write) else steps.waiting_writes)[position] = write
             except RequestError as error:
                 answers[position] = as_result(error)
@@ -268,10 +270,10 @@ class StoreService:
         request.salt = secrets.randbits(64)
         return await submit_command(self._node, store_pb2.Command(open_session=request), context)
 
-    async def _submit(self, writes: door.Checked, context: Context) -> Sequence[Any]:
+    async def _submit(self, writes: validation.ValidatedWrite, context: Context) -> Sequence[Any]:
         """Return the answer to each of the admitted writes."""
         try:
-            return await door.submit(self._node, writes, context, operations=writes.weight)
+            return await validation.submit(self._node, writes, context, operations=writes.weight)
         except RequestError as error:
             return [as_result(error)] * writes.command_count
 
@@ -286,14 +288,16 @@ class StoreService:
 
     async def _write(self, writes: _Writes, answers: list[Any], context: Context) -> None:
         """Submit admitted writes. Empties `writes`, so that a waiting batch keeps no further copy of its values."""
-        parts = [(list(part), door.joined(list(part.values()))) for part in _parts(writes)]
+        parts = [(list(part), validation.joined(list(part.values()))) for part in _parts(writes)]
         writes.clear()
         if len(parts) == 1:
             await self._write_part(*parts[0], answers, context)
         else:  # One log entry with so many commands would take too long to apply.
             await asyncio.gather(*(self._write_part(*part, answers, context) for part in parts))
 
-    async def _write_part(self, positions: list[int], part: door.Checked, answers: list[Any], context: Context) -> None:
+    async def _write_part(
+        self, positions: list[int], part: validation.ValidatedWrite, answers: list[Any], context: Context
+    ) -> None:
         for position, result in zip(positions, await self._submit(part, context), strict=True):
             answers[position] = result
 

@@ -34,7 +34,7 @@ from raftkv.node.requests.write_queue import Renewal
 from raftkv.pb import rpc_pb2
 from raftkv.raft import RoleName
 from raftkv.raft.types import NO_NODE
-from raftkv.server.calls import door
+from raftkv.server.calls import validation
 from raftkv.server.calls.responses import serialized
 from raftkv.state.auth import Caller
 from raftkv.state.lease.clock import ADVANCE_EVERY_MS
@@ -177,9 +177,9 @@ class Renewals:
             respond_to(dict(zip(leases, answers, strict=True)))
 
         self._timers[caller] = self._loop.call_later(POLL_INTERVAL_S, self._look, caller, began, POLL_INTERVAL_S)
-        checked = door.renewals(leases)
+        checked = validation.renewals(leases)
         renewal = Renewal(list(leases), respond_to)
-        door.submit_then(self._node, checked, complete, caller=caller, timeout_s=self._timeout_s, renewal=renewal)
+        validation.submit_then(self._node, checked, complete, caller=caller, timeout_s=self._timeout_s, renewal=renewal)
 
     def _end_entry(self, caller: Caller, began: float) -> None:
         """Let the next entry of a caller begin."""

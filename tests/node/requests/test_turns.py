@@ -11,7 +11,7 @@ from raftkv.node.requests import shape_windows, turns, write_queue
 from raftkv.node.requests.turns import ReadSets
 from raftkv.pb.rpc_pb2 import Compare
 from raftkv.pb.store_pb2 import Command
-from raftkv.server.calls import door
+from raftkv.server.calls import validation
 from raftkv.state.auth import NOBODY, THE_NODE, Caller
 from raftkv.state.auth.caller import ALWAYS_VALID
 from raftkv.state.mvcc import commands as commands_module
@@ -69,7 +69,7 @@ class Writer:
         self.results = {}
 
     def send(self, connection, *several, timeout_s=TIMEOUT_S, caller=NOBODY, **group):
-        by_position = door.joined([door.check_built(one, THE_NODE) for one in several]).read_sets or {}
+        by_position = validation.joined([validation.check_built(one, THE_NODE) for one in several]).read_sets or {}
         return self.only.node.submit_then(
             commands(*several),
             len(several),

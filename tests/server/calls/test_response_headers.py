@@ -11,7 +11,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from raftkv.net.listeners.call import whole
 from raftkv.net.listeners.rpc import MethodCounts
 from raftkv.pb import rpc_pb2
-from raftkv.server.calls import door
+from raftkv.server.calls import validation
 from raftkv.server.calls.call_groups import RequestGroup
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.long_reads import LongReadLimit
@@ -47,7 +47,7 @@ def test_the_last_header_of_a_write_response_is_complete() -> None:
     node = node_with(submit_then=lambda _raw, _count, complete, **_: complete([written]))
     responses: list[Any] = []
 
-    submit_group(node, RequestGroup([door.check_built(put(b"k"), NOBODY)], NOBODY, 1.0), responses.extend)
+    submit_group(node, RequestGroup([validation.check_built(put(b"k"), NOBODY)], NOBODY, 1.0), responses.extend)
 
     assert [last_header(one) for one in responses] == [COMPLETE]
 

@@ -11,7 +11,7 @@ import pytest
 from raftkv.config import ServerConfig
 from raftkv.errors import ResourceExhausted
 from raftkv.pb import rpc_pb2, store_pb2
-from raftkv.server.calls import door
+from raftkv.server.calls import validation
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.server.profiles import profile_of
 from raftkv.server.space.keeper import SpaceKeeper
@@ -103,14 +103,16 @@ async def test_if_room_comes_too_late_only_what_a_full_store_accepts_passes(
     )
 
     with pytest.raises(ResourceExhausted) if is_refused else nullcontext():
-        await limits.admit(None, door.check_built(store_pb2.Command(**{operation: message}), NOBODY), by_nobody(0.01))
+        await limits.admit(
+            None, validation.check_built(store_pb2.Command(**{operation: message}), NOBODY), by_nobody(0.01)
+        )
 
 
 @pytest.mark.parametrize("is_batch", [False, True], ids=["unary", "batch"])
 async def test_commits_between_any_two_looks_at_the_size_refuse_no_write(monkeypatch, is_batch):
     monkeypatch.setattr("raftkv.server.space.keeper.ROOM_POLL_INTERVAL_S", 0)
     keeper, capacity = await measured([], None)
-    put = door.check(rpc_pb2.PutRequest(key=b"a"), door.NO_LIMITS)
+    put = validation.check(rpc_pb2.PutRequest(key=b"a"), validation.NO_LIMITS)
 
     for looks in product([False, True], repeat=7):
         capacity.is_making_room = partial(next, iter(looks), False)
@@ -125,6 +127,6 @@ async def test_commits_between_any_two_looks_at_the_size_refuse_no_write(monkeyp
 def test_a_write_is_not_refused_for_an_alarm_that_ends_during_its_check():
     looks = iter([(SimpleNamespace(kind=rpc_pb2.NOSPACE, by_itself=True),)])
     limits = WriteChecks(request_bytes_max=99, txn_ops_max=9, alarms=partial(next, looks, ()))
-    put = door.check(rpc_pb2.PutRequest(key=b"a"), door.NO_LIMITS)
+    put = validation.check(rpc_pb2.PutRequest(key=b"a"), validation.NO_LIMITS)
 
     assert [limits.try_admit(put), limits.try_admit(put)] == [False, True]

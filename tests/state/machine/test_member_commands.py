@@ -9,7 +9,7 @@ from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.state.auth import NOBODY, THE_NODE, Caller
 from raftkv.state.auth.caller import ALWAYS_VALID
 from raftkv.version import MEMBER_COMMANDS
-from tests.server.calls.test_door import FOR_MEMBERS
+from tests.server.calls.test_validation import FOR_MEMBERS
 from tests.state.auth.support import switching_on
 from tests.state.machine.support import apply, batch, open_machine, put
 

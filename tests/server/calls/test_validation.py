@@ -1,4 +1,4 @@
-"""The door to the log."""
+"""The validation of commands before the log."""
 
 import ast
 from pathlib import Path
@@ -10,7 +10,7 @@ from raftkv.errors import KEY_NOT_PROVIDED, REQUEST_TOO_LARGE, InvalidArgument
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.txns import Txn
 from raftkv.pb.varint import varint
-from raftkv.server.calls import door
+from raftkv.server.calls import validation
 from raftkv.server.calls.write_checks import WriteChecks
 from raftkv.state.auth import NOBODY, THE_NODE
 from raftkv.state.command_table import COMMANDS
@@ -37,15 +37,15 @@ def batch(*commands):
     return b"".join(field(15, one if isinstance(one, bytes) else one.SerializeToString()) for one in commands)
 
 
-def checked(data, limits=door.NO_LIMITS):
-    return door.joined([door.check_command(one, limits) for one in door.parse(data).commands])
+def checked(data, limits=validation.NO_LIMITS):
+    return validation.joined([validation.check_command(one, limits) for one in validation.parse(data).commands])
 
 
-def checked_call(data, limits=door.NO_LIMITS):
+def checked_call(data, limits=validation.NO_LIMITS):
     """Like `checked`, as if the one command had arrived as the request of a call."""
-    (command,) = door.parse(data).commands
+    (command,) = validation.parse(data).commands
     kind = command.WhichOneof("operation")
-    return door.check(Txn(command.txn) if kind == "txn" else getattr(command, kind), limits)
+    return validation.check(Txn(command.txn) if kind == "txn" else getattr(command, kind), limits)
 
 
 both_routes = pytest.mark.parametrize("check", [checked, checked_call])
@@ -102,17 +102,19 @@ def test_an_unparsed_put_passes_only_in_its_usual_encoding():
     changed = [usual[:at] + bytes([byte]) + usual[at + 1 :] for at in range(len(usual) + 1) for byte in range(256)]
     others = [field(1, b"k") + field(2, b""), field(1, b"") + field(2, b"v"), usual + field(1, b""), usual[:-1]]
 
-    passed = {raw: put.data for raw in changed + others if (put := door.check_if_plain_put(raw))}
+    passed = {raw: put.data for raw in changed + others if (put := validation.check_if_plain_put(raw))}
 
     assert len(passed) == 511  # Any byte as the key, or as the value.
-    assert passed == {raw: door.check(rpc_pb2.PutRequest.FromString(raw), door.NO_LIMITS).data for raw in passed}
+    assert passed == {
+        raw: validation.check(rpc_pb2.PutRequest.FromString(raw), validation.NO_LIMITS).data for raw in passed
+    }
 
 
 def test_joined_commands_keep_the_positions_of_their_reaches():
     increment = store_pb2.Command(increment={"key": b"n"})
     parts = [batch(PUT, increment), batch(PUT), batch(increment)]
 
-    assert door.joined([checked(one) for one in parts])[:4] == (b"".join(parts), 4, {1: b"n", 3: b"n"}, 4)
+    assert validation.joined([checked(one) for one in parts])[:4] == (b"".join(parts), 4, {1: b"n", 3: b"n"}, 4)
 
 
 def test_a_txn_is_refused_if_only_its_log_entry_would_be_too_deep():
@@ -120,26 +122,26 @@ def test_a_txn_is_refused_if_only_its_log_entry_would_be_too_deep():
     assert rpc_pb2.TxnRequest.FromString(command[3:]).success
 
     with pytest.raises(InvalidArgument, match=NESTED_TOO_DEEPLY):
-        door.parse(batch(command))
+        validation.parse(batch(command))
 
 
 @pytest.mark.parametrize("others", [0, 20])
 def test_a_batch_with_an_invalid_put_is_not_plain(others):
     invalid = store_pb2.Command(put=rpc_pb2.PutRequest(value=b"v"))
 
-    assert door.check_if_plain(door.parse(batch(*[PUT] * others, invalid))) is None
-    assert door.check_if_plain(door.parse(batch(*[PUT] * others, PUT))).command_count == others + 1
+    assert validation.check_if_plain(validation.parse(batch(*[PUT] * others, invalid))) is None
+    assert validation.check_if_plain(validation.parse(batch(*[PUT] * others, PUT))).command_count == others + 1
 
 
-@pytest.mark.parametrize("kind", [None, *sorted(set(COMMANDS) - door.WRITES)])
+@pytest.mark.parametrize("kind", [None, *sorted(set(COMMANDS) - validation.WRITES)])
 def test_a_command_that_begins_as_a_put_counts_as_the_kind_with_which_it_ends(kind):
     last = store_pb2.Command(**{kind: 99 if kind in ("raise_version", "compact_past") else {}} if kind else {})
     hidden = PUT.SerializeToString() + last.SerializeToString() if kind else b""
-    parsed = door.parse(batch(*[PUT] * 8, hidden))
+    parsed = validation.parse(batch(*[PUT] * 8, hidden))
 
-    assert door.check_if_plain(parsed) is None
+    assert validation.check_if_plain(parsed) is None
     with pytest.raises(InvalidArgument, match=f"kind {kind}"):
-        door.check_command(parsed.commands[-1], door.NO_LIMITS)
+        validation.check_command(parsed.commands[-1], validation.NO_LIMITS)
 
 
 def test_a_batch_of_the_usual_size_is_not_taken_for_one_in_the_usual_encoding():
@@ -154,19 +156,19 @@ def test_a_batch_of_the_usual_size_is_not_taken_for_one_in_the_usual_encoding():
 
 @pytest.mark.parametrize("command", FOR_MEMBERS, ids=lambda one: one.WhichOneof("operation"))
 def test_a_service_can_write_the_commands_of_members_only_in_the_name_of_its_member(command):
-    assert door.check_built(command, THE_NODE).data == batch(command)
+    assert validation.check_built(command, THE_NODE).data == batch(command)
     with pytest.raises(InvalidArgument, match="cannot write"):
-        door.check_built(command, NOBODY)
+        validation.check_built(command, NOBODY)
 
 
-def test_only_the_door_submits_commands_of_clients():
+def test_only_the_validation_module_submits_commands_of_clients():
     bypasses = []
     for path in (Path(raftkv.__file__).parent / "server").rglob("*.py"):
         calls = (one for one in ast.walk(ast.parse(path.read_text())) if isinstance(one, ast.Call))
-        for text in map(ast.unparse, calls) if path.name != "door.py" else ():
+        for text in map(ast.unparse, calls) if path.name != "validation.py" else ():
             callee = text.partition("(")[0]
             is_submission = callee.endswith(("node.submit", "node.submit_then")) and "caller=THE_NODE" not in text
-            if is_submission or callee.endswith("Checked"):
+            if is_submission or callee.endswith("ValidatedWrite"):
                 bypasses.append((path.name, text))
 
     assert bypasses == []

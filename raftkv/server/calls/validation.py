@@ -1,15 +1,15 @@
-"""The one way by which the commands of clients enter the log.
+"""Validates the commands of clients, and submits them. They have no other way into the log.
 
     the request of a call ──► check ──────────┐
-    a command of a batch ───► check_command ──┼──► Checked ──► admission ──► submit ──► the log
+    a command of a batch ───► check_command ──┼──► ValidatedWrite ──► `write_checks` ──► submit ──► the log
     plain puts ─────────────► check_if_plain ─┘
 
 Every member applies an entry, also after each restart, so one bad entry stops them all. Protobuf has many encodings for
-a message, and a field can replace an earlier one. The door therefore validates the parsed request, and logs its usual
+a message, and a field can replace an earlier one. This module therefore validates the parsed request, and logs its usual
 encoding. It accepts unparsed bytes only if they are exactly that encoding of a key and a value.
 
 Each command is validated once, here, and by itself, so that an invalid one fails no other. Checks that depend on the
-state come later: admission (`write_checks`), and permissions in the state machine.
+state come later: space and alarms (`write_checks`), and permissions in the state machine.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ _serialize: Callable[[Any], bytes] = store_pb2.Command.SerializeToString
 _new = tuple.__new__  # Twice as fast as the constructor of a named tuple.
 
 
-class Checked(NamedTuple):
+class ValidatedWrite(NamedTuple):
     """Serialized commands that may enter the log. Only this module creates them.
 
     Attributes:
@@ -84,7 +84,7 @@ class Checked(NamedTuple):
     uses_reserve: bool = False
 
 
-def check(request: Message | Txn, checks: WriteChecks) -> Checked:
+def check(request: Message | Txn, checks: WriteChecks) -> ValidatedWrite:
     """Validate the request of a call, and encode it as a command. A txn is passed in its decoded form.
 
     Raises:
@@ -93,7 +93,7 @@ def check(request: Message | Txn, checks: WriteChecks) -> Checked:
     return _check(_KINDS[type(request)], request, checks, None)
 
 
-def check_command(command: store_pb2.Command, checks: WriteChecks) -> Checked:
+def check_command(command: store_pb2.Command, checks: WriteChecks) -> ValidatedWrite:
     """Like `check`, for a command that a client has encoded. It must be one of `WRITES`."""
     kind = _kind_of(command, "operation")
     if kind not in WRITES:
@@ -101,7 +101,7 @@ def check_command(command: store_pb2.Command, checks: WriteChecks) -> Checked:
     return _check(kind, getattr(command, kind), checks, command)
 
 
-def check_built(command: store_pb2.Command, caller: Caller) -> Checked:
+def check_built(command: store_pb2.Command, caller: Caller) -> ValidatedWrite:
     """Like `check`, for a command of any kind that this member has built. Some kinds need a member as their caller."""
     kind = _kind_of(command, "operation")
     if kind is None or (is_for_members(command) and not caller.is_node):
@@ -109,7 +109,7 @@ def check_built(command: store_pb2.Command, caller: Caller) -> Checked:
     return _check(kind, getattr(command, kind), NO_LIMITS, command)
 
 
-def _check(kind: str, request: Any, checks: WriteChecks, command: store_pb2.Command | None) -> Checked:
+def _check(kind: str, request: Any, checks: WriteChecks, command: store_pb2.Command | None) -> ValidatedWrite:
     """`command` contains the request, if that has arrived in one."""
     decoded, weight, has_nested = request, 1, False
     if kind == "txn":
@@ -144,7 +144,9 @@ def _check(kind: str, request: Any, checks: WriteChecks, command: store_pb2.Comm
         checks.check_size(command or parse(data).commands[0])
 
     read_set = read_set_of(kind, decoded)
-    return _new(Checked, (data, 1, None if read_set is None else {0: read_set}, weight, kind, request, uses_reserve))
+    return _new(
+        ValidatedWrite, (data, 1, None if read_set is None else {0: read_set}, weight, kind, request, uses_reserve)
+    )
 
 
 def parse(data: bytes) -> store_pb2.BatchRequest:
@@ -155,33 +157,35 @@ def parse(data: bytes) -> store_pb2.BatchRequest:
         raise InvalidArgument(validate.NESTED_TOO_DEEPLY) from None
 
 
-def check_if_plain(batch: store_pb2.BatchRequest) -> Checked | None:
+def check_if_plain(batch: store_pb2.BatchRequest) -> ValidatedWrite | None:
     """Return a batch of plain puts, which are valid; None for any other batch. See `WriteChecks.admits` for its size."""
     commands = batch.commands
     if not (commands and commands[0].HasField("put")):
         return None
     batch.DiscardUnknownFields()
     data, count = batch.SerializeToString(), len(commands)
-    return None if plain_puts(batch, data) is None else _new(Checked, (data, count, None, count, "", None, False))
+    return (
+        None if plain_puts(batch, data) is None else _new(ValidatedWrite, (data, count, None, count, "", None, False))
+    )
 
 
-def check_if_plain_put(raw: bytes) -> Checked | None:
+def check_if_plain_put(raw: bytes) -> ValidatedWrite | None:
     """Like `check_if_plain`, for a serialized PutRequest that has only a short key and a value."""
     if not has_only_key_and_value(raw):
         return None
-    return _new(Checked, (command_head("put", len(raw)) + raw, 1, None, 1, "", None, False))
+    return _new(ValidatedWrite, (command_head("put", len(raw)) + raw, 1, None, 1, "", None, False))
 
 
-def renewals(lease_ids: Iterable[int]) -> Checked:
+def renewals(lease_ids: Iterable[int]) -> ValidatedWrite:
     """Return the commands that renew leases. Any ID is valid."""
     batch = store_pb2.BatchRequest()
     for lease_id in lease_ids:
         batch.commands.add().lease_renew.ID = lease_id
     count = len(batch.commands)
-    return Checked(batch.SerializeToString(), count, None, count)
+    return ValidatedWrite(batch.SerializeToString(), count, None, count)
 
 
-def joined(parts: Sequence[Checked]) -> Checked:
+def joined(parts: Sequence[ValidatedWrite]) -> ValidatedWrite:
     """Return the commands of several parts, in their order."""
     if len(parts) == 1:
         return parts[0]
@@ -192,7 +196,7 @@ def joined(parts: Sequence[Checked]) -> Checked:
             if part_read_sets:
                 for position, read_set in part_read_sets.items():
                     read_sets[first + position] = read_set
-    return Checked(b"".join(pieces), sum(counts), read_sets, sum(weights))
+    return ValidatedWrite(b"".join(pieces), sum(counts), read_sets, sum(weights))
 
 
 def _discard_nested(txn: Txn) -> None:
@@ -203,7 +207,7 @@ def _discard_nested(txn: Txn) -> None:
             _discard_nested(step)
 
 
-def submit(node: Node, commands: Checked, context: Context, *, operations: int = 0) -> Awaitable[Sequence[Any]]:
+def submit(node: Node, commands: ValidatedWrite, context: Context, *, operations: int = 0) -> Awaitable[Sequence[Any]]:
     """Call `Node.submit` with the caller, the connection and the remaining time of a request."""
     return node.submit(
         commands.data,
@@ -218,7 +222,7 @@ def submit(node: Node, commands: Checked, context: Context, *, operations: int =
 
 def submit_then(
     node: Node,
-    commands: Checked,
+    commands: ValidatedWrite,
     respond: Callable[[Any], None],
     *,
     caller: Caller,
