@@ -417,7 +417,7 @@ _TIE_BREAKER = {
             tie_breaker="the_leader_wins_if_the_link_between_two_nodes_is_cut "
             "a_node_that_lacks_entries_of_the_other_half_does_not_take_over "
             "a_node_does_not_take_over_while_the_latest_membership_may_be_uncommitted "
-            "the_record_admits_the_last_winner_and_logs_with_an_entry_of_its_term "
+            "the_record_accepts_the_last_winner_and_logs_with_an_entry_of_its_term "
             "other_numbers_of_voters_do_not_ask_the_record",
         ),
     ),

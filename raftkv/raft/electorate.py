@@ -30,7 +30,7 @@ class Electorate:
     Attributes:
         working: the voters that follow the leader, have caught up, and can write to their disks.
         broken_links: the pairs of members without a connection.
-        writers: the members that can write the tie-breaker's record, and whose logs it admits.
+        writers: the members that can write the tie-breaker's record, and whose logs it accepts.
         zones: the canonical zone of each member, if it is known.
     """
 

@@ -17,7 +17,7 @@ The rules:
 2. A candidate may ask the tie-breaker only if exactly half of the voters have voted for it, and the latest membership
    in its log is committed and not joint (`State.half_among`).
 3. It may replace the record only if its log has an entry of the record's term or a later one, or if the record already
-   names its supporters (`admits`). Any other candidate might lack entries that the named voters have committed alone.
+   names its supporters (`accepts`). Any other candidate might lack entries that the named voters have committed alone.
 4. It becomes the leader only after the record contains its term and its supporters.
 5. The first entry of its term turns the other voters into learners. A leader that loses contact with half of the voters
    must also start a new term before it continues, because they might have entries of the current one.
@@ -64,7 +64,7 @@ class TieBreak:
     new: TieBreakerRecord
 
 
-def admits(record: TieBreakerRecord, wanted: TieBreakerRecord, *, last_term: int) -> bool:
+def accepts(record: TieBreakerRecord, wanted: TieBreakerRecord, *, last_term: int) -> bool:
     """Whether a candidate whose log ends in `last_term` may change `record` to `wanted` (rule 3)."""
     return record.term < wanted.term and (last_term >= record.term or record.half == wanted.half)
 

@@ -184,7 +184,7 @@ class Streams:
             stream.refuse(str(error))
             return
         try:
-            await self.admit(first.hello, is_stream=True)
+            await self.check_caller(first.hello, is_stream=True)
         except PeerError as error:
             if isinstance(error, PeerDataError | PeerDiverged):
                 stream.send(self._handshake.refusal(error))
@@ -207,7 +207,7 @@ class Streams:
         link = self._links.get(hello.sender)
         return link is not None and link.node > self._node_id and link.is_connected and hello.run_id == link.run_id
 
-    async def admit(self, hello: peer_pb2.Hello, *, is_stream: bool = False) -> None:
+    async def check_caller(self, hello: peer_pb2.Hello, *, is_stream: bool = False) -> None:
         """Check a caller, and record its data. Raises PeerError if it is refused."""
         self._handshake.check(hello, known=self._links)
         link = self._links[hello.sender]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftkv.raft import RoleName
-from raftkv.raft.tie_breaker import TieBreakerRecord, admits, seal
+from raftkv.raft.tie_breaker import TieBreakerRecord, accepts, seal
 from tests.raft.cluster import Group, change, cluster, voters
 
 TICKS = {"election_timeout_ticks": 10, "heartbeat_interval_ticks": 2}
@@ -189,14 +189,14 @@ def test_a_half_waits_for_the_other_one_as_long_as_configured() -> None:
     assert group.tick(60)[2].role is RoleName.LEADER
 
 
-def test_the_record_admits_the_last_winner_and_logs_with_an_entry_of_its_term() -> None:
+def test_the_record_accepts_the_last_winner_and_logs_with_an_entry_of_its_term() -> None:
     wanted = record(5, 1)
 
-    assert admits(record(4), wanted, last_term=4)
-    assert admits(record(4, 1), wanted, last_term=3)
-    assert not admits(record(4, 2), wanted, last_term=3)
-    assert not admits(record(4), wanted, last_term=3)
-    assert not admits(record(5, 2), wanted, last_term=5)
+    assert accepts(record(4), wanted, last_term=4)
+    assert accepts(record(4, 1), wanted, last_term=3)
+    assert not accepts(record(4, 2), wanted, last_term=3)
+    assert not accepts(record(4), wanted, last_term=3)
+    assert not accepts(record(5, 2), wanted, last_term=5)
 
 
 def test_a_leader_does_not_seal_a_record_of_a_later_term() -> None:

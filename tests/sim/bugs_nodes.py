@@ -114,7 +114,7 @@ def apply_looks_at_the_clock(plant: Planter) -> None:
 
 @bug(50, tier=2, seed=1)
 def batch_that_is_proposed_again_takes_effect_again(plant: Planter) -> None:
-    plant(Origins, "admit", lambda self, origin, incarnation, sequence, settled_below: True)
+    plant(Origins, "accept", lambda self, origin, incarnation, sequence, settled_below: True)
 
 
 @bug(48, tier=2, seed=1)

@@ -214,7 +214,7 @@ def snapshot_throws_a_matching_suffix_away(plant: Planter) -> None:
 
 @bug(50)
 def retry_is_applied_twice(plant: Planter) -> None:
-    plant(Origins, "admit", lambda self, origin, incarnation, sequence, settled_below: True)
+    plant(Origins, "accept", lambda self, origin, incarnation, sequence, settled_below: True)
 
 
 @bug(54, seed=110, is_rare=True)

@@ -56,11 +56,11 @@ def half_has_not_voted(plant: Planter) -> None:
 
 
 @bug(62, seed=11)
-def record_admits_a_log_without_its_term(plant: Planter) -> None:
-    def admits(record: TieBreakerRecord, wanted: TieBreakerRecord, *, last_term: int) -> bool:
+def record_accepts_a_log_without_its_term(plant: Planter) -> None:
+    def accepts(record: TieBreakerRecord, wanted: TieBreakerRecord, *, last_term: int) -> bool:
         return record.term < wanted.term
 
-    plant(state, "admits", admits)
+    plant(state, "accepts", accepts)
 
 
 @bug(62, seed=1)

@@ -373,7 +373,7 @@ class Pool:
     async def _answers(self, connection: Connection, timeout: float) -> bool:
         """Connect. A replacement must also answer a call, because a proxy accepts connections without a server."""
         is_replacement = self.current is not None or (self.draining is not None and self.draining.is_draining)
-        return await connection.connect() and await self._check.admits(connection, timeout, must_answer=is_replacement)
+        return await connection.connect() and await self._check.accepts(connection, timeout, must_answer=is_replacement)
 
     def _hang_up(self, dial: asyncio.Task[bool], dials: _Dials) -> None:
         connection = dials.pop(dial)

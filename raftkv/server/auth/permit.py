@@ -28,7 +28,7 @@ REVOCABLE_HEADER: Final = "raftkv-revocable"
 
 
 class Permit:
-    """The admission of a call of the method at `path`. Refusals are the errors of `Authenticator.admit`.
+    """The authorization of a call of the method at `path`. Refusals are the errors of `Authenticator.authenticate`.
 
     `call` is None for a group of calls, which have the same caller, but can have different tokens.
     """

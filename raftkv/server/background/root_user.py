@@ -1,4 +1,4 @@
-"""A member with a secret turns authentication on. Until then, `Authenticator` admits only holders of the secret.
+"""A member with a secret turns authentication on. Until then, `Authenticator` accepts only holders of the secret.
 
 Each step can be repeated, so all members may try at once. The first state cannot contain root instead, because a member
 that joins later replays the log on an empty one.

@@ -158,7 +158,7 @@ def parse(data: bytes) -> store_pb2.BatchRequest:
 
 
 def check_if_plain(batch: store_pb2.BatchRequest) -> ValidatedWrite | None:
-    """Return a batch of plain puts, which are valid; None for any other batch. See `WriteChecks.admits` for its size."""
+    """Return a batch of plain puts, which are valid; None for any other batch. See `WriteChecks.may_skip` for its size."""
     commands = batch.commands
     if not (commands and commands[0].HasField("put")):
         return None

@@ -90,7 +90,7 @@ class _Steps:
     local_reads: list[int] = field(default_factory=list)
     writes: _Writes = field(default_factory=dict)
     waiting_writes: _Writes = field(default_factory=dict)
-    """Not admitted yet. They must not delay the other writes."""
+    """Not accepted yet. They must not delay the other writes."""
 
 
 class StoreService:
@@ -156,7 +156,7 @@ class StoreService:
             respond(self._response(request, answers))
 
         caller, timeout_s = context.caller, context.timeout_s
-        if (put := validation.check_if_plain(request)) is not None and checks.admits(len(raw)):
+        if (put := validation.check_if_plain(request)) is not None and checks.may_skip(len(raw)):
             return validation.submit_then(
                 node, put, complete, caller=caller, timeout_s=timeout_s, connection=context.address
             )
@@ -187,7 +187,7 @@ class StoreService:
         answers: Sequence[Any] = known
         try:
             self._check_serving(request)
-            if self._checks.admits(len(raw)) and (puts := validation.check_if_plain(request)) is not None:
+            if self._checks.may_skip(len(raw)) and (puts := validation.check_if_plain(request)) is not None:
                 answers = await self._submit(puts, context)
             else:
                 with self._long_reads.memory.reservation(Use.READS, context.caller.user) as reservation:
@@ -241,9 +241,9 @@ class StoreService:
             await asyncio.gather(*work)
 
     def _next_steps(self, request: store_pb2.BatchRequest, answers: list[Any]) -> _Steps:
-        """Validate and admit the commands, without waiting. Sets the answers to those that are refused."""
+        """Validate the commands and check their space, without waiting. Sets the answers to those that are refused."""
         checks = self._checks
-        admits_all = checks.admits(0)
+        skips_checks = checks.may_skip(0)
         steps = _Steps()
         for position, command in enumerate(request.commands):
             try:
@@ -256,7 +256,9 @@ class StoreService:
                 if operation == "lock" and command.lock.grant_ttl:
                     command.lock.grant_ttl = granted_ttl_s(command.lock.grant_ttl, min_s=self._min_ttl_s)
                 write = validation.check_command(command, checks)
-                (steps.writes if admits_all or checks.try_admit(write) else steps.waiting_writes)[position] = write
+                (steps.writes if skips_checks or checks.try_check_space(write) else steps.waiting_writes)[position] = (
+                    write
+                )
             except RequestError as error:
                 answers[position] = as_result(error)
         return steps
@@ -271,14 +273,14 @@ class StoreService:
         return await submit_command(self._node, store_pb2.Command(open_session=request), context)
 
     async def _submit(self, writes: validation.ValidatedWrite, context: Context) -> Sequence[Any]:
-        """Return the answer to each of the admitted writes."""
+        """Return the answer to each of the accepted writes."""
         try:
             return await validation.submit(self._node, writes, context, operations=writes.weight)
         except RequestError as error:
             return [as_result(error)] * writes.command_count
 
     async def _write_later(self, writes: _Writes, answers: list[Any], context: Context) -> None:
-        errors = await self._checks.admit_later(self._node, list(writes.values()), context)
+        errors = await self._checks.check_space_later(self._node, list(writes.values()), context)
         for position, error in zip(list(writes), errors, strict=True):
             if error is not None:
                 answers[position] = error
@@ -287,7 +289,7 @@ class StoreService:
             await self._write(writes, answers, context)
 
     async def _write(self, writes: _Writes, answers: list[Any], context: Context) -> None:
-        """Submit admitted writes. Empties `writes`, so that a waiting batch keeps no further copy of its values."""
+        """Submit accepted writes. Empties `writes`, so that a waiting batch keeps no further copy of its values."""
         parts = [(list(part), validation.joined(list(part.values()))) for part in _parts(writes)]
         writes.clear()
         if len(parts) == 1:

@@ -73,12 +73,12 @@ class S3Object:
         )
         if response.status == 200:
             raise self._error(NO_COMPARE_AND_SET, Outcome.UNKNOWN)
-        is_admitted = response.status == 412 or response.code in (
+        is_accepted = response.status == 412 or response.code in (
             "BadDigest",
             "InvalidDigest",
             "ConditionalRequestConflict",
         )
-        if not is_admitted:
+        if not is_accepted:
             raise self._refusal(response, Outcome.NOT_APPLIED)
 
     def twin(self) -> S3Object:

@@ -109,7 +109,7 @@ class Backlog:
     def _add_batch(self, entry: Entry) -> None:
         batch = parse_batch(entry)
         name = batch.origin, batch.incarnation, batch.sequence
-        if batch.origin and self._origins.admit(*name, batch.settled_below):
+        if batch.origin and self._origins.accept(*name, batch.settled_below):
             if name[:2] == self._wanted:
                 self._batch_indexes[batch.sequence] = entry.index
             if all(command.HasField("lease_renew") for command in batch.commands):

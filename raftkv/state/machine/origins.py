@@ -52,7 +52,7 @@ class Origins:
         self._records = {} if records is None else records
         self._changed: set[int] = set()
 
-    def admit(self, origin: int, incarnation: int, sequence: int, settled_below: int) -> bool:
+    def accept(self, origin: int, incarnation: int, sequence: int, settled_below: int) -> bool:
         """Return whether a batch of commands was not applied before, and record it as applied."""
         record = self._records.get(origin)
         if record is None or record.incarnation < incarnation:
@@ -86,7 +86,7 @@ class Origins:
         return sequence < record.floor or sequence in record.applied
 
     def rejects(self, origin: int, incarnation: int, sequence: int) -> bool:
-        """Return whether `admit` would reject a batch now, as outdated or as a repetition."""
+        """Return whether `accept` would reject a batch now, as outdated or as a repetition."""
         record = self._records.get(origin)
         is_outdated = record is not None and record.incarnation > incarnation
         return is_outdated or self.is_applied(origin, incarnation, sequence)

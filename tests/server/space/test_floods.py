@@ -39,7 +39,7 @@ async def measured(sizes, profiles):
 
 async def waits_after(sizes, profiles):
     keeper, _ = await measured(sizes, profiles)
-    write = asyncio.create_task(keeper.admit_small(1, 1, timeout_s=5))
+    write = asyncio.create_task(keeper.reserve_small(1, 1, timeout_s=5))
     await asyncio.sleep(0)
     return write.cancel()
 
@@ -103,7 +103,7 @@ async def test_if_room_comes_too_late_only_what_a_full_store_accepts_passes(
     )
 
     with pytest.raises(ResourceExhausted) if is_refused else nullcontext():
-        await limits.admit(
+        await limits.check_space(
             None, validation.check_built(store_pb2.Command(**{operation: message}), NOBODY), by_nobody(0.01)
         )
 
@@ -119,9 +119,9 @@ async def test_commits_between_any_two_looks_at_the_size_refuse_no_write(monkeyp
         limits = WriteChecks(request_bytes_max=99, txn_ops_max=9, space=keeper, is_making_room=capacity.is_making_room)
 
         if is_batch:
-            assert await limits.admit_later(None, [put, put], by_nobody(60)) == [None, None], looks
+            assert await limits.check_space_later(None, [put, put], by_nobody(60)) == [None, None], looks
         else:
-            await limits.admit(None, put, by_nobody(60))
+            await limits.check_space(None, put, by_nobody(60))
 
 
 def test_a_write_is_not_refused_for_an_alarm_that_ends_during_its_check():
@@ -129,4 +129,4 @@ def test_a_write_is_not_refused_for_an_alarm_that_ends_during_its_check():
     limits = WriteChecks(request_bytes_max=99, txn_ops_max=9, alarms=partial(next, looks, ()))
     put = validation.check(rpc_pb2.PutRequest(key=b"a"), validation.NO_LIMITS)
 
-    assert [limits.try_admit(put), limits.try_admit(put)] == [False, True]
+    assert [limits.try_check_space(put), limits.try_check_space(put)] == [False, True]

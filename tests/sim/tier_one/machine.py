@@ -64,7 +64,7 @@ class Machine:
         batch = None
         if entry.kind is EntryKind.COMMANDS:
             message = store_pb2.CommandBatch.FromString(entry.data)
-            if self.origins.admit(message.origin, message.incarnation, message.sequence, message.settled_below):
+            if self.origins.accept(message.origin, message.incarnation, message.sequence, message.settled_below):
                 batch = AppliedBatch(message.origin, message.incarnation, message.sequence, len(message.commands))
                 self._checkers.executed(batch.origin, batch.incarnation, batch.sequence, entry)
         self.chain = hash((self.chain, entry.index, entry.term, entry.data, batch is None))

@@ -55,7 +55,7 @@ async def test_a_node_that_lags_behind_knows_a_new_login_after_asking_a_quorum()
     call = call_with(authenticator.issue_local_token(root))
 
     assert authenticator.find(call, Access.BY_KEYS) is None
-    assert await authenticator.admit(call, Access.BY_KEYS, timeout_s=1.0) == root
+    assert await authenticator.authenticate(call, Access.BY_KEYS, timeout_s=1.0) == root
 
 
 @pytest.mark.parametrize("applied", [[], switching_on()], ids=["authentication is off", "an earlier login"])
@@ -76,7 +76,7 @@ async def test_a_token_costs_one_confirmation_while_authentication_is_off() -> N
     node = Lagging(UserTable())
     authenticator = Authenticator(node, users=lambda: node.users, tokens=Tokens)  # type: ignore[arg-type]
 
-    callers = [await authenticator.admit(call_with("old"), Access.BY_KEYS, timeout_s=1.0) for _ in range(3)]
+    callers = [await authenticator.authenticate(call_with("old"), Access.BY_KEYS, timeout_s=1.0) for _ in range(3)]
 
     assert (callers, node.reads) == ([NOBODY] * 3, 1)
 
@@ -90,7 +90,7 @@ async def test_without_a_quorum_a_new_token_is_not_taken_for_no_login_while_auth
 
     authenticator = Authenticator(CutOff(), users=UserTable, tokens=Tokens)  # type: ignore[arg-type]
 
-    assert await authenticator.admit(call_with("new"), Access.BY_WATCH, timeout_s=0.1) == STRANGER
+    assert await authenticator.authenticate(call_with("new"), Access.BY_WATCH, timeout_s=0.1) == STRANGER
 
 
 @pytest.fixture

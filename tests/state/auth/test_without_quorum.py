@@ -212,7 +212,7 @@ async def test_a_member_that_is_without_a_quorum_for_too_long_refuses_every_logi
     with pytest.raises(Unavailable, match="24 hours"):
         await authenticator.newest_users(timeout_s=1.0)
     with pytest.raises(Unavailable, match="24 hours"):
-        await authenticator.admit(call, Access.ROOT, timeout_s=1.0)
+        await authenticator.authenticate(call, Access.ROOT, timeout_s=1.0)
 
     quorum.answers = True
     assert (await authenticator.newest_users(timeout_s=1.0)) == (users, True)

@@ -62,28 +62,28 @@ def test_a_duplicate_batch_is_detected_after_a_snapshot(tmp_path: Path) -> None:
 def test_batches_of_an_earlier_run_of_a_node_are_ignored() -> None:
     origins = Origins()
 
-    assert origins.admit(1, 2, sequence=1, settled_below=0)
-    assert not origins.admit(1, 1, sequence=7, settled_below=0)
-    assert origins.admit(1, 3, sequence=1, settled_below=0)
+    assert origins.accept(1, 2, sequence=1, settled_below=0)
+    assert not origins.accept(1, 1, sequence=7, settled_below=0)
+    assert origins.accept(1, 3, sequence=1, settled_below=0)
     assert not origins.is_applied(1, 2, 1)
 
 
 def test_duplicates_are_detected_separately_for_each_node() -> None:
     origins = Origins()
 
-    assert origins.admit(1, 1, sequence=1, settled_below=0)
-    assert origins.admit(2, 1, sequence=1, settled_below=0)
+    assert origins.accept(1, 1, sequence=1, settled_below=0)
+    assert origins.accept(2, 1, sequence=1, settled_below=0)
 
 
 def test_acknowledged_batches_need_no_record_each() -> None:
     origins = Origins()
 
     for sequence in range(1, 1000):
-        assert origins.admit(1, 1, sequence, settled_below=max(0, sequence - 3))
+        assert origins.accept(1, 1, sequence, settled_below=max(0, sequence - 3))
 
     ((_, record),) = origins.take_changed()
     assert len(record.applied) <= 4
-    assert not origins.admit(1, 1, 500, settled_below=0)
+    assert not origins.accept(1, 1, 500, settled_below=0)
 
 
 def test_batches_of_a_node_may_arrive_in_any_order() -> None:
@@ -93,7 +93,7 @@ def test_batches_of_a_node_may_arrive_in_any_order() -> None:
     chooser.shuffle(arrivals)
     origins = Origins()
 
-    applied = [sequence for sequence in arrivals if origins.admit(1, 1, sequence, settled_below=0)]
+    applied = [sequence for sequence in arrivals if origins.accept(1, 1, sequence, settled_below=0)]
 
     assert sorted(applied) == list(range(1, 60))
 

@@ -50,8 +50,8 @@ class Store:
         )
         space = SimpleNamespace(
             is_near=lambda: is_evicting,
-            try_admit_small=lambda _: False,
-            admit_small=self._wait,
+            try_reserve_small=lambda _: False,
+            reserve_small=self._wait,
             wait_for_room=self._wait,
         )
         limits = WriteChecks(
