@@ -69,7 +69,7 @@ class Submission:
     has_result: bool = False
     """Whether its batch was applied, even after the caller had given up."""
     parts: Sequence[Submission] = ()
-    """The submissions by which `turns` has replaced this one."""
+    """The submissions by which `cost_scheduler` has replaced this one."""
     on_applied: Callable[[Sequence[Any], Sequence[float]], None] | None = None
     """Gets the response and the CPU time of each command before the caller does, even if the caller has given up."""
 

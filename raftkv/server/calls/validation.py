@@ -25,8 +25,8 @@ from raftkv.errors import InvalidArgument
 from raftkv.net.listeners.rpc import PendingCall
 from raftkv.net.listeners.served import Served
 from raftkv.node import Node
+from raftkv.node.requests.cost_scheduler import ReadSets
 from raftkv.node.requests.deadlines import Reply
-from raftkv.node.requests.turns import ReadSets
 from raftkv.node.requests.write_queue import Renewal
 from raftkv.pb import rpc_pb2, store_pb2
 from raftkv.pb.encode_requests import as_batch, command_head

@@ -9,7 +9,7 @@ import pytest
 
 from raftkv.errors import Code, RequestError
 from raftkv.node.health.serving import Serving
-from raftkv.node.requests.turns import ReadSets
+from raftkv.node.requests.cost_scheduler import ReadSets
 from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.pb.txns import Deletion

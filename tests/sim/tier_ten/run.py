@@ -11,8 +11,8 @@ from functools import partial
 from unittest.mock import patch
 
 from raftkv.errors import RequestError
-from raftkv.node.requests import turns
-from raftkv.node.requests.turns import ReadSets
+from raftkv.node.requests import cost_scheduler
+from raftkv.node.requests.cost_scheduler import ReadSets
 from raftkv.pb.evictable import EVICTABLE_LEASES
 from raftkv.pb.store_pb2 import Command
 from raftkv.pb.txns import Txn
@@ -58,7 +58,7 @@ class Run(tier_four.Run):
     def _faked(self) -> Iterator[None]:
         self._promises = Promises(self._network.time, self._cluster.checks.fail)
         long_ticks = patch.object(server, "NodeConfig", partial(server.NodeConfig, tick_s=TICK_S))
-        all_costly = patch.multiple(turns, CHEAP_COST=10, ALONE_COST=20)
+        all_costly = patch.multiple(cost_scheduler, CHEAP_COST=10, ALONE_COST=20)
         with super()._faked(), long_ticks, all_costly, self._promises.observed():
             yield
 

@@ -7,7 +7,7 @@ import random
 from contextlib import suppress
 
 from raftkv.errors import RequestError
-from raftkv.node.requests.turns import ReadSets
+from raftkv.node.requests.cost_scheduler import ReadSets
 from raftkv.pb.store_pb2 import Command
 from raftkv.pb.txns import Txn
 from tests.sim.checkers import Violation
@@ -43,7 +43,7 @@ class ChangingShapes:
 
     def _check_windows(self) -> None:
         for host in self._hosts:
-            windows = host.node._requests._turns._windows._windows if host.node else {}
+            windows = host.node._requests._scheduler._windows._windows if host.node else {}
             if any(not 0 <= window.used <= window.size for window in windows.values()):
                 raise Violation("a window has no more txns than places", f"{host.name}: {windows}")
 

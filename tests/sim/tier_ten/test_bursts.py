@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from raftkv.node.requests import turns
+from raftkv.node.requests import cost_scheduler
 from raftkv.pb import paths, store_pb2
 from raftkv.state.auth import NOBODY
 from tests.sim.tier_four.test_scripts import play
@@ -20,7 +20,7 @@ PREFIX = {"key": b"s/", "range_end": b"s0"}
 @pytest.mark.parametrize("members", [1, 3], ids=["through one member", "through all"])
 def test_a_put_and_a_get_wait_for_one_costly_write_of_each_member(members, monkeypatch):
     for name in ("TURN_COST", "ALONE_COST", "CHEAP_COST"):
-        monkeypatch.setattr(turns, name, 50)
+        monkeypatch.setattr(cost_scheduler, name, 50)
     steps = [{"request_put": {"key": b"%d" % one, "prev_kv": True}} for one in range(STEPS)]
 
     async def script(network, clients, leader, follower):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftkv.node.requests.shape_windows import ShapeWindows
+from raftkv.node.requests.measured_costs import MeasuredCosts
 from tests.sim.known_bugs import BUGS
 from tests.sim.tier_ten.run import CALM_EVERY, SHAPES_EVERY, SHAPES_FROM, Run
 
@@ -29,15 +29,15 @@ def test_equal_seeds_of_tier_ten_produce_equal_runs(seed: int) -> None:
 
 
 def test_the_simulated_cpu_clock_opens_and_closes_windows(monkeypatch) -> None:
-    learn, changes = ShapeWindows.learn, set()
+    learn, changes = MeasuredCosts.learn, set()
 
-    def observed(windows: ShapeWindows, shapes, *results) -> None:
+    def observed(windows: MeasuredCosts, shapes, *results) -> None:
         (shape,) = shapes.by_position.values()
         was_open = windows.is_open(shapes.user, shape)
         learn(windows, shapes, *results)
         changes.add((was_open, windows.is_open(shapes.user, shape)))
 
-    monkeypatch.setattr(ShapeWindows, "learn", observed)
+    monkeypatch.setattr(MeasuredCosts, "learn", observed)
     for seed in (one for one in range(200) if one % SHAPES_EVERY >= SHAPES_FROM):
         Run(seed).run()
         if {(False, True), (True, False)} <= changes:

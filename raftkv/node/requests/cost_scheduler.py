@@ -1,14 +1,14 @@
 """Lets costly writes into the log in turns, so that other writes and reads wait for one turn, and not for a burst.
 
                        ┌── no read set, or little at stake ───────────────────────────────────────┐
-    write ──► the line ┼── short look ── cheap ──────────────────────► cheap writes, in turns ─┼─► `proposals`
-              of its   │        └─► one command at a time ── long look ─┘                      │
+    write ──► the line ┼── short estimate ── cheap ──────────────────► cheap writes, in turns ─┼─► `proposals`
+              of its   │        └─► one command at a time ── long estimate ─┘                  │
               connection                                         └───► costly writes, in turns ┘
 
-Once an entry is in the log, every later one waits until it is applied. So a write counts as costly until a look at the
+Once an entry is in the log, every later one waits until it is applied. So a write counts as costly until an estimate from the
 store has shown that it is cheap (`look`). A member has only `TURN_COST` of costly writes in the log, or a single
 one. The next follows when the member has applied them. Cheap writes have their own class, and never wait for that.
-A txn that keeps ending sooner than its estimate counts with its measured cost (`shape_windows`).
+A txn that keeps ending sooner than its estimate counts with its measured cost (`measured_costs`).
 
 A write whose response can be large also needs memory for it (`reservations`). Without room, it lets other connections pass.
 
@@ -29,8 +29,9 @@ from typing import Any, Final, NamedTuple
 
 from raftkv.errors import BATCH_ANSWERS_TOO_LARGE, TIMED_OUT, Outcome, RequestError, ResourceExhausted, Unavailable
 from raftkv.node.ports import ApplierPort
+from raftkv.node.requests.cost_estimate import Estimate, EstimateJob
 from raftkv.node.requests.deadlines import Reply
-from raftkv.node.requests.look import Estimate, EstimateJob
+from raftkv.node.requests.measured_costs import MeasuredCosts, Shapes
 from raftkv.node.requests.proposals import Proposals
 from raftkv.node.requests.reservations import (
     RESPONSE_BYTES_MAX,
@@ -40,7 +41,6 @@ from raftkv.node.requests.reservations import (
     response_bytes,
     returns_values,
 )
-from raftkv.node.requests.shape_windows import Shapes, ShapeWindows
 from raftkv.node.requests.write_queue import Submission
 from raftkv.pb import store_pb2
 from raftkv.pb.encode_requests import as_batch
@@ -51,14 +51,14 @@ from raftkv.state.machine.write_cost import Estimator, ReadSet, values_read
 TURN_COST: Final = 100_000
 """50 to 300 ms. With less, the state machines would idle for a notable share of a burst, while the next turn commits."""
 ALONE_COST: Final = TURN_COST // 2
-"""A long look stops here, and the write gets a turn of its own. Below it, two writes fit, so one commits meanwhile."""
+"""A long estimate stops here, and the write gets a turn of its own. Below it, two writes fit, so one commits meanwhile."""
 CHEAP_COST: Final = 2000
-SHORT_LOOK_COST: Final = 20_000
-"""A short look can run on the event loop, so it stops at this total, after about 5 ms."""
-LOOKS_MAX: Final = 256
+SHORT_ESTIMATE_COST: Final = 20_000
+"""A short estimate can run on the event loop, so it stops at this total, after about 5 ms."""
+ESTIMATES_MAX: Final = 256
 """Maximum number of writes in one job of the state machine."""
 UNSEEN_READS_MAX: Final = 128
-"""So many values may be read by writes in flight that had no look. One txn can read as many."""
+"""So many values may be read by writes in flight that had no estimate. One txn can read as many."""
 UNSEEN_READ_COST: Final = TURN_COST / UNSEEN_READS_MAX
 UNSEEN_READS_EACH_MAX: Final = 4
 
@@ -84,7 +84,7 @@ class _Write:
     submission: Submission
     read_sets: ReadSets | None
     cost: float | None
-    """None until a look has found it."""
+    """None until an estimate has found it."""
     has_left: Callable[[], bool] | None = None
     last_index: int | None = None
     """The end of the log when its caller was found to have given up."""
@@ -96,7 +96,7 @@ class _Write:
 class _CostClass:
     """The writes of one class that are in flight, and the first writes of the lines that wait to follow them."""
 
-    def __init__(self, raft: Raft, cost_max: float, windows: ShapeWindows) -> None:
+    def __init__(self, raft: Raft, cost_max: float, windows: MeasuredCosts) -> None:
         self._raft = raft
         self._windows = windows
         self._cost_max = cost_max
@@ -171,7 +171,7 @@ class _CostClass:
 
 
 class CostScheduler:
-    """The writes of one node that wait for a look or a turn. Use this class only on the event loop.
+    """The writes of one node that wait for an estimate or a turn. Use this class only on the event loop.
 
     Attributes:
         lines: the waiting writes of each connection that has any. A further write of that connection must join them.
@@ -183,9 +183,9 @@ class CostScheduler:
         self.lines: dict[str, deque[_Write]] = {}
         self.bytes = self.count = 0
         self._proposals = proposals
-        self._windows = ShapeWindows(CHEAP_COST, TURN_COST)
+        self._windows = MeasuredCosts(CHEAP_COST, TURN_COST)
         self._cheap = _CostClass(raft, 2 * TURN_COST, self._windows)
-        """Half of it is for the writes that had no look."""
+        """Half of it is for the writes that had no estimate."""
         self._costly = _CostClass(raft, TURN_COST, self._windows)
         self.reservations = Reservations()
         self._without_room: list[_Write] = []
@@ -193,10 +193,10 @@ class CostScheduler:
         self._crowded_bytes = 0
         """The use of the budget at that time. They try again when it is less, and at each tick."""
         self._estimator = Estimator()
-        self._short_looks: deque[_Write] = deque()
-        self._long_looks: deque[_Write] = deque()
-        self._is_looking = {False: False, True: False}
-        """By whether the look is short."""
+        self._short_estimates: deque[_Write] = deque()
+        self._long_estimates: deque[_Write] = deque()
+        self._is_estimating = {False: False, True: False}
+        """By whether the estimate is short."""
         self._is_releasing = False
 
     def start(self, applier: ApplierPort) -> None:
@@ -205,7 +205,7 @@ class CostScheduler:
     @property
     def is_crowded(self) -> bool:
         """Whether a write might wait for long, so that the later ones of its connection must be told from others."""
-        return bool(self._long_looks) or self._costly.has_waiting or bool(self._without_room)
+        return bool(self._long_estimates) or self._costly.has_waiting or bool(self._without_room)
 
     def counts(self) -> Counter[str]:
         """Return the number of each connection's commands that wait."""
@@ -220,11 +220,11 @@ class CostScheduler:
             return
         self._join(write)
         if read_sets:
-            self._short_looks.append(write)
+            self._short_estimates.append(write)
             self.release()
 
     def _begins_unseen(self, write: _Write, read_sets: ReadSets) -> bool:
-        """Spare a write the look if it would go at once even at its highest cost."""
+        """Spare a write the estimate if it would go at once even at its highest cost."""
         cost, free_bytes = 0.0, max(1, self.reservations.free_bytes)
         returned_cost = max(UNSEEN_READ_COST, TURN_COST * VALUE_BYTES_MAX / free_bytes)
         for read_set in read_sets.by_position.values():
@@ -256,7 +256,7 @@ class CostScheduler:
         self.release()
 
     def release(self) -> None:
-        """Begin the looks that are due, and pass on the writes whose turn has come."""
+        """Begin the estimates that are due, and pass on the writes whose turn has come."""
         self.reservations.drop_ended()
         if self._is_releasing or not self.lines:
             return
@@ -264,10 +264,10 @@ class CostScheduler:
         try:
             if self._without_room and self.reservations.budget.used_bytes < self._crowded_bytes:
                 self._try_again()
-            if self._short_looks:
-                self._look(self._short_looks, is_short=True)
-            if self._long_looks:
-                self._look(self._long_looks, is_short=False)
+            if self._short_estimates:
+                self._estimate(self._short_estimates, is_short=True)
+            if self._long_estimates:
+                self._estimate(self._long_estimates, is_short=False)
             if self._windows.has_room_again:
                 self._windows.has_room_again = False
                 for admitted in self._costly.take(self._try_window):
@@ -368,21 +368,22 @@ class CostScheduler:
 
     # Looks ------------------------------------------------------------------------------------------------------------
 
-    def _look(self, writes: deque[_Write], *, is_short: bool) -> None:
-        """A short look does not wait for the write that is being applied. A long one needs the apply thread."""
-        if self._is_looking[is_short]:
+    def _estimate(self, writes: deque[_Write], *, is_short: bool) -> None:
+        """A short estimate does not wait for the write that is being applied. A long one needs the apply thread."""
+        if self._is_estimating[is_short]:
             return
-        self._is_looking[is_short] = True
-        each_max, all_max = (CHEAP_COST, SHORT_LOOK_COST) if is_short else (ALONE_COST, 2 * TURN_COST)
+        self._is_estimating[is_short] = True
+        each_max, all_max = (CHEAP_COST, SHORT_ESTIMATE_COST) if is_short else (ALONE_COST, 2 * TURN_COST)
         look = EstimateJob(self._estimator, self._windows, is_short, CHEAP_COST, each_max, all_max)
         first = [
-            (one.submission, one.read_sets.by_position if one.read_sets else {}) for one in islice(writes, LOOKS_MAX)
+            (one.submission, one.read_sets.by_position if one.read_sets else {})
+            for one in islice(writes, ESTIMATES_MAX)
         ]
         job = partial(look.estimates, first)
-        self._applier.call(job, partial(self._looked, writes, is_short), is_short=is_short, is_local=is_short)
+        self._applier.call(job, partial(self._estimated, writes, is_short), is_short=is_short, is_local=is_short)
 
-    def _looked(self, writes: deque[_Write], is_short: bool, estimates: list[Estimate]) -> None:
-        self._is_looking[is_short] = False
+    def _estimated(self, writes: deque[_Write], is_short: bool, estimates: list[Estimate]) -> None:
+        self._is_estimating[is_short] = False
         for cost, shapes in estimates:
             write = writes.popleft()
             line = self.lines.get(write.submission.connection)
@@ -390,17 +391,17 @@ class CostScheduler:
             write.cost, write.shapes = cost, shapes
             if is_short and cost == math.inf and not (write.submission.future.done() or self._try_window(write)):
                 write.cost = write.shapes = None
-                self._look_closer(write, is_first=is_first)
+                self._estimate_each_command(write, is_first=is_first)
                 continue
             if is_first:
                 self._line_up(write.submission.connection)
         self.release()
 
-    def _look_closer(self, write: _Write, *, is_first: bool) -> None:
-        """Replace a write by its commands, each in the line of its own connection, and give them a long look."""
+    def _estimate_each_command(self, write: _Write, *, is_first: bool) -> None:
+        """Replace a write by its commands, each in the line of its own connection, and give them a long estimate."""
         whole = write.submission
         parts = list(_parts_of(write))
-        self._long_looks.extend(part for part in parts if part.cost is None)
+        self._long_estimates.extend(part for part in parts if part.cost is None)
         if parts[0] is write:
             return
         line = self.lines[whole.connection]

@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 import pytest
 
 from raftkv.errors import Outcome, PermissionDenied, RequestError, ResourceExhausted
-from raftkv.node.requests import shape_windows, turns, write_queue
-from raftkv.node.requests.turns import ReadSets
+from raftkv.node.requests import cost_scheduler, measured_costs, write_queue
+from raftkv.node.requests.cost_scheduler import ReadSets
 from raftkv.pb.rpc_pb2 import Compare
 from raftkv.pb.store_pb2 import Command
 from raftkv.server.calls import validation
@@ -113,8 +113,8 @@ def name_of(command):
 
 @pytest.fixture(autouse=True)
 def small_costs(monkeypatch):
-    for name, cost in (("TURN_COST", KEYS), ("ALONE_COST", KEYS // 2), ("CHEAP_COST", 10), ("SHORT_LOOK_COST", 30)):
-        monkeypatch.setattr(turns, name, cost)
+    for name, cost in (("TURN_COST", KEYS), ("ALONE_COST", KEYS // 2), ("CHEAP_COST", 10), ("SHORT_ESTIMATE_COST", 30)):
+        monkeypatch.setattr(cost_scheduler, name, cost)
 
 
 def take_cpu_time(monkeypatch, cost, *, succeeded):
@@ -123,7 +123,7 @@ def take_cpu_time(monkeypatch, cost, *, succeeded):
 
     def timed(*arguments, **options):
         response = yield from apply(*arguments, **options)
-        CPU_CLOCK.now_s += cost / shape_windows.COST_PER_S * (response.succeeded == succeeded)
+        CPU_CLOCK.now_s += cost / measured_costs.COST_PER_S * (response.succeeded == succeeded)
         return response
 
     monkeypatch.setattr(commands_module, "txn_in_steps", timed)
@@ -192,7 +192,7 @@ LEASED.txn.success[0].request_put.lease = 7
 async def test_a_look_refuses_what_the_state_machine_refuses(
     tmp_path, monkeypatch, command, kind, has_foreign_key, needs_turn
 ):
-    monkeypatch.setattr(turns, "UNSEEN_READS_EACH_MAX", 0)
+    monkeypatch.setattr(cost_scheduler, "UNSEEN_READS_EACH_MAX", 0)
     changes = [*user_with("bob", (b"a", b"t", kind)), *switching_on()]
     async with writer_at(tmp_path, user_changes=changes) as writer:
         root = Caller("root", ALWAYS_VALID)
@@ -331,7 +331,7 @@ async def test_the_writes_that_wait_for_a_turn_are_bounded(tmp_path, monkeypatch
 async def test_txns_that_keep_ending_early_soon_need_no_turns(tmp_path, monkeypatch, kind, connections_count):
     monkeypatch.setattr(reading, "SHORT_KEYS", 8)
     for name, cost in (("TURN_COST", 1000), ("CHEAP_COST", 20)):
-        monkeypatch.setattr(turns, name, cost)
+        monkeypatch.setattr(cost_scheduler, name, cost)
     async with writer_at(tmp_path) as writer:
         writer.send("first count", paging(b"99"))
         await writer.rounds()
@@ -346,7 +346,7 @@ async def test_txns_that_keep_ending_early_soon_need_no_turns(tmp_path, monkeypa
 
 @pytest.mark.parametrize("kind", [guarded, nested, failing_early])
 async def test_txns_take_turns_at_once_when_their_guard_has_changed(tmp_path, monkeypatch, kind):
-    monkeypatch.setattr(turns, "CHEAP_COST", 20)
+    monkeypatch.setattr(cost_scheduler, "CHEAP_COST", 20)
     async with writer_at(tmp_path) as writer:
         for number in range(20):
             writer.send("a", kind(b"early %d" % number))
@@ -414,7 +414,7 @@ async def test_a_burst_that_swaps_one_key_takes_turns_although_each_txn_would_su
 
 @pytest.mark.parametrize("change", ["other keys", "the guard fails", "a swap", "a user", "a pause", "a costly one"])
 async def test_an_open_window_serves_only_the_txns_that_go_on_as_before(tmp_path, monkeypatch, change):
-    monkeypatch.setattr(shape_windows, "IDLE_S", 3600)
+    monkeypatch.setattr(measured_costs, "IDLE_S", 3600)
     take_cpu_time(monkeypatch, KEYS, succeeded=False)
     async with writer_at(tmp_path) as writer:
         for number in range(20):
@@ -428,7 +428,7 @@ async def test_an_open_window_serves_only_the_txns_that_go_on_as_before(tmp_path
             await writer.finish()
             writer.only.applier.is_held = True
         for hours in (2, 4) if change == "a pause" else ():
-            writer.only.node._requests._turns.tick(asyncio.get_running_loop().time() + 3600 * hours)
+            writer.only.node._requests._scheduler.tick(asyncio.get_running_loop().time() + 3600 * hours)
         burst = [guarded(b"%d" % number) for number in range(6)]
         for number, one in enumerate(burst):
             one.txn.failure[0].request_range.key += b"%03d" % number
@@ -467,4 +467,4 @@ async def test_drawn_writes_are_applied_once_and_in_the_order_of_their_connectio
         assert sorted(log, key=lambda name: name[:1]) == sorted(set(log))
         assert not any(isinstance(one, RequestError) for answers in writer.results.values() for one in answers)
         assert writer.only.node.proposals_pending == 0
-        assert not any(window.used for window in writer.only.node._requests._turns._windows._windows.values())
+        assert not any(window.used for window in writer.only.node._requests._scheduler._windows._windows.values())

@@ -1,6 +1,6 @@
 """Charges txns their measured cost instead of their estimate, while they keep ending sooner than that.
 
-An estimate is an upper bound. A look also finds the *shape* of a txn: where it would end now. But an earlier write can
+An estimate is an upper bound. It comes with the *shape* of a txn: where it would end now. But an earlier write can
 still change that: of many that compare and swap one key, only the first succeeds. So each user has a *window* for each
 shape, which is the number of txns that may be in flight at the measured cost. It opens with the first txn whose CPU time
 and response fit its shape, grows with each further one, and closes with the first that costs much more. A burst therefore
@@ -55,8 +55,8 @@ class Shapes:
     windows: Sequence[_Window] = ()
 
 
-class ShapeWindows:
-    """The open windows of one node. A look may call `is_open` on any thread.
+class MeasuredCosts:
+    """The open windows of one node. An estimate may call `is_open` on any thread.
 
     Attributes:
         has_room_again: whether `admit` might now accept what it has refused. The caller resets it.
@@ -86,7 +86,7 @@ class ShapeWindows:
                 return None
             window.used += 1
             windows.append(window)
-            # The look sees a range grow before a clock does. The memory for a response depends on this.
+            # The estimate sees a range grow before a clock does. The memory for a response depends on this.
             cost += max(window.cost, shape.seen_cost)
         if cost > self._turn_cost:  # Its commands must be separated.
             _leave(windows)

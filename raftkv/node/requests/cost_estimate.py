@@ -1,6 +1,6 @@
-"""Estimates the cost of the writes that wait for their `turns`, in one bounded job of the state machine.
+"""Estimates the cost of the writes that wait in the `cost_scheduler`, in one bounded job of the state machine.
 
-A look reads only what the caller has a permission for, because the wait for a turn would reveal the rest. Any other
+An estimate reads only what the caller has a permission for, because the wait for a turn would reveal the rest. Any other
 write will be refused, so it counts as cheap, and takes no turn from others.
 """
 
@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final
 
 from raftkv.errors import RequestError
-from raftkv.node.requests.shape_windows import Shapes, ShapeWindows
+from raftkv.node.requests.measured_costs import MeasuredCosts, Shapes
 from raftkv.node.requests.write_queue import Submission
 from raftkv.pb import store_pb2
 from raftkv.pb.txns import Txn
@@ -39,12 +39,12 @@ class EstimateJob:
 
     Attributes:
         cheap_cost: a txn below this cost needs no window.
-        each_max: the look at one command stops at this cost.
+        each_max: the estimate of one command stops at this cost.
         all_max: the whole look stops at this cost.
     """
 
     estimator: Estimator
-    windows: ShapeWindows
+    windows: MeasuredCosts
     is_short: bool
     cheap_cost: int
     each_max: int
