@@ -38,7 +38,7 @@ TABLE: dict[str, dict[str, dict[str, float]]] = {
         "server.handover": {"FEW_CONNECTIONS": 0, "CONNECTION_S": 0.3},
         "server.services.batches": {"JOB_GETS_MAX": 4},
         "server.services.kv": {"PIECES_MIN_BYTES": 1000},
-        "server.services.watch": {"WAKES_PER_TURN": 2, "RESPONSES_PER_TURN": 2},
+        "server.services.watch": {"WAKES_PER_ITERATION": 2, "RESPONSES_PER_ITERATION": 2},
         "state.machine.application": {"OPERATIONS_PER_STEP": 1},
         "state.machine.compound": {"COUNTED_KEYS_MAX": 4, "CANDIDATES_MAX": 4},
         "state.machine.config:StoreLimits": {"compact_records": 10},

@@ -26,7 +26,7 @@ from raftkv.net.http2.hpack import FIELD_OVERHEAD_BYTES, STATIC, TABLE_BYTES_MAX
 
 CONNECT_S: Final = 20.0
 """grpc-go's limit for the handshakes of one attempt."""
-HANDSHAKES_PER_TURN: Final = 8
+HANDSHAKES_PER_ITERATION: Final = 8
 _WINDOW_BYTES: Final = 1 << 30
 """No run receives as much on a connection, so the client never needs to restore a window."""
 _RECORD_BYTES: Final = 16_384
@@ -46,7 +46,7 @@ _end_in_headers = lru_cache(maxsize=256)(end_in_headers)
 class Dialer:
     """The TLS settings of many clients, and the queue of their handshakes.
 
-    Real clients do not wait for each other's handshakes, so only a few run in each turn of the event loop. To save CPU
+    Real clients do not wait for each other's handshakes, so only a few run in each iteration of the event loop. To save CPU
     time, the server's certificate is not checked. The curve is fixed, because OpenSSL's speed differs much by curve.
     """
 
@@ -66,7 +66,7 @@ class Dialer:
         self._steps.append(step)
 
     def _run_some(self) -> None:
-        for _ in range(min(HANDSHAKES_PER_TURN, len(self._steps))):
+        for _ in range(min(HANDSHAKES_PER_ITERATION, len(self._steps))):
             self._steps.popleft()()
         if self._steps:
             asyncio.get_running_loop().call_soon(self._run_some)

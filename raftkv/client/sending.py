@@ -22,7 +22,7 @@ from weakref import WeakValueDictionary
 from raftkv.client import calls
 from raftkv.client.backoff import Backoff
 from raftkv.client.cancelling import take_error as take_error
-from raftkv.client.coordination.local_turn import Caller, Contention, this_task
+from raftkv.client.coordination.local_mutex import Caller, Contention, this_task
 from raftkv.client.coordination.loop_tasks import AsyncHome, EngineProvider, outwait
 from raftkv.client.counters import Change, CounterGroup, Counters, adding, increment_of
 from raftkv.client.limits import Limits, checked_timeout, timeout_until

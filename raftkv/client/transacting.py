@@ -186,7 +186,7 @@ class _Transaction:
         self.known, self.known_revision = {}, 0
 
     async def _take_turn(self) -> None:
-        turn, caller, left_s = self._sender.contention.turn, self._sender.caller(), self.left_s
+        turn, caller, left_s = self._sender.contention.mutex, self._sender.caller(), self.left_s
         alive = weakref.ref(self)
 
         async def take(_: object) -> int:
@@ -204,7 +204,7 @@ class _Transaction:
     async def end(self) -> None:
         """End the turn of this transaction, so that the next waiting transaction can begin."""
         if self._turn:
-            turn, number = self._sender.contention.turn, self._turn
+            turn, number = self._sender.contention.mutex, self._turn
 
             async def give_back(_: object) -> None:
                 turn.give_back(number)

@@ -25,7 +25,7 @@ DIAL_WAIT_S = 0.1
 EVIDENCE_WAITS_S = (0.0, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1)
 """Delay before each attempt to connect to a peer whose stream broke."""
 DIAL_STEPS = 10
-"""A stall of this process uses up only one of these steps of a timeout. Connecting takes about five turns of the loop."""
+"""A stall of this process uses up only one of these steps of a timeout. Connecting takes about five iterations of the loop."""
 
 
 async def has_died(

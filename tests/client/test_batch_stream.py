@@ -101,7 +101,7 @@ async def test_a_late_batch_response_is_ignored(store: FakeStore) -> None:
 
 @pytest.mark.long
 async def test_a_batch_in_flight_needs_no_task_of_its_own(store: FakeStore) -> None:
-    """Each task would add a turn of the event loop before the request is sent, and another one after the response."""
+    """Each task would add an iteration of the event loop before the request is sent, and another one after the response."""
     async with raftkv.aio.connect(store.address, limits=EIGHT) as kv:
         await kv.put("warm", "up")
         held = Held(store)

@@ -161,13 +161,13 @@ def test_a_waiting_client_that_loses_its_lease_never_gets_the_lock(kv: raftkv.Cl
 def test_a_lease_that_ends_just_after_its_key_was_queued_is_reported_as_lost(
     kv: raftkv.Client, endpoint: str, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    turn = KeyQueue.turn
+    turn = KeyQueue.wait_until_owner
 
     async def turn_without_lease(queue: KeyQueue, place: QueueEntry) -> QueueEntry | None:
         await asyncio.to_thread(revoke, endpoint, place.lease)
         return await turn(queue, place)
 
-    monkeypatch.setattr(KeyQueue, "turn", turn_without_lease)
+    monkeypatch.setattr(KeyQueue, "wait_until_owner", turn_without_lease)
 
     with pytest.raises(raftkv.LeaseLost):
         kv.lock(name, ttl=60).acquire()

@@ -172,7 +172,7 @@ def test_closed_connections_whose_memory_is_used_again_hide_no_growth() -> None:
     clients = [Client("ann", 2) for _ in range(200)]
     member = Member(*clients[:78])
 
-    for client in clients[78:]:  # In one turn of the event loop, no connection ends.
+    for client in clients[78:]:  # In one iteration of the event loop, no connection ends.
         member.clients.append(client)
         member.backstop.add(client, 2 * MIB)
         for closed in member.clients:

@@ -1,12 +1,12 @@
 """Leases, and the locks and elections built on them.
 
     Lock, Election ──► QueueMember ──► AsyncQueueMember: queue, own, leave
-                                         │ LocalTurn    callers in this process, one at a time
+                                         │ LocalMutex   callers in this process, one at a time
                                          │ KeyQueue     members in the cluster, in order of their create revisions
                                          │ AsyncLease   deletes the member's key if this process dies
                                          └ Ownership    lost with the lease or the key
 
-A shared lock has another rule for its turn (`reader_queue`). A blocking lock that is free and briefly held stays on
+A shared lock has another rule for becoming an owner (`reader_queue`). A blocking lock that is free and briefly held stays on
 the calling thread (`direct_hold`).
 
 The client renews a lease three times per TTL, with ordinary calls. The owner of a lease uses its own clock to decide

@@ -16,7 +16,7 @@ from collections.abc import Callable
 
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.leasing import AsyncLease
-from raftkv.client.coordination.local_turn import Caller
+from raftkv.client.coordination.local_mutex import Caller
 from raftkv.client.coordination.ownership import Ownership
 from raftkv.client.operation import Operation, ThreadWaiter
 from raftkv.client.threads.runner import Runner

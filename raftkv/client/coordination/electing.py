@@ -17,7 +17,7 @@ from raftkv.client.closing import AsyncFeed, Feed
 from raftkv.client.coordination.key_queue import KeyQueue
 from raftkv.client.coordination.leasing import checked_wait, not_in_time
 from raftkv.client.coordination.leasing_sync import in_a_thread
-from raftkv.client.coordination.local_turn import Caller, this_task
+from raftkv.client.coordination.local_mutex import Caller, this_task
 from raftkv.client.coordination.loop_tasks import EngineProvider
 from raftkv.client.coordination.queue_member import AsyncQueueMember
 from raftkv.client.coordination.queue_member_sync import QueueMember
@@ -119,7 +119,7 @@ class AsyncElection(AsyncQueueMember):
         return AsyncObservation(self._home, self._queue)
 
     async def __aenter__(self) -> Self:
-        self.enter_block(this_task(), has_turn=False)
+        self.enter_block(this_task(), is_owner=False)
         return self
 
     def __repr__(self) -> str:
@@ -287,7 +287,7 @@ class Election(QueueMember[AsyncElection]):
         return observation
 
     def __enter__(self) -> Self:
-        self._inner.enter_block(threading.current_thread(), has_turn=False, block=self._guarded_block())
+        self._inner.enter_block(threading.current_thread(), is_owner=False, block=self._guarded_block())
         return self
 
 

@@ -32,7 +32,7 @@ T = TypeVar("T")
 WAIT_FOR_TURN: Final = Kind(
     name="wait_for_turn", path=paths.WAIT_FOR_TURN, parse=store_pb2.WaitForTurnResponse.FromString, reads=True
 )
-TURN_S: Final = 86_400.0
+WAIT_CALL_S: Final = 86_400.0
 """Time limit of a call that waits at a node."""
 _SLOTS_MAX: Final = 2**32 - 1
 WATCH_START_S: Final = 1e6
@@ -213,22 +213,22 @@ class KeyQueue:
             raise LeaseLost(f"the key {place.key!r} is gone: another client might be the owner now")
 
     async def is_first(self, place: QueueEntry) -> bool:
-        """Return whether no member is ahead of this one. Unlike `turn`, this does not check that its key exists."""
+        """Return whether no member is ahead of this one. Unlike `wait_until_owner`, this does not check that its key exists."""
         _, before = await self._last_before(place, timeout=self._timeout)
         return before is None
 
-    async def turn(self, place: QueueEntry) -> QueueEntry | None:
+    async def wait_until_owner(self, place: QueueEntry) -> QueueEntry | None:
         """Wait until this member is an owner. Returns its updated entry; None if its key was deleted."""
         began = time.monotonic()
-        owner = await self._wait_for_turn(place)
+        owner = await self._wait_until_first(place)
         return replace(owner, has_waited=True) if owner and time.monotonic() - began >= LONG_WAIT_S else owner
 
-    async def _wait_for_turn(self, place: QueueEntry) -> QueueEntry | None:
+    async def _wait_until_first(self, place: QueueEntry) -> QueueEntry | None:
         owner = None
         if self._home.usable().has_batches:
             owner = None if place.was_full else await self._among_oldest(place)
             owner = owner or await self._wait_at_node(place)
-        return owner or await self._watch_for_turn(place)
+        return owner or await self._watch_until_first(place)
 
     async def _among_oldest(self, place: QueueEntry) -> QueueEntry | None:
         """Return the updated entry if one read shows that it is an owner. Unlike a listing, this read is cached by the
@@ -238,13 +238,13 @@ class KeyQueue:
         return replace(place, seen_at=oldest.revision) if any(map(place.is_same, oldest.items)) else None
 
     async def _wait_at_node(self, place: QueueEntry) -> QueueEntry | None:
-        """Return the updated entry when a node reports that it is an owner. None leaves all else to `_watch_for_turn`,
+        """Return the updated entry when a node reports that it is an owner. None leaves all else to `_watch_until_first`,
         which waits through outages, and raises lasting errors.
         """
         request = self._waiting(place).SerializeToString()
         for _ in range(NODE_WAITS_MAX):
             try:
-                seen = await self._home.usable().watch_pool().wait(WAIT_FOR_TURN, request, TURN_S)
+                seen = await self._home.usable().watch_pool().wait(WAIT_FOR_TURN, request, WAIT_CALL_S)
             except CallFailed as failed:
                 if failed.failure.code is Code.RESOURCE_EXHAUSTED:
                     log.info("%r waits with a watch: %s", place.key, failed.failure.message)
@@ -260,8 +260,8 @@ class KeyQueue:
             prefix=self.prefix, lease=place.lease, create_revision=place.revision, slots=min(self._slots, _SLOTS_MAX)
         )
 
-    async def _watch_for_turn(self, place: QueueEntry) -> QueueEntry | None:
-        """Like `turn`, with only the calls of etcd."""
+    async def _watch_until_first(self, place: QueueEntry) -> QueueEntry | None:
+        """Like `wait_until_owner`, with only the calls of etcd."""
         while True:
             revision, first = await self.owner(timeout=math.inf)
             if first is not None and place.is_same(first):

@@ -20,7 +20,7 @@ from raftkv.client.callbacks import for_event_loop
 from raftkv.client.cancelling import take_error
 from raftkv.client.coordination import lease_calls
 from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL, LeaseValidity, LossEvent, now
-from raftkv.client.coordination.local_turn import LocalTurn
+from raftkv.client.coordination.local_mutex import LocalMutex
 from raftkv.client.coordination.loop_tasks import (
     ATTEMPT_MAX_S,
     PAUSE_S,
@@ -127,7 +127,7 @@ class AsyncLease:
         self._starting: dict[int, asyncio.Lock] = {}
         """Held during the request for the lease, so that all callers of `start` in a process get the same lease."""
         self._keeper: asyncio.Task[None] | asyncio.TimerHandle | None = None
-        self._turns: weakref.WeakValueDictionary[bytes, LocalTurn] | None = None
+        self._mutexes: weakref.WeakValueDictionary[bytes, LocalMutex] | None = None
         self.unanswered = UnansweredWrites(home)
         self.only_user: weakref.ref[Any] | None = None
         """If this is set, the renewals end when that object is garbage-collected."""
@@ -164,14 +164,14 @@ class AsyncLease:
         """The TTL in seconds that the servers have granted, which might be longer than the requested TTL."""
         return self.validity.granted_ttl
 
-    def turn_for(self, prefix: bytes) -> LocalTurn:
-        """Return the `LocalTurn` of the locks with this lease and prefix. They share one key, so they take turns."""
-        if self._turns is None:
-            self._turns = weakref.WeakValueDictionary()
-        turn = self._turns.get(prefix)
-        if turn is None:
-            turn = self._turns[prefix] = LocalTurn()
-        return turn
+    def mutex_for(self, prefix: bytes) -> LocalMutex:
+        """Return the `LocalMutex` of the locks with this lease and prefix. They share one key, so they take turns."""
+        if self._mutexes is None:
+            self._mutexes = weakref.WeakValueDictionary()
+        mutex = self._mutexes.get(prefix)
+        if mutex is None:
+            mutex = self._mutexes[prefix] = LocalMutex()
+        return mutex
 
     def remaining(self) -> float:
         """Return the seconds for which the lease is certainly valid if no further renewal succeeds. Sends no request."""

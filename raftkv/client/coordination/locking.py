@@ -13,7 +13,7 @@ from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL
 from raftkv.client.coordination.leasing import RELEASE_S, AsyncLease, checked_wait
 from raftkv.client.coordination.leasing_sync import Lease, in_a_thread
-from raftkv.client.coordination.local_turn import Caller, this_task
+from raftkv.client.coordination.local_mutex import Caller, this_task
 from raftkv.client.coordination.loop_tasks import EngineProvider, attempt_s
 from raftkv.client.coordination.ownership import Ownership
 from raftkv.client.coordination.queue_member import AsyncQueueMember, Block
@@ -105,7 +105,7 @@ class AsyncLock(AsyncQueueMember):
 
     async def __aenter__(self) -> Self:
         await self.acquire()
-        self.enter_block(this_task(), has_turn=True)
+        self.enter_block(this_task(), is_owner=True)
         return self
 
     def __repr__(self) -> str:
@@ -125,9 +125,9 @@ class _ThreadsLock(AsyncLock):
         self._direct: dict[None, DirectHold] = {}
         """Holds the current use. A thread fills it and then reads `_is_on_loop`. The event loop does the opposite."""
         self._unfinished: DirectHold | None = None
-        """A use that has got the turn on the event loop before it was the owner."""
+        """A use that has got the mutex on the event loop before it was the owner."""
         if not self._is_on_loop:
-            self._turn_number = self._turn.number + 1  # A `with` block keeps its number when it moves.
+            self._mutex_number = self._mutex.number + 1  # A `with` block keeps its number when it moves.
 
     @property
     def is_ours(self) -> bool:
@@ -158,7 +158,7 @@ class _ThreadsLock(AsyncLock):
         if not direct.claim("take", by_thread=True):
             return False
         if block is not None:
-            self.enter_block(caller, has_turn=True, block=block)
+            self.enter_block(caller, is_owner=True, block=block)
         return True
 
     def release_directly(self, timeout: float, *, ends_block: bool = False, is_quiet: bool = False) -> bool:
@@ -192,16 +192,16 @@ class _ThreadsLock(AsyncLock):
             return
         if direct.claim("take", by_thread=False):
             if not direct.is_inherited:
-                self._turn.begin(direct.caller, self._is_turn_over)
+                self._mutex.begin(direct.caller, self._is_ownership_over)
                 self._unfinished = direct
         elif direct.claim("release", by_thread=False):
-            self._turn.begin(direct.caller, self._is_turn_over)
+            self._mutex.begin(direct.caller, self._is_ownership_over)
             self._is_ours = True  # First, so that no thread sees the lock as released.
             self._lease = direct.start_lease()
             if not direct.is_inherited:
                 self.hold.begin()
-        else:  # An interrupted block might still have this number, and must not end the next caller's turn.
-            self._turn.give_back(self._turn.begin(direct.caller, self._is_turn_over))
+        else:  # An interrupted block might still have this number, and must not release the next caller's mutex.
+            self._mutex.give_back(self._mutex.begin(direct.caller, self._is_ownership_over))
 
     def _continue(self, caller: Caller) -> DirectHold | None:
         """Move to the event loop. If `caller` has left a use unfinished, adopt its lease, and return it."""
@@ -308,7 +308,7 @@ class Lock(QueueMember[_ThreadsLock]):
         async def acquire() -> bool:
             is_held = await self._inner.acquire_for(caller, blocking, timeout)
             if block is not None:
-                self._inner.enter_block(caller, has_turn=True, block=block)
+                self._inner.enter_block(caller, is_owner=True, block=block)
             return is_held
 
         wait = self._inner.wait_s(blocking, timeout)

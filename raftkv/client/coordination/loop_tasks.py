@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Any, Final, Protocol, TypeVar
 from weakref import WeakValueDictionary
 
-from raftkv.client.coordination.local_turn import running_task
+from raftkv.client.coordination.local_mutex import running_task
 from raftkv.client.operation import Operation
 from raftkv.client.transport.engine import Engine, closed_error
 from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, RequestError, Unavailable

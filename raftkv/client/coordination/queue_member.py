@@ -1,9 +1,9 @@
 """The common base of locks and elections, which wait in a queue, own its first place, and leave the queue.
 
-    take a turn ─► start ─► enter ─► wait for earlier members ─► own ─► release, or lose
+    local mutex ─► start ─► enter ─► wait for earlier members ─► own ─► release, or lose
                               └──────────── give up ◄─────────────┘
 
-Threads and tasks that share a lock use it one after the other (`local_turn`). The attributes of the lock always
+Threads and tasks that share a lock use it one after the other (`local_mutex`). The attributes of the lock always
 describe the thread or task that is using the lock. The code that leaves the queue runs in a task of the client, so that
 the member leaves the queue even if its caller is cancelled.
 """
@@ -26,7 +26,7 @@ from raftkv.client.cancelling import take_error
 from raftkv.client.coordination.key_queue import KeyQueue, OtherMode, QueueEntry
 from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL
 from raftkv.client.coordination.leasing import RELEASE_S, REPORTED_GONE, AsyncLease, AsyncLost
-from raftkv.client.coordination.local_turn import Caller, LocalTurn, this_task
+from raftkv.client.coordination.local_mutex import Caller, LocalMutex, this_task
 from raftkv.client.coordination.loop_tasks import CLEANUP_S, Cleanup, EngineProvider, end_block, log, to_its_end
 from raftkv.client.coordination.ownership import Ownership
 from raftkv.client.limits import checked_timeout
@@ -55,11 +55,11 @@ class Block:
 
     Attributes:
         caller: thread or task that has entered the block.
-        turn: number of the caller's turn (see `LocalTurn`); 0 if the block has not acquired the lock.
+        mutex_number: the caller's `LocalMutex.number`; 0 if the block has not acquired the lock.
     """
 
     caller: weakref.ref[Caller]
-    turn: int = 0
+    mutex_number: int = 0
 
 
 class AsyncQueueMember:
@@ -108,8 +108,8 @@ class AsyncQueueMember:
         self._lease = self._make_lease() if lease is None else lease
         self._place: QueueEntry | None = None
         self._hold: Ownership | None = None
-        self._turn = LocalTurn() if lease is None else lease.turn_for(self._queue.prefix)
-        self._turn_number = 0
+        self._mutex = LocalMutex() if lease is None else lease.mutex_for(self._queue.prefix)
+        self._mutex_number = 0
         self._blocks: list[Block] = []
         self._is_ours = False
         self._entering: asyncio.Future[tuple[QueueEntry, bytes]] | None = None
@@ -158,7 +158,7 @@ class AsyncQueueMember:
 
     def is_in_hands_of(self, caller: Caller) -> bool:
         """Whether `caller` is the owner, or has lost the ownership and not released it yet."""
-        return self._is_ours and self._turn.holder is caller and self._turn.number == self._turn_number
+        return self._is_ours and self._mutex.holder is caller and self._mutex.number == self._mutex_number
 
     async def settled(self, standing: asyncio.Task[Any] | None, caller: Caller) -> None:
         """Clean up after the thread `caller` was interrupted: wait for its task `standing`, and leave the queue."""
@@ -173,10 +173,10 @@ class AsyncQueueMember:
 
     # Blocks -----------------------------------------------------------------------------------------------------------
 
-    def enter_block(self, caller: Caller, *, has_turn: bool, block: Block | None = None) -> None:
-        """Record that `caller` has entered a `with` block. `has_turn` is True if it is the owner already."""
+    def enter_block(self, caller: Caller, *, is_owner: bool, block: Block | None = None) -> None:
+        """Record that `caller` has entered a `with` block. `is_owner` is True if it is the owner already."""
         block = block or Block(weakref.ref(caller))
-        block.turn = self._turn_number if has_turn else 0
+        block.mutex_number = self._mutex_number if is_owner else 0
         self._blocks.append(block)
 
     async def abandon(self, block: Block) -> None:
@@ -189,16 +189,16 @@ class AsyncQueueMember:
         election: False if another caller has become the owner.
         """
         of_caller = [block for block in self._blocks if block.caller() is caller]
-        of_turn = [block for block in self._blocks if block.turn == self._turn_number]
-        if not (open_blocks := of_caller or of_turn or self._blocks):
+        of_owner = [block for block in self._blocks if block.mutex_number == self._mutex_number]
+        if not (open_blocks := of_caller or of_owner or self._blocks):
             return True
         return self._leave(open_blocks[-1], caller)
 
     def _leave(self, block: Block, caller: Caller | None) -> bool:
         self._blocks.remove(block)
-        holder = self._turn.holder
-        if block.turn:
-            return block.turn == self._turn_number or holder is caller
+        holder = self._mutex.holder
+        if block.mutex_number:
+            return block.mutex_number == self._mutex_number or holder is caller
         return holder is caller or all(other.caller() is not holder for other in self._blocks)
 
     async def end(self, *, is_quiet: bool, caller: Caller | None = None) -> None:
@@ -210,9 +210,9 @@ class AsyncQueueMember:
                 own lease. It keeps trying in the background.
         """
         if self.leave_block(caller or this_task()):
-            await self.end_turn(is_quiet=is_quiet)
+            await self.end_ownership(is_quiet=is_quiet)
 
-    async def end_turn(self, *, is_quiet: bool) -> None:
+    async def end_ownership(self, *, is_quiet: bool) -> None:
         """Release the lock or election, even if another thread or task has acquired it."""
         lost: LeaseLost | None = None
         if self._is_ours:
@@ -259,24 +259,24 @@ class AsyncQueueMember:
             is_patient: if False, return False at once when another member is first.
             spent_s: the part of `wait` that an earlier attempt has used.
         """
-        if self._lends is not None and not self._turn.is_free and self._turn.is_shared != self._queue.is_shared:
+        if self._lends is not None and not self._mutex.is_free and self._mutex.is_shared != self._queue.is_shared:
             raise OtherMode(self._queue.prefix)
-        self._turn.is_shared = self._queue.is_shared
-        other = self._turn.member()
+        self._mutex.is_shared = self._queue.is_shared
+        other = self._mutex.member()
         if other is not None and other is not self and other.is_in_hands_of(caller):
             raise RuntimeError(
                 f"{self.name!r} is held already, by another object on the same lease: release that first"
             )
-        if not is_patient and not (self._turn.is_free or self._turn.holder is caller):
+        if not is_patient and not (self._mutex.is_free or self._mutex.holder is caller):
             return False
         engine = self._home.usable()
         number = 0
         limit = asyncio.timeout(None if wait is None else wait - spent_s)
         try:
             async with limit:
-                number = await self._turn.take(caller, self._is_turn_over)
-                self._turn_number, self._is_ours = number, False
-                self._turn.member = weakref.ref(self)
+                number = await self._mutex.take(caller, self._is_ownership_over)
+                self._mutex_number, self._is_ours = number, False
+                self._mutex.member = weakref.ref(self)
                 is_ours = await self._outlast_outages(value, is_patient=is_patient)
         except BaseException as error:
             if isinstance(error, TimeoutError) and limit.expired():
@@ -289,7 +289,7 @@ class AsyncQueueMember:
             if number and not engine.is_closed:  # A closed engine cannot delete the key.
                 await self._give_up()
             else:
-                self._turn.give_back(number)
+                self._mutex.give_back(number)
             raise
         if not is_ours:
             await self._vacate(RELEASE_S, patience_s=CLEANUP_S)
@@ -318,7 +318,7 @@ class AsyncQueueMember:
         lease = self._lease
         if self._lends is None and lease.is_granted and not lease.is_presumed and lease.validity.is_over:
             lease = self._lease = self._make_lease()
-        if not is_patient and self._turn.left_behind is None and await self._queue.is_full():
+        if not is_patient and self._mutex.left_behind is None and await self._queue.is_full():
             return False
         if self._lends is None and not lease.is_granted and self._home.usable().has_compound_commands:
             lease.presume()
@@ -344,7 +344,7 @@ class AsyncQueueMember:
                 await lease.while_ours(self._queue.set_value(place, lease, value, self._timeout))
             if not (is_patient or place.was_free) and not await self._queue.is_first(place):
                 return False
-            first = place if place.was_free else await lease.while_ours(self._queue.turn(place))
+            first = place if place.was_free else await lease.while_ours(self._queue.wait_until_owner(place))
         lease.require()
         self._hold = Ownership(self._home, self._queue, first, lease.validity, on_lost=self._was_lost)
         self._hold.begin()
@@ -354,7 +354,7 @@ class AsyncQueueMember:
     def _enter(self, lease: AsyncLease, value: bytes) -> Awaitable[tuple[QueueEntry, bytes]]:
         return self._queue.enter(lease, value)
 
-    def _is_turn_over(self) -> bool:
+    def _is_ownership_over(self) -> bool:
         return self._hold is None or self._hold.is_over
 
     def _was_lost(self) -> None:
@@ -371,7 +371,7 @@ class AsyncQueueMember:
         """
         if self._is_ours:
             return await self._vacate(timeout)
-        if self._turn.left_behind is None:
+        if self._mutex.left_behind is None:
             return True
         return await to_its_end(self._home, lambda: self._delete_left_behind(timeout)) is not False
 
@@ -381,11 +381,11 @@ class AsyncQueueMember:
             await self._vacate(RELEASE_S, patience_s=CLEANUP_S)
 
     async def _vacate(self, timeout: float, *, patience_s: float = math.inf) -> bool:
-        """Leave the queue, and end this caller's turn. Returns False if the key was gone.
+        """Leave the queue, and release this caller's mutex. Returns False if the key was gone.
 
         Each call gets `timeout` seconds. After `patience_s`, the work continues in the background.
         """
-        number, lease, entering = self._turn_number, self._lease, self._entering
+        number, lease, entering = self._mutex_number, self._lease, self._entering
         owned = self._hold if self._is_ours else None
         self._is_ours, self._place, self._entering = False, None, None
         is_valid = lease.is_granted and not lease.validity.is_over
@@ -396,13 +396,13 @@ class AsyncQueueMember:
             if lease.is_granted:  # At once, because closing can keep `leave` from running.
                 lease.stop_renewing("it was released")
         elif entering is not None and is_valid:
-            self._turn.left_behind = entering
+            self._mutex.left_behind = entering
 
         def pass_on() -> None:
-            self._turn.give_back(number)
-            if self._turn.left_behind is not None:
+            self._mutex.give_back(number)
+            if self._mutex.left_behind is not None:
                 with contextlib.suppress(Cancelled):  # The client is closed, so the lease expires.
-                    self._home.add(Cleanup(self._home, partial(self._keep_deleting, self._turn.left_behind)))
+                    self._home.add(Cleanup(self._home, partial(self._keep_deleting, self._mutex.left_behind)))
 
         async def leave() -> bool:
             try:
@@ -441,25 +441,25 @@ class AsyncQueueMember:
                 lease.revoke_soon("it was released")
 
     async def _delete_left_behind(self, timeout: float) -> bool:
-        """Delete the key that an earlier turn might have left behind. It is attached to the caller's lease, and would
+        """Delete the key that an earlier holder might have left behind. It is attached to the caller's lease, and would
         otherwise stay until that lease ends. Returns False if the key was already gone.
         """
-        entering = self._turn.left_behind
+        entering = self._mutex.left_behind
         if entering is None:
             return True
         assert self._lends is not None, "only a key on a borrowed lease needs to be deleted"
         was_there = True
         if not self._lends.validity.is_over:
             place = await self._queue.entered(entering, self._lends, timeout=timeout)
-            if self._turn.left_behind is not entering:  # The key that was found might belong to the next turn.
+            if self._mutex.left_behind is not entering:  # The key that was found might belong to the next holder.
                 return True
             was_there = place is not None and await self._queue.leave(place, timeout=timeout)
-        if self._turn.left_behind is entering:
-            self._turn.left_behind = None
+        if self._mutex.left_behind is entering:
+            self._mutex.left_behind = None
         return was_there
 
     async def _keep_deleting(self, entering: asyncio.Future[Any]) -> None:
-        while self._turn.left_behind is entering:
+        while self._mutex.left_behind is entering:
             with contextlib.suppress(Unavailable, DeadlineExceeded):
                 await self._delete_left_behind(RELEASE_S)
 

@@ -55,7 +55,7 @@ class ReaderQueue(KeyQueue):
     async def is_first(self, place: QueueEntry) -> bool:
         return not place.was_full and not await self._writers_before(place, self._timeout)
 
-    async def _watch_for_turn(self, place: QueueEntry) -> QueueEntry | None:
+    async def _watch_until_first(self, place: QueueEntry) -> QueueEntry | None:
         while writers := await self._writers_before(place, math.inf):
             for writer in writers:
                 if not await self._has_left(writer):

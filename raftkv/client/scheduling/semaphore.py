@@ -12,7 +12,7 @@ from typing import Generic, TypeVar
 
 from raftkv.client.calls import Key
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
-from raftkv.client.coordination.local_turn import Caller, running_task, this_task
+from raftkv.client.coordination.local_mutex import Caller, running_task, this_task
 from raftkv.client.coordination.locking import AsyncLock, Lock
 from raftkv.client.coordination.loop_tasks import CLEANUP_S, EngineProvider, repeated
 from raftkv.client.coordination.signatures import sign
@@ -121,7 +121,7 @@ class SlotQueue(KeyQueue):
         _, members = await self._members(self._timeout)
         return len(_earlier(members, place)) < self._slots
 
-    async def _watch_for_turn(self, place: QueueEntry) -> QueueEntry | None:
+    async def _watch_until_first(self, place: QueueEntry) -> QueueEntry | None:
         if owner := await self._among_oldest(place):
             return owner
         while True:

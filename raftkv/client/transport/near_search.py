@@ -44,8 +44,8 @@ SAMPLE_PAUSE_S: Final = 0.25
 """Spreads the health checks of the current member, so that a burst of work does not delay all of them."""
 CHECKED_MAX: Final = 4
 """Connections of a process that get health checks at once. Those of 100 blocking clients halved a busy one's calls."""
-CALL_TURNS: Final = 8
-"""A call takes fewer turns of the event loop."""
+CALL_ITERATIONS: Final = 8
+"""A call takes fewer iterations of the event loop."""
 SAME_ZONE_S: Final = 0.0005
 """Among members whose times differ by less, the order of the endpoints decides. This keeps clients spread."""
 
@@ -177,7 +177,7 @@ async def _distance_by_checks_s(connection: Connection) -> float | None:
 async def _own_time_s() -> float:
     """Return for how long the program's other tasks and threads would delay a call."""
     began = time.perf_counter()
-    for _ in range(CALL_TURNS):
+    for _ in range(CALL_ITERATIONS):
         await asyncio.sleep(0)
     return time.perf_counter() - began
 

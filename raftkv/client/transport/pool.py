@@ -45,15 +45,15 @@ log.addHandler(logging.NullHandler())
 STAGGER_S: Final = 0.15
 """If an endpoint has not answered after this time, the client tries the next endpoint in parallel."""
 STAGGER_STEPS: Final = 10
-"""That time passes in steps of at least two turns of the event loop. Together, they suffice for a TLS handshake."""
+"""That time passes in steps of at least two iterations of the event loop. Together, they suffice for a TLS handshake."""
 HOLD_S: Final = 0.25
 """Maximum time for which new calls wait for the result of a doubt. A write to a hanging server might stay unknown."""
 DIALS_MAX: Final = 3
 """An attempt keeps its first connection and the latest two, so each has at least two seconds to answer."""
 LATE_S: Final = 0.1
 """An event loop whose timer is this late is busy, so the delay of a dial might be the client's own."""
-GRACE_TURNS: Final = 12
-"""Further turns that a dial gets on a busy event loop, enough for a handshake. A new dial would only add to the work."""
+GRACE_ITERATIONS: Final = 12
+"""Further iterations that a dial gets on a busy event loop, enough for a handshake. A new dial would only add to the work."""
 
 _Dials = dict[asyncio.Task[bool], Connection]
 """The connections of an attempt, oldest first, by the tasks that return whether they have answered."""
@@ -478,7 +478,7 @@ async def _decisive(dials: _Dials, wait_s: float) -> asyncio.Task[bool] | None:
     """
     first = next(iter(dials))
     end = time.monotonic() + wait_s
-    grace_turns = GRACE_TURNS
+    grace_iterations = GRACE_ITERATIONS
     while True:
         for dial in dials:
             if dial.done() and dial.result():
@@ -489,8 +489,8 @@ async def _decisive(dials: _Dials, wait_s: float) -> asyncio.Task[bool] | None:
         if now < end:
             running = [dial for dial in dials if not dial.done()]
             await asyncio.wait(running, timeout=end - now, return_when=asyncio.FIRST_COMPLETED)
-        elif now - end > LATE_S and grace_turns:
-            grace_turns -= 1
+        elif now - end > LATE_S and grace_iterations:
+            grace_iterations -= 1
             await asyncio.sleep(0)
         else:
             return None

@@ -1,6 +1,6 @@
-"""Limits the time that new connections or new streams take in one turn of the event loop.
+"""Limits the time that new connections or new streams take in one iteration of the event loop.
 
-After a failover, all clients of a member arrive together. One turn would serve all whose sockets are readable, and the
+After a failover, all clients of a member arrive together. One iteration would serve all whose sockets are readable, and the
 same event loop must send Raft's heartbeats.
 
 A limit on open handshakes would not do, because silent connections could then keep clients out.
@@ -14,20 +14,20 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-TURN_S: Final = 0.01
-"""Time for the steps of one turn: a fifth of the default heartbeat interval."""
+ITERATION_S: Final = 0.01
+"""Time for the steps of one iteration: a fifth of the default heartbeat interval."""
 INFLATED_BYTE_S: Final = 2e-8
 """Estimated time to parse and copy a byte of a decompressed request."""
 
 
 class TimePerIteration:
-    """Runs steps in the order of their arrival, for about `TURN_S` in each turn of the event loop.
+    """Runs steps in the order of their arrival, for about `ITERATION_S` in each iteration of the event loop.
 
     Large steps wait behind the others, so that a renewal does not wait for thousands of new streams. One of them runs
-    in every turn.
+    in every iteration.
 
     Attributes:
-        is_behind: whether a new step would have to wait for a later turn.
+        is_behind: whether a new step would have to wait for a later iteration.
     """
 
     def __init__(self) -> None:
@@ -39,16 +39,16 @@ class TimePerIteration:
         self.is_behind = False
 
     def run(self, step: Callable[[], object], *, is_large: bool = False) -> None:
-        """Run `step` at once if this turn has time left, and otherwise after the steps that already wait."""
+        """Run `step` at once if this iteration has time left, and otherwise after the steps that already wait."""
         if self.is_behind:
             (self._large if is_large else self._waiting).append(step)
         else:
             self._run_timed(step)
 
     def charge(self, seconds: float) -> None:
-        """Count time against this turn, such as the estimate for a task that was just created."""
+        """Count time against this iteration, such as the estimate for a task that was just created."""
         self._spent_s += seconds
-        self.is_behind |= self._spent_s >= TURN_S
+        self.is_behind |= self._spent_s >= ITERATION_S
         self._schedule()
 
     def inflate(self, decompress: Callable[[], bytes]) -> bytes:
@@ -62,7 +62,7 @@ class TimePerIteration:
         return message
 
     async def wait(self, *, cost_s: float = 0.0) -> None:
-        """Wait for a later turn, and for the steps that already wait. `cost_s` estimates the caller's next step."""
+        """Wait for a later iteration, and for the steps that already wait. `cost_s` estimates the caller's next step."""
         reached = asyncio.Event()
 
         def step() -> None:
@@ -83,15 +83,15 @@ class TimePerIteration:
     def _schedule(self) -> None:
         if not self._is_scheduled:
             self._is_scheduled = True
-            asyncio.get_running_loop().call_soon(self._begin_turn)
+            asyncio.get_running_loop().call_soon(self._begin_iteration)
 
-    def _begin_turn(self) -> None:
+    def _begin_iteration(self) -> None:
         self._is_scheduled = False
         self._spent_s = 0.0
-        while self._waiting and self._spent_s < TURN_S:
+        while self._waiting and self._spent_s < ITERATION_S:
             self._run_timed(self._waiting.popleft())
         while self._large:
             self._run_timed(self._large.popleft())
-            if self._spent_s >= TURN_S:
+            if self._spent_s >= ITERATION_S:
                 break
-        self.is_behind = self._spent_s >= TURN_S
+        self.is_behind = self._spent_s >= ITERATION_S

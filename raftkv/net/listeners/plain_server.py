@@ -1,6 +1,6 @@
 """Accepts the connections of clients on one TCP socket without TLS.
 
-With uvloop, `loop.create_server` accepts only one connection in each turn of the event loop. On a busy member, that is
+With uvloop, `loop.create_server` accepts only one connection in each iteration of the event loop. On a busy member, that is
 about a hundred a second, so a probe would wait for many seconds behind a burst of other clients.
 """
 
@@ -17,7 +17,7 @@ from raftkv.system.log_once import LogOnce
 
 log = logging.getLogger("raftkv.server")
 
-ACCEPTS_PER_TURN: Final = 128
+ACCEPTS_PER_ITERATION: Final = 128
 """Other connections wait in the kernel's queue."""
 BEYOND_LIMIT_MAX: Final = 64
 """So many connections at a time are accepted beyond the limit, to be refused. They use the reserve of open files."""
@@ -58,7 +58,7 @@ class PlainServer:
         self._loop.add_reader(self._socket.fileno(), self._accept)
 
     def _accept(self) -> None:
-        for _ in range(min(ACCEPTS_PER_TURN, self._free_count() + BEYOND_LIMIT_MAX - len(self._starting))):
+        for _ in range(min(ACCEPTS_PER_ITERATION, self._free_count() + BEYOND_LIMIT_MAX - len(self._starting))):
             try:
                 connection, _address = self._socket.accept()
             except (BlockingIOError, ConnectionAbortedError):

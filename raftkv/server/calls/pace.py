@@ -18,7 +18,7 @@ class TasksPerIteration:
         self._waiting: deque[asyncio.Future[None]] = deque()
         self._is_running = False
 
-    async def turn(self) -> None:
+    async def wait(self) -> None:
         """Wait until the calling task may continue. Tasks continue in the order of their calls."""
         loop = asyncio.get_running_loop()
         if not self._is_running:

@@ -112,7 +112,7 @@ class KeyQueues:
         deadline = asyncio.get_running_loop().time() + context.timeout_s
         context = context.with_timeout(math.inf)
         prefix = requests.prefix_of(name)
-        await self._pace.turn()
+        await self._pace.wait()
         lease = lease or await self.new_lease(context)
         while True:
             # Let `_enter` run to its end even if the caller disconnects. If `_enter` were cancelled halfway, its key
@@ -120,7 +120,7 @@ class KeyQueues:
             entering = asyncio.create_task(self._enter(prefix, lease, value, context))
             try:
                 place = await shielded(entering)
-                header = await self._turn(prefix, place, deadline, context)
+                header = await self._wait_until_first(prefix, place, deadline, context)
             except BaseException as error:
                 if _might_have_entered(entering):
                     leaving = self._leave_later(prefix, entering, context)
@@ -160,7 +160,7 @@ class KeyQueues:
             except Unanswered as error:
                 error.late.then(partial(self._entered_late, prefix, lease, context))
                 raise
-            await self._pace.turn()
+            await self._pace.wait()
             if (place := _entry_in(done, key, lease)) is not None:
                 return place
 
@@ -172,7 +172,7 @@ class KeyQueues:
             entered.set_result(place)
             self._leave_later(prefix, entered, context)
 
-    async def _turn(
+    async def _wait_until_first(
         self, prefix: bytes, place: QueueEntry, deadline: float, context: Context
     ) -> rpc_pb2.ResponseHeader | None:
         """Wait until one revision shows this entry as the first in the queue; None if the entry was deleted."""
@@ -242,7 +242,7 @@ class KeyQueues:
 
     async def _range(self, request: rpc_pb2.RangeRequest, context: Context) -> rpc_pb2.RangeResponse:
         response = whole(await self._kv.range(request, self._bounded(context)))
-        await self._pace.turn()
+        await self._pace.wait()
         return rpc_pb2.RangeResponse.FromString(response)
 
     async def _txn(self, request: rpc_pb2.TxnRequest, context: Context) -> rpc_pb2.TxnResponse:

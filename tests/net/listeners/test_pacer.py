@@ -1,4 +1,4 @@
-"""Many new connections or streams are spread over turns of the event loop, and idle ones delay nobody."""
+"""Many new connections or streams are spread over iterations of the event loop, and idle ones delay nobody."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from raftkv.net.listeners import pacer as pacing
 from raftkv.net.listeners import tls_server
 from raftkv.net.listeners.grpc_call import NEW_STREAM_S
 from raftkv.net.listeners.http2_protocol import FEW_NEW_CALLS, Http2Protocol
-from raftkv.net.listeners.pacer import TURN_S, TimePerIteration
+from raftkv.net.listeners.pacer import ITERATION_S, TimePerIteration
 from raftkv.net.listeners.rpc import MethodCounts, Rpc
 from raftkv.net.listeners.tls_server import TlsServer
 from raftkv.pb.services import methods
@@ -27,11 +27,11 @@ from tests.net.listeners.test_http2_protocol import PUT, WATCH, Wire, answer_not
 from tests.support import PROGRAM_S, eventually
 
 LOGIN = methods()["etcdserverpb.Auth"]["Authenticate"]
-STREAMS_PER_TURN = int(TURN_S / NEW_STREAM_S) + 1
+STREAMS_PER_ITERATION = int(ITERATION_S / NEW_STREAM_S) + 1
 
 
 class Turns:
-    """Counts the turns of the event loop, and the events in each."""
+    """Counts the iterations of the event loop, and the events in each."""
 
     def __init__(self):
         self.number = 0
@@ -70,7 +70,7 @@ async def test_steps_beyond_the_time_of_a_turn_run_in_later_turns_in_order(turns
     def step(number):
         done.append(number)
         turns.note()
-        pacer.charge(TURN_S / 2)
+        pacer.charge(ITERATION_S / 2)
 
     for number in range(9):
         pacer.run(lambda number=number: step(number))
@@ -125,7 +125,9 @@ def connections(count, pacer, note):
     return opened
 
 
-@pytest.mark.parametrize(("method", "most"), [(WATCH, STREAMS_PER_TURN), (LOGIN, STREAMS_PER_TURN), (PUT, 200)])
+@pytest.mark.parametrize(
+    ("method", "most"), [(WATCH, STREAMS_PER_ITERATION), (LOGIN, STREAMS_PER_ITERATION), (PUT, 200)]
+)
 async def test_new_streams_and_logins_are_spread_over_turns_but_puts_are_not(turns, method, most):
     for protocol in connections(200, TimePerIteration(), lambda _: turns.note()):
         protocol.data_received(request(method, 1))
@@ -139,7 +141,7 @@ async def test_new_streams_and_logins_are_spread_over_turns_but_puts_are_not(tur
 async def test_a_single_call_does_not_wait_for_connections_that_open_many_streams(size):
     pacer, started = TimePerIteration(), []
     *heavy, light = connections(6, pacer, started.append)
-    pacer.charge(TURN_S)
+    pacer.charge(ITERATION_S)
 
     for protocol in heavy:
         protocol.data_received(b"".join(request(WATCH, number) for number in range(1, 200, 2)))
@@ -153,7 +155,7 @@ async def test_a_single_call_does_not_wait_for_connections_that_open_many_stream
 async def test_a_connection_keeps_its_place_unless_it_begins_many_calls(count, first):
     pacer, started = TimePerIteration(), []
     earlier, later = connections(2, pacer, started.append)
-    pacer.charge(TURN_S)
+    pacer.charge(ITERATION_S)
 
     earlier.data_received(b"".join(request(WATCH, 2 * at + 1) for at in range(count)))
     later.data_received(request(PUT, 1))
@@ -165,7 +167,7 @@ async def test_a_connection_keeps_its_place_unless_it_begins_many_calls(count, f
 async def test_a_value_that_looks_like_many_calls_is_put_once():
     pacer, started = TimePerIteration(), []
     (protocol,) = connections(1, pacer, started.append)
-    pacer.charge(TURN_S)
+    pacer.charge(ITERATION_S)
 
     protocol.data_received(request(PUT, 1, request(PUT, 3) * 2 * FEW_NEW_CALLS) + request(WATCH, 3))
 
@@ -175,10 +177,10 @@ async def test_a_value_that_looks_like_many_calls_is_put_once():
 
 async def test_a_large_step_runs_although_small_ones_use_up_every_turn():
     pacer, done = TimePerIteration(), []
-    pacer.charge(TURN_S)
+    pacer.charge(ITERATION_S)
 
     for _ in range(9):
-        pacer.run(lambda: (done.append("small"), pacer.charge(TURN_S)))
+        pacer.run(lambda: (done.append("small"), pacer.charge(ITERATION_S)))
     pacer.run(lambda: done.append("large"), is_large=True)
     await pacer.wait()
 
@@ -188,7 +190,7 @@ async def test_a_large_step_runs_although_small_ones_use_up_every_turn():
 async def test_a_delayed_connection_keeps_the_order_of_its_requests_and_reads_no_more():
     pacer, started = TimePerIteration(), []
     ((protocol, wire),) = connections(1, pacer, started.append).items()
-    pacer.charge(TURN_S)
+    pacer.charge(ITERATION_S)
 
     protocol.data_received(request(WATCH, 1))
     protocol.data_received(request(PUT, 3))
@@ -201,7 +203,7 @@ async def test_a_delayed_connection_keeps_the_order_of_its_requests_and_reads_no
 async def test_the_delayed_requests_of_a_lost_connection_are_dropped():
     pacer, started = TimePerIteration(), []
     ((protocol, wire),) = connections(1, pacer, started.append).items()
-    pacer.charge(TURN_S)
+    pacer.charge(ITERATION_S)
 
     protocol.data_received(request(WATCH, 1))
     wire.has_gone = True
@@ -247,7 +249,7 @@ async def serving(context, make_protocol=Echo):
 
 
 class Client:
-    """A TLS client whose steps the test takes, without a turn of the event loop between them."""
+    """A TLS client whose steps the test takes, without an iteration of the event loop between them."""
 
     def __init__(self, address, context):
         self.socket = socket.create_connection(address)
@@ -285,7 +287,7 @@ async def echoed(address, context):
 
 
 async def test_handshakes_that_end_together_are_spread_over_turns(contexts, turns, monkeypatch):
-    monkeypatch.setattr(pacing, "TURN_S", 1e-9)
+    monkeypatch.setattr(pacing, "ITERATION_S", 1e-9)
     async with serving(contexts[0], lambda: turns.note() or Echo()) as address:
         with ExitStack() as stack:
             clients = [stack.enter_context(Client(address, contexts[1])) for _ in range(40)]

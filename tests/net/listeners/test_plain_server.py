@@ -11,7 +11,7 @@ import pytest
 import uvloop
 
 from raftkv.net.listeners import plain_server
-from raftkv.net.listeners.plain_server import ACCEPTS_PER_TURN, PlainServer
+from raftkv.net.listeners.plain_server import ACCEPTS_PER_ITERATION, PlainServer
 from tests.support import eventually
 
 
@@ -25,7 +25,7 @@ class Arrivals(asyncio.Protocol):
 
 
 def test_a_burst_of_connections_is_accepted_in_few_turns_of_the_event_loop() -> None:
-    async def turns_for(count: int) -> int:
+    async def iterations_for(count: int) -> int:
         arrivals, turns = Arrivals(), 0
         with ExitStack() as stack:
             bound = socket.create_server(("127.0.0.1", 0), backlog=count)
@@ -39,7 +39,7 @@ def test_a_burst_of_connections_is_accepted_in_few_turns_of_the_event_loop() -> 
             await server.until_started()
         return turns
 
-    assert uvloop.run(turns_for(ACCEPTS_PER_TURN)) < 20
+    assert uvloop.run(iterations_for(ACCEPTS_PER_ITERATION)) < 20
 
 
 async def test_accepting_continues_after_a_lack_of_files(monkeypatch: pytest.MonkeyPatch) -> None:

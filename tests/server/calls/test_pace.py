@@ -11,7 +11,7 @@ async def test_tasks_continue_in_order_and_only_some_in_each_iteration() -> None
     pace, done = TasksPerIteration(10), list[int]()
 
     async def work(number: int) -> None:
-        await pace.turn()
+        await pace.wait()
         done.append(number)
 
     tasks = [asyncio.create_task(work(number)) for number in range(55)]
@@ -24,4 +24,4 @@ async def test_tasks_continue_in_order_and_only_some_in_each_iteration() -> None
 
     assert done == [number for number in range(55) if number != 12]
     assert most <= 10
-    await asyncio.wait_for(pace.turn(), 10)
+    await asyncio.wait_for(pace.wait(), 10)

@@ -226,7 +226,7 @@ async def test_a_json_stream_waits_for_a_slow_client() -> None:
         listener_to(served(OBSERVE, many=observe)) as (_, port),
         connected(port, request("/v3/election/observe", "{}")),
     ):
-        while True:  # Until it stops growing: no more in ten turns of the event loop with a pause each.
+        while True:  # Until it stops growing: no more in ten iterations of the event loop with a pause each.
             before = sent
             for _ in range(10):
                 await asyncio.sleep(0.02)

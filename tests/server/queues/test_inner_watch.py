@@ -17,7 +17,7 @@ def outbox_ids():
 
 async def test_a_stream_that_ends_before_it_is_woken_leaves_nothing_behind(tmp_path, monkeypatch):
     """In a storm of connections, streams end faster than they are woken."""
-    monkeypatch.setattr(watch, "WAKES_PER_TURN", 0)
+    monkeypatch.setattr(watch, "WAKES_PER_ITERATION", 0)
     async with waiting_at(tmp_path) as waiting:
         before = outbox_ids()
 

@@ -16,7 +16,7 @@ from unittest.mock import patch
 import raftkv.aio
 from raftkv.client.coordination import reader_queue
 from raftkv.offline.restoring import restore
-from raftkv.server.queues import turn_waiters
+from raftkv.server.queues import lock_waiters
 from raftkv.state.machine import jumps
 from tests.application.context import Context, Setting, call
 from tests.application.history import require
@@ -82,7 +82,7 @@ class Run(tier_six.Run):
         features, is_calm = draw_features(rng), self.seed % 3 == 0
         if self.seed % 4 == 3:
             features.append(FALLBACKS)
-            self._patches.enter_context(patch.object(turn_waiters, "WAITERS_MAX", 0))
+            self._patches.enter_context(patch.object(lock_waiters, "WAITERS_MAX", 0))
         if self.seed % 2:  # A few readers then count as a long queue.
             self._patches.enter_context(patch.object(reader_queue, "SHORT_KEYS_MAX", 2))
         snapshot_count = rng.choice((20, 10_000))

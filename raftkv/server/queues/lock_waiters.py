@@ -34,7 +34,7 @@ _Name = tuple[Caller, bytes, int]
 """The caller, the prefix and the slots. Callers cannot share a view, because their permissions can differ."""
 
 
-class TurnWaiters:
+class LockWaiters:
     """Implements `Store.WaitForTurn`."""
 
     def __init__(self, queues: KeyQueues, watches: WatchService) -> None:
@@ -71,7 +71,7 @@ class TurnWaiters:
             if not view.is_used:
                 self._closing[view] = asyncio.get_running_loop().call_later(LINGER_S, self._close, name, view)
         if not revision:
-            await self._pace.turn()  # This can happen to all waiters at once.
+            await self._pace.wait()  # This can happen to all waiters at once.
             if view.error is not None:
                 raise request_error(view.error.code, view.error.message, outcome=Outcome.NOT_APPLIED)
         return store_pb2.WaitForTurnResponse(revision=revision)

@@ -29,7 +29,7 @@ Caller = threading.Thread | asyncio.Task[Any]
 def this_task() -> Caller:
     """Return the running task."""
     task = asyncio.current_task()
-    assert task is not None, "only tasks take turns"
+    assert task is not None, "only a task can hold a mutex"
     return task
 
 
@@ -41,28 +41,28 @@ def running_task() -> asyncio.Task[Any] | None:
         return None
 
 
-class TurnTaker(Protocol):
+class MutexUser(Protocol):
     """A lock or an election."""
 
     def is_in_hands_of(self, caller: Caller) -> bool: ...
 
 
-class LocalTurn:
+class LocalMutex:
     """Lets one thread or task at a time use a shared object, such as a lock. Use it only on the client's event loop.
 
     Attributes:
-        number: number of the current or last turn, from 1.
-        left_behind: the `KeyQueue.enter` call of an earlier turn, if the key that it created was not deleted yet. That
-            key stays while its lease is renewed, and could be mistaken for the key of the next turn.
-        is_shared: whether the last caller that has asked for a turn wants a shared lock.
-        member: returns the lock or election of the last turn; None if it does not exist any more.
+        number: counts the acquisitions. The first one has the number 1.
+        left_behind: the `KeyQueue.enter` call of an earlier holder, if the key that it created was not deleted yet. That
+            key stays while its lease is renewed, and could be mistaken for the key of the next holder.
+        is_shared: whether the last caller that has asked for the mutex wants a shared lock.
+        member: returns the lock or election of the last holder; None if it does not exist any more.
     """
 
     def __init__(self) -> None:
         self.number = 0
         self.is_shared = False
         self.left_behind: asyncio.Future[Any] | None = None
-        self.member: Callable[[], TurnTaker | None] = lambda: None
+        self.member: Callable[[], MutexUser | None] = lambda: None
         # The reference to the task is weak, because a finished task would otherwise stay in memory together with its
         # result.
         self._holder: weakref.ref[Caller] | None = None
@@ -71,19 +71,19 @@ class LocalTurn:
 
     @property
     def holder(self) -> Caller | None:
-        """The thread or task whose turn it is; None if there is none, or it does not exist any more."""
+        """The thread or task that holds the mutex; None if there is none, or it does not exist any more."""
         return None if self._holder is None else self._holder()
 
     @property
     def is_free(self) -> bool:
-        """Whether it is nobody's turn. A holder that ends without a release keeps its turn until its lock is lost."""
+        """A holder that ends without a release keeps the mutex until its lock is lost."""
         return self._holder is None or (self._is_over() and not _is_alive(self.holder))
 
     async def take(self, caller: Caller, is_over: Callable[[], bool]) -> int:
-        """Begin a new turn for `caller`, after waiting for other callers if necessary. Returns its number for
+        """Acquire the mutex for `caller`, after waiting for other callers if necessary. Returns the number for
         `give_back`.
 
-        `is_over` returns whether the lock or election of this turn is lost.
+        `is_over` returns whether the lock or election of this holder is lost.
         """
         while self._waiting and self._waiting[0][1].get_loop().is_closed():  # It waits in the parent process.
             self._waiting.popleft()
@@ -92,13 +92,13 @@ class LocalTurn:
         return self.begin(caller, is_over)
 
     def begin(self, caller: Caller, is_over: Callable[[], bool]) -> int:
-        """Like `take`, if no other caller can have the turn."""
+        """Like `take`, if no other caller can hold the mutex."""
         self._holder, self._is_over = weakref.ref(caller), is_over
         self.number += 1
         return self.number
 
     def give_back(self, number: int) -> None:
-        """End turn `number`, and pass it to the next caller. Does nothing for an earlier turn."""
+        """Release the mutex to the next caller. Does nothing for an earlier `number`."""
         if number == self.number and self._holder is not None:
             self._pass_on()
 
@@ -136,7 +136,7 @@ def _is_alive(caller: Caller | None) -> bool:
     return caller.is_alive() if isinstance(caller, threading.Thread) else not caller.done()
 
 
-class _TransactionTurn(LocalTurn):
+class _TransactionMutex(LocalMutex):
     """Ends with its transaction, even if a signal has kept the caller from giving it back."""
 
     @property
@@ -148,7 +148,7 @@ class Contention:
     """Keys on which this client's transactions have recently conflicted. Transactions on these keys take turns."""
 
     def __init__(self) -> None:
-        self.turn = _TransactionTurn()
+        self.mutex = _TransactionMutex()
         self._conflicts: dict[bytes, float] = {}
 
     def note(self, keys: list[bytes]) -> None:

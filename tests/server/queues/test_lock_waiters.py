@@ -7,7 +7,7 @@ import pytest
 
 from raftkv.errors import InvalidArgument, ResourceExhausted, Unavailable
 from raftkv.pb import store_pb2
-from raftkv.server.queues import turn_waiters
+from raftkv.server.queues import lock_waiters
 from tests.server.gates import by_nobody
 from tests.server.queues.test_queue_view import PREFIX, Queue, settled
 from tests.support import WAIT_S
@@ -16,8 +16,8 @@ from tests.support import WAIT_S
 @pytest.fixture
 async def queue(monkeypatch):
     queue = Queue(1, 2, 3, 4)
-    monkeypatch.setattr(turn_waiters, "InnerWatch", lambda _service, _context, request, **_: queue.watch(request))
-    service = turn_waiters.TurnWaiters(SimpleNamespace(members=lambda *_: queue.read()), None)
+    monkeypatch.setattr(lock_waiters, "InnerWatch", lambda _service, _context, request, **_: queue.watch(request))
+    service = lock_waiters.LockWaiters(SimpleNamespace(members=lambda *_: queue.read()), None)
 
     def wait(member, slots=1, **fields):
         request = store_pb2.WaitForTurnRequest(
@@ -32,7 +32,7 @@ async def queue(monkeypatch):
 
 
 async def test_waiters_beyond_the_limit_are_refused_until_one_leaves(queue, monkeypatch):
-    monkeypatch.setattr(turn_waiters, "WAITERS_MAX", 1)
+    monkeypatch.setattr(lock_waiters, "WAITERS_MAX", 1)
     first = queue.wait(2)
 
     with pytest.raises(ResourceExhausted, match="too many waiters"):
@@ -45,7 +45,7 @@ async def test_waiters_beyond_the_limit_are_refused_until_one_leaves(queue, monk
 
 @pytest.mark.parametrize(("linger_s", "watches"), [(0, 2), (600, 1)])
 async def test_a_queue_is_watched_for_a_while_after_its_last_waiter(queue, monkeypatch, linger_s, watches):
-    monkeypatch.setattr(turn_waiters, "LINGER_S", linger_s)
+    monkeypatch.setattr(lock_waiters, "LINGER_S", linger_s)
     for _ in range(2):
         await queue.wait(1)
         await settled()
