@@ -24,7 +24,7 @@ from raftkv.lab.cluster import SERVE, LocalCluster, probe
 from raftkv.lab.cluster.links import PROXY_READY_TEXT, Mode, ProxyControl, Rule
 from raftkv.lab.cluster.ports import LOOPBACK, hold_ports, port_of
 from raftkv.pb import rpc_pb2
-from raftkv.transport.pace import PING_EVERY_S, SAMPLES_KEPT
+from raftkv.transport.link_monitor import PING_EVERY_S, SAMPLES_KEPT
 from tests.rigs.disks import disks_at
 from tests.rigs.scratch import scratch_directory
 

@@ -11,7 +11,7 @@ If the smaller ID answers calls but does not connect, the larger one opens the s
 
 - `transport.py`: manages all connections of a node.
 - `link.py`: queues the messages to one peer.
-- `pace.py`: measures the round trip to a peer, and reports the progress of large messages.
+- `link_monitor.py`: measures the round trip to a peer, and reports the progress of large messages.
 - `packed.py`: encodes the most frequent messages in fixed layouts.
 - `streams.py`: connects to peers, and reconnects after a failure.
 - `dialing.py`, `peer_stream.py`: implement gRPC streams over HTTP/2 on the event loop, without extra threads.

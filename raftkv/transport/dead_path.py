@@ -21,7 +21,7 @@ RECHECK_S: Final = 0.2
 
 
 def watch_path(stream: PeerStream) -> None:
-    """Watch the stream until it ends. The pings of `pace.py` ensure that there is something to acknowledge."""
+    """Watch the stream until it ends. The pings of `link_monitor.py` ensure that there is something to acknowledge."""
     if stream.ended.done() or stream.socket is None:
         return
     tcp = tcp_info(stream.socket)

@@ -71,7 +71,7 @@ class PeerDead:
 
 @immutable
 class PeerLoad:
-    """How busy a member is; see `raftkv.node.pacing` and `raftkv.node.health.peer_loads`."""
+    """How busy a member is; see `raftkv.node.write_throttle` and `raftkv.node.health.peer_loads`."""
 
     node: NodeId
     backlog_s: float

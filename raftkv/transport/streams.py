@@ -35,7 +35,7 @@ from raftkv.transport.events import (
 from raftkv.transport.failure_detection import has_died
 from raftkv.transport.handshake import Handshake, UnsupportedRelease
 from raftkv.transport.link import PeerLink, Pieces
-from raftkv.transport.pace import LinkMonitor
+from raftkv.transport.link_monitor import LinkMonitor
 from raftkv.transport.packed import packed_in, unpack
 from raftkv.transport.peer_stream import CLOSED, NotConnected, PeerStream, StreamRefused
 

@@ -14,8 +14,8 @@ from raftkv.node.health.leader_link import LeaderLink
 from raftkv.node.health.serving import Trouble
 from raftkv.node.lease_clock import LeaseClock
 from raftkv.node.load import Load
-from raftkv.node.pacing import SnapshotWaits
 from raftkv.node.snapshots import SnapshotSender
+from raftkv.node.write_throttle import SnapshotWaits
 from raftkv.server.lineage_guard import LineageGuard
 from raftkv.server.profiles import Profiles
 from raftkv.startup import own_address

@@ -17,7 +17,7 @@ import ssl
 from collections.abc import Callable
 from typing import Final, cast
 
-from raftkv.net.listeners.pacer import TimePerIteration
+from raftkv.net.listeners.time_per_iteration import TimePerIteration
 
 HANDSHAKE_RECORD: Final = b"\x16"
 """The first byte from a client that uses TLS (RFC 8446 §5.1)."""

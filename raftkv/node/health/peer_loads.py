@@ -6,7 +6,7 @@ longest recent stall, as a multiple of the watchdog's limit. A leader tells the 
 its own stall is `STRAIN_RATIO` times as long as that of a follower.
 
 Calm followers report nothing, so a leader whose disk hangs beside them is replaced as soon
-as its watchdog fires. The same report carries the backlog for `raftkv.node.pacing`.
+as its watchdog fires. The same report carries the backlog for `raftkv.node.write_throttle`.
 """
 
 from __future__ import annotations

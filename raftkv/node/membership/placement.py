@@ -20,7 +20,7 @@ from raftkv.node.health.round_trips import to_quorum
 from raftkv.pb.peer_pb2 import Candidacy
 from raftkv.raft import Raft, RoleName
 from raftkv.raft.types import NO_NODE, NodeId
-from raftkv.transport.pace import Distance
+from raftkv.transport.link_monitor import Distance
 
 NEAR_RATIO: Final = 2.0
 NEAR_MARGIN_S: Final = 0.005

@@ -26,7 +26,7 @@ from raftkv.state.machine.backlog import Backlog
 from raftkv.state.mvcc.store import Store
 
 PATIENCE_S: Final = 0.1
-"""A renewal waits this long for its turn. A busy member has a shorter backlog (`pacing`), and need not read it twice."""
+"""A renewal waits this long for its turn. A busy member has a shorter backlog (`write_throttle`), and need not read it twice."""
 RECHECK_S: Final = 0.5
 """Interval at which uncertain renewals are checked again. The entry that made them uncertain might have been applied."""
 READ_BYTES: Final = 1 << 20

@@ -1,7 +1,7 @@
 """The writes that wait to be proposed. Connections take turns, so that a flood delays other clients only briefly.
 
     connection 1   ████ ████ ████ ──┐
-    connection 2   ██ ──────────────┼─► in turns, by size ─► as fast as `pacing` allows ─┬─► next batch
+    connection 2   ██ ──────────────┼─► in turns, by size ─► as fast as `write_throttle` allows ─┬─► next batch
     the node's own commands, a small write of a quiet connection ────────────────────────┘
     renewals ──────────────────────────────────────────────────────────────────────────────► batches of their own
 

@@ -15,7 +15,7 @@ from raftkv.raft import RoleName
 from raftkv.raft.types import NO_NODE, NodeId
 from raftkv.server.last_drill import LastDrill
 from raftkv.transport import PeerTransport
-from raftkv.transport.pace import Distance
+from raftkv.transport.link_monitor import Distance
 
 log = logging.getLogger("raftkv.node")
 

@@ -28,7 +28,7 @@ from raftkv.node.requests.deadlines import Unanswered
 from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import mvcc_pb2, rpc_pb2
 from raftkv.server.calls.context import Context
-from raftkv.server.calls.pace import TasksPerIteration
+from raftkv.server.calls.tasks_per_iteration import TasksPerIteration
 from raftkv.server.queues.inner_watch import InnerWatch
 from raftkv.server.queues.queue_view import QueueView
 from raftkv.server.services.kv import KvService

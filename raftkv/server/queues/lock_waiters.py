@@ -17,7 +17,7 @@ from raftkv.pb import paths, store_pb2
 from raftkv.pb.key_queue_requests import key_of
 from raftkv.server.calls.context import Context
 from raftkv.server.calls.dispatch import Serve
-from raftkv.server.calls.pace import TasksPerIteration
+from raftkv.server.calls.tasks_per_iteration import TasksPerIteration
 from raftkv.server.queues.inner_watch import InnerWatch
 from raftkv.server.queues.key_queues import STEPS_AT_ONCE, KeyQueues
 from raftkv.server.queues.queue_view import READERS, QueueView

@@ -4,7 +4,7 @@ import pytest
 
 from raftkv.node.membership.placement import Move, Placement, Reason, better_leader
 from raftkv.pb.peer_pb2 import Candidacy
-from raftkv.transport.pace import Distance
+from raftkv.transport.link_monitor import Distance
 from tests.node.support import new_raft
 
 

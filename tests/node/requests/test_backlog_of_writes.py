@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from raftkv.node.pacing import WriteThrottle
 from raftkv.node.requests.admission import COMMANDS_MIN
 from raftkv.node.requests.requests import Requests
 from raftkv.node.requests.write_queue import Submission
+from raftkv.node.write_throttle import WriteThrottle
 from tests.node.support import Member, member
 from tests.support import eventually
 

@@ -70,7 +70,9 @@ def test_a_member_ends_after_a_bug_in(servers, methods):
 
 
 def test_a_member_ends_if_it_can_accept_no_more_connections(servers):
-    with broken_member(servers, "raftkv.net.listeners.pacer.TimePerIteration.wait", "--auto-tls", scheme="https") as (
+    with broken_member(
+        servers, "raftkv.net.listeners.time_per_iteration.TimePerIteration.wait", "--auto-tls", scheme="https"
+    ) as (
         process,
         port,
     ):

@@ -14,7 +14,7 @@ from raftkv.pb.settings_pb2 import ClusterSettings
 from raftkv.raft import Membership, MembershipChange, MembershipChangeRefused, Raft, RaftConfig, RoleName
 from raftkv.raft.lag import Lag
 from raftkv.raft.types import HardState, SnapshotMeta
-from raftkv.transport.pace import Distance
+from raftkv.transport.link_monitor import Distance
 
 STEP_S = 1.0
 

@@ -17,11 +17,11 @@ from unittest.mock import patch
 
 from raftkv.net.tcp_info import TCP_NOTSENT_LOWAT, TcpInfo, tcp_info
 from raftkv.node.health import watchdogs
-from raftkv.node.pacing import WriteThrottle
+from raftkv.node.write_throttle import WriteThrottle
 from raftkv.server import Server
 from raftkv.storage import WalOptions, wal
 from raftkv.transport import transport
-from raftkv.transport.pace import LinkMonitor
+from raftkv.transport.link_monitor import LinkMonitor
 from tests.sim.swarm import MS
 from tests.sim.tier_three.fakes import Records, faked
 from tests.sim.tier_three.network import HostProcess, Network, Socket

@@ -16,7 +16,7 @@ from unittest.mock import patch
 
 from raftkv.client.transport import channel, endpoint
 from raftkv.errors import Unavailable
-from raftkv.net.listeners import listener, pacer
+from raftkv.net.listeners import listener, time_per_iteration
 from raftkv.node import ApplyQueue
 from raftkv.node.health.flight_record import FlightRecord
 from raftkv.raft.tie_breaker import TieBreakerRecord
@@ -29,7 +29,7 @@ from raftkv.startup import earlier_cluster, force_new_cluster, join, node_proces
 from raftkv.state.machine import StateMachine, StoreLimits
 from raftkv.storage import DataDir, WalOptions, WalQueue, set_aside, wal
 from raftkv.transport import dialing, failure_detection, transport
-from raftkv.transport.pace import LinkMonitor
+from raftkv.transport.link_monitor import LinkMonitor
 from tests.sim.swarm import MS
 from tests.sim.tier_three.network import Network, PlainServer
 from tests.sim.tier_two.loop import PROCESS
@@ -156,7 +156,7 @@ def faked(network: Network, records: Records, looked_at: Callable[[Any, StateMac
         set_aside: {"time": SimpleNamespace(strftime=time.strftime, gmtime=lambda: time.gmtime(network.time()))},
         wal: {"WalOptions": lambda: LOG},
         endpoint: {"_random": random.Random(0)},
-        pacer: {"time": SimpleNamespace(perf_counter=network.time)},
+        time_per_iteration: {"time": SimpleNamespace(perf_counter=network.time)},
         secrets: {"randbits": rng.getrandbits, "randbelow": rng.randrange},
         listener: {"bound_sockets": network.bound_sockets, "PlainServer": PlainServer},
         # The simulated network connects to a host by its name, and its round trip never changes.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from raftkv.server.calls.pace import TasksPerIteration
+from raftkv.server.calls.tasks_per_iteration import TasksPerIteration
 
 
 async def test_tasks_continue_in_order_and_only_some_in_each_iteration() -> None:

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftkv.node import pacing
-from raftkv.node.pacing import SnapshotWaits, WriteThrottle
+from raftkv.node import write_throttle
+from raftkv.node.write_throttle import SnapshotWaits, WriteThrottle
 from raftkv.raft.progress import ProgressState
 from raftkv.transport.events import PeerCondition, PeerConnected, PeerLoad, PeerLost, SnapshotSlow
 from tests.node.support import new_raft, peers_after
@@ -38,7 +38,7 @@ class Model:
             self.waiting_bytes -= applied
             if peer_s:
                 self.peers.handle(PeerLoad(2, peer_s, 0.0), self.now_s)
-            pacer.help(self.peers.backlogs_s(self.now_s - pacing.SILENT_S))
+            pacer.help(self.peers.backlogs_s(self.now_s - write_throttle.SILENT_S))
             pacer.update(self.now_s, waiting_bytes=int(self.waiting_bytes), members=3, has_queued=self.queued_bytes > 1)
             self.queued_bytes = min(self.queued_bytes + offered * TICK_S, SPEED)
             proposed = math.ceil(min(self.queued_bytes, max(0, pacer.allowance_bytes)))
@@ -61,7 +61,7 @@ def test_a_flood_gets_the_full_speed_with_a_short_backlog() -> None:
     model = Model()
 
     assert model.run(10, offered=3 * SPEED) == pytest.approx(SPEED, rel=0.02)
-    assert model.pacer.backlog_s < 2 * pacing.OWN_TARGET_S
+    assert model.pacer.backlog_s < 2 * write_throttle.OWN_TARGET_S
     assert model.pacer.slowed_shares == {1: pytest.approx(1, abs=0.05)}
 
 
@@ -86,12 +86,12 @@ def test_a_member_that_is_far_behind_slows_the_others_down_to_a_floor() -> None:
     model = Model()
     model.run(1, offered=SPEED)
 
-    assert model.run(10, offered=SPEED, peer_s=60) == pytest.approx(pacing.HELP_SHARE * SPEED, rel=0.05)
+    assert model.run(10, offered=SPEED, peer_s=60) == pytest.approx(write_throttle.HELP_SHARE * SPEED, rel=0.05)
     assert model.pacer.slowed_by == 2
 
 
 def test_the_slowest_member_still_serves_its_own_clients() -> None:
-    model = Model(waiting_bytes=pacing.PEER_TARGET_S * SPEED)
+    model = Model(waiting_bytes=write_throttle.PEER_TARGET_S * SPEED)
 
     assert model.run(2, offered=SPEED, others=0.9 * SPEED) > 0.09 * SPEED
 
@@ -102,7 +102,7 @@ def test_a_follower_gets_help_for_its_snapshots_once_per_connection() -> None:
         SimpleNamespace(status=lambda: SimpleNamespace(followers={2: follower})), peers := peers_after()
     )
     waits.began(2, 0.0)
-    assert (waits.waiting(1.0), waits.waiting(pacing.SNAPSHOT_HELP_S + 1)) == (2, 0)
+    assert (waits.waiting(1.0), waits.waiting(write_throttle.SNAPSHOT_HELP_S + 1)) == (2, 0)
 
     waits.began(2, 100.0)
     assert waits.waiting(101.0) == 0
@@ -117,7 +117,7 @@ def test_a_follower_gets_help_for_its_snapshots_once_per_connection() -> None:
 def test_the_report_of_a_silent_member_expires() -> None:
     model = Model()
     model.run(2, offered=3 * SPEED, peer_s=60)
-    model.run(pacing.SILENT_S + 0.1, offered=3 * SPEED)
+    model.run(write_throttle.SILENT_S + 0.1, offered=3 * SPEED)
 
     assert model.run(1, offered=3 * SPEED) > 0.9 * SPEED
 
@@ -135,10 +135,10 @@ def test_a_member_that_catches_up_reports_its_backlog_and_accepts_entries() -> N
 def test_a_member_whose_backlog_does_not_shrink_is_left_behind_until_it_has_caught_up() -> None:
     model = Model()
 
-    model.run(2 * pacing.PATIENCE_S + 2, offered=0, others=2 * SPEED)
+    model.run(2 * write_throttle.PATIENCE_S + 2, offered=0, others=2 * SPEED)
     assert (model.pacer.reported_backlog_s, model.pacer.is_full) == (0, True)
 
-    model.run(2 * pacing.PATIENCE_S + 3, offered=0)
+    model.run(2 * write_throttle.PATIENCE_S + 3, offered=0)
     assert not model.pacer.is_left_behind
 
 
@@ -146,9 +146,9 @@ def test_a_member_whose_backlog_does_not_shrink_is_left_behind_until_it_has_caug
 def test_a_member_that_has_missed_more_than_it_can_hold_gets_help_while_it_comes_closer(
     received: int, is_left_behind: bool
 ) -> None:
-    model = Model(waiting_bytes=pacing.WAITING_BYTES_MAX + SPEED)
+    model = Model(waiting_bytes=write_throttle.WAITING_BYTES_MAX + SPEED)
 
-    for second in range(3 * int(pacing.PATIENCE_S)):
+    for second in range(3 * int(write_throttle.PATIENCE_S)):
         model.pacer.ignored(10_000 - received * second)
         model.run(1, offered=0, others=SPEED)
 
@@ -160,7 +160,7 @@ def test_a_member_that_applies_nothing_reports_no_backlog() -> None:
     model = Model(waiting_bytes=10 * SPEED)
     model.run(1, offered=0)
 
-    model.run(pacing.SILENT_S + 0.1, offered=0, speed=0)
+    model.run(write_throttle.SILENT_S + 0.1, offered=0, speed=0)
 
     assert model.pacer.reported_backlog_s == 0
     assert not model.pacer.is_catching_up
@@ -179,7 +179,7 @@ def test_only_a_slow_minority_gets_no_help(speeds: dict[int, float], expected: s
     reports = [PeerCondition(node, 1, 0, speed=speed) for node, speed in speeds.items()]
     peers = peers_after(*map(PeerConnected, speeds), *reports)
 
-    assert pacing.stragglers(new_raft(voters=(1, 2, 3)), peers, 0.0, SPEED) == expected
+    assert write_throttle.stragglers(new_raft(voters=(1, 2, 3)), peers, 0.0, SPEED) == expected
 
 
 def test_a_member_gets_no_help_while_it_keeps_restarting() -> None:
@@ -188,7 +188,7 @@ def test_a_member_gets_no_help_while_it_keeps_restarting() -> None:
     for now_s in (0, 3, 6, 9, 100):
         peers.handle(PeerLost(3), now_s)
         peers.handle(PeerConnected(3), now_s)
-        found.append(3 in pacing.stragglers(new_raft(voters=(1, 2, 3)), peers, now_s, SPEED))
+        found.append(3 in write_throttle.stragglers(new_raft(voters=(1, 2, 3)), peers, now_s, SPEED))
 
     assert found == [False, False, True, True, False]
 

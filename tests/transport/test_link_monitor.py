@@ -10,10 +10,10 @@ import pytest
 
 from raftkv.errors import PeerError
 from raftkv.pb import peer_pb2
-from raftkv.transport import link, pace
+from raftkv.transport import link, link_monitor
 from raftkv.transport.events import RoundTripMeasured
 from raftkv.transport.link import Pieces
-from raftkv.transport.pace import SLOW_AFTER_REPORTS, SLOW_ROUND_TRIP_S, LinkMonitor
+from raftkv.transport.link_monitor import SLOW_AFTER_REPORTS, SLOW_ROUND_TRIP_S, LinkMonitor
 from tests.support import eventually
 from tests.transport.test_transport import append, connected, heartbeat, peers
 
@@ -44,7 +44,7 @@ async def test_a_heartbeat_overtakes_a_large_entry_that_is_being_sent(tmp_path: 
 
 
 async def test_both_nodes_learn_that_a_message_arrives_slowly(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pace, "PROGRESS_EVERY_S", 0.0)
+    monkeypatch.setattr(link_monitor, "PROGRESS_EVERY_S", 0.0)
     async with peers(tmp_path) as (one, two):
         await connected(one, two)
 
@@ -61,7 +61,7 @@ async def test_both_nodes_learn_that_a_message_arrives_slowly(tmp_path: Path, mo
 )
 def test_a_link_is_short_after_a_fast_ping_unless_later_ones_stay_slow(monkeypatch, pings_ms, is_short) -> None:
     loop, events = SteppedLoop(), [RoundTripMeasured(2, 0.0)]
-    monkeypatch.setattr(pace.asyncio, "get_running_loop", lambda: loop)
+    monkeypatch.setattr(link_monitor.asyncio, "get_running_loop", lambda: loop)
     monitor = LinkMonitor(2, SimpleNamespace(socket=None, ended=Future(), send=lambda _: None), events.append)
     monitor.start()
 

@@ -15,12 +15,12 @@ from raftkv.net.certificates import make_self_signed
 from raftkv.net.grpc_messages import framed
 from raftkv.net.http2 import frames
 from raftkv.net.http2.hpack import encode
-from raftkv.net.listeners import pacer as pacing
+from raftkv.net.listeners import time_per_iteration as pacing
 from raftkv.net.listeners import tls_server
 from raftkv.net.listeners.grpc_call import NEW_STREAM_S
 from raftkv.net.listeners.http2_protocol import FEW_NEW_CALLS, Http2Protocol
-from raftkv.net.listeners.pacer import ITERATION_S, TimePerIteration
 from raftkv.net.listeners.rpc import MethodCounts, Rpc
+from raftkv.net.listeners.time_per_iteration import ITERATION_S, TimePerIteration
 from raftkv.net.listeners.tls_server import TlsServer
 from raftkv.pb.services import methods
 from tests.net.listeners.test_http2_protocol import PUT, WATCH, Wire, answer_nothing
