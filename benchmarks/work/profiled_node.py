@@ -18,7 +18,14 @@ PACKAGES: Final = ("net", "server", "node", "raft", "transport", "storage", "sta
 COUNTERS: Final = (*PACKAGES, "passes", "messages")
 """The Python calls of each package, the passes through the node, and the Raft messages that were sent."""
 TOTALS: Final = {"calls": "Python calls", "passes": "passes", "system_calls": "system calls", "messages": "messages"}
-TICKS: Final = ("Ticker._run", "Ticker.take", "Ticker.plan", "Node._tick", "Node._look_around", "Node._spare_ticks")
+TICKS: Final = (
+    "Ticker._run",
+    "Ticker.take",
+    "Ticker.plan",
+    "Node._tick",
+    "Node._check_health_and_peers",
+    "Node._spare_ticks",
+)
 """The work of these functions depends on the time that has passed. It is counted apart, in a second set of counters."""
 PASS: Final = "Node._advance"
 SEND: Final = "PeerTransport.send"

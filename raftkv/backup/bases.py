@@ -82,7 +82,7 @@ class ImportWatch:
         self._log_bytes = 0
         self._grown_at = self._began_at = -math.inf
 
-    def look(self, log_bytes: int, now_s: float) -> None:
+    def sample(self, log_bytes: int, now_s: float) -> None:
         if not 0 <= log_bytes - self._log_bytes < IMPORT_BYTES:
             if now_s - self._grown_at > POLL_INTERVAL_S:
                 self._began_at = now_s
@@ -124,11 +124,11 @@ class BaseKeeper:
             board.base = span.bases[-1] if span.bases else None
             self._retry_at = -math.inf  # Without a base, no write of the new timeline can be restored.
         if time.monotonic() - self._looked_at > POLL_INTERVAL_S:
-            self._look(span)
-        self._import.look(span.log_bytes, time.monotonic())
+            self._read_new_bases(span)
+        self._import.sample(span.log_bytes, time.monotonic())
         confirmed = board.confirmed()
         if confirmed and confirmed[1].timeline_id == self._timeline_id and self._why_due(*confirmed):
-            self._look(span)
+            self._read_new_bases(span)
             if why := self._why_due(*confirmed):
                 self._attempt(*confirmed, why)
 
@@ -145,7 +145,7 @@ class BaseKeeper:
             raise
         self._pause_s = 0.0
 
-    def _look(self, span: Span) -> None:
+    def _read_new_bases(self, span: Span) -> None:
         """Read the bases that were stored since the last call."""
         while self._archive.has(base_name(span.number, self._count + 1)):
             with suppress(Damage):  # The verification reports it.
@@ -209,7 +209,7 @@ class BaseKeeper:
             self._delete_parts(span, base)  # Another process was faster.
         if self._board.needs_base:
             self._repaired_at = time.monotonic()
-        self._look(span)
+        self._read_new_bases(span)
 
     def _download(self, preferred: str) -> tuple[str, int]:
         """Download a snapshot from a member that has not failed, and return its endpoint and the size."""

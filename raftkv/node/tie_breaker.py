@@ -150,9 +150,9 @@ class TieBreaker:
     def ask(self, request: TieBreak) -> None:
         """Send a request as soon as no other one is in progress. It replaces a request that still waits."""
         self._next = request
-        self.look()
+        self.poll()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Read the record now, or send the waiting request, unless a write is in progress. The node calls this when it
         starts, and when the member table might name another record.
         """
@@ -204,7 +204,7 @@ class TieBreaker:
             self._begin()
         elif self.content is not None or self.trouble:
             delay_s = self._read_s / READS_PER_INTERVAL if self.trouble else self._read_s
-            self._timer = self._loop.call_later(delay_s, self.look)
+            self._timer = self._loop.call_later(delay_s, self.poll)
 
     async def _execute(self, request: TieBreak | None) -> TieBreakerRecord | None:
         """Send a request, and return the record's new content; None if it is unknown."""

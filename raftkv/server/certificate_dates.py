@@ -18,7 +18,7 @@ class CertificateDates:
         self._files = list(_files(config))
         self._found = WatchedFiles((path for _, path in self._files), self._read)
 
-    async def look(self) -> list[report_pb2.Certificate]:
+    async def poll(self) -> list[report_pb2.Certificate]:
         """Return the earliest expiry date in each file. Unreadable files are skipped; the node's log reports them."""
         await refresh([self._found])
         return self._found.value

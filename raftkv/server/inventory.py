@@ -56,7 +56,7 @@ class Paced(Generic[T]):
         self._result: T | None = None
         self._next_at = 0.0
 
-    async def look(self, wait_s: float | None) -> T | None:
+    async def poll(self, wait_s: float | None) -> T | None:
         """Repeat the work if that is due, and wait for it for a while. Returns None if there is no result yet, or if
         the node could not read its store.
         """
@@ -111,7 +111,7 @@ class Inventory:
         return Names(sorted(self._known_queues), found.is_cut), spent_s
 
     async def _search_schedules(self) -> tuple[Names, float]:
-        await self.queues.look(NAMESPACES_WAIT_S)
+        await self.queues.poll(NAMESPACES_WAIT_S)
         return await _search(self._node, partial(_schedules, self._namespaces))
 
 

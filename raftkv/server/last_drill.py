@@ -25,7 +25,7 @@ class LastDrill:
         self._revision = 0
         self._result: DrillResult | None = None
 
-    async def look(self) -> DrillResult | None:
+    async def poll(self) -> DrillResult | None:
         """Return the result of the last drill; the last known result if the state machine is busy."""
         if (revision := self._machine.revision) != self._revision:
             with suppress(RequestError):

@@ -41,7 +41,7 @@ class Systemd:
 
     def __init__(self, address: str = "", *, watchdog_s: float = 0.0, extend_every_s: float = EXTEND_EVERY_S) -> None:
         self._address = "\0" + address[1:] if address.startswith("@") else address
-        self._look_s = min(POLL_INTERVAL_S, watchdog_s / BEATS) if watchdog_s else POLL_INTERVAL_S
+        self._poll_interval_s = min(POLL_INTERVAL_S, watchdog_s / BEATS) if watchdog_s else POLL_INTERVAL_S
         self._extend_every_s = extend_every_s
         self._status = ""
         self._waits_for = ""
@@ -101,7 +101,7 @@ class Systemd:
             if ready.done() and not is_told and (is_told := self.tell("READY=1")):
                 log.debug("systemd was told that this member serves")
             self._report(node, *(() if is_told else (_EXTEND,)))
-            await asyncio.wait([node.stopped if ready.done() else ready], timeout=self._look_s)
+            await asyncio.wait([node.stopped if ready.done() else ready], timeout=self._poll_interval_s)
         await asyncio.wait([node.stopped])
 
     def _report(self, node: Node, *others: str) -> None:

@@ -38,11 +38,11 @@ class ProcessRef:
     @classmethod
     def of(cls, pid: int) -> ProcessRef:
         """Return a reference to the process that has this PID now. If there is none, its state is DEAD."""
-        return cls(pid=pid, started=_look(pid)[1])
+        return cls(pid=pid, started=_read_state(pid)[1])
 
     @property
     def state(self) -> ProcessState:
-        state, started = _look(self.pid)
+        state, started = _read_state(self.pid)
         return state if started == self.started else ProcessState.DEAD
 
     @property
@@ -202,12 +202,12 @@ def _ps(*arguments: str) -> bytes:
     return subprocess.run(["ps", *arguments], capture_output=True, check=False, env=environment).stdout  # noqa: S603, S607
 
 
-def _look(pid: int) -> tuple[ProcessState, str]:
+def _read_state(pid: int) -> tuple[ProcessState, str]:
     """Return the state and the start time (``<boot>:<clock ticks>``) of the process with this PID."""
     if pid <= 0:
         return ProcessState.DEAD, ""
     if not _PROC.joinpath("self").exists():
-        return _look_with_ps(pid)
+        return _read_state_with_ps(pid)
     try:
         # Skip the name of the process in /proc/PID/stat, which is in parentheses and might itself contain parentheses.
         fields = (_PROC / str(pid) / "stat").read_bytes().rpartition(b")")[2].decode().split()
@@ -227,7 +227,7 @@ def _has_other_threads(pid: int) -> bool:
         return False
 
 
-def _look_with_ps(pid: int) -> tuple[ProcessState, str]:
+def _read_state_with_ps(pid: int) -> tuple[ProcessState, str]:
     letters, _, started = _ps("-o", "stat=", "-o", "lstart=", "-p", str(pid)).decode().strip().partition(" ")
     return (_state(letters[0]), started.strip()) if letters else (ProcessState.DEAD, "")
 

@@ -12,7 +12,7 @@ MB = 10**6
 def seconds_of_import(log_bytes_at):
     watch, found = ImportWatch(), []
     for second in range(1000):
-        watch.look(log_bytes_at(second), second)
+        watch.sample(log_bytes_at(second), second)
         found += [second] * watch.is_running
     return found
 

@@ -53,10 +53,10 @@ class Node:
     def __init__(self) -> None:
         self.spare_ticks = 1
         self.looks: list[Elapsed | None] = []
-        self.ticker = Ticker(TICK_S, self.look)
+        self.ticker = Ticker(TICK_S, self.poll)
         self.ticker.start()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         self.looks.append(self.ticker.take())
         self.ticker.plan(self.spare_ticks)
 
@@ -95,9 +95,9 @@ def test_an_event_counts_the_ticks_before_it(loop: Loop) -> None:
     loop.pass_by(1)
 
     loop.pass_by(2.5)
-    node.look()
+    node.poll()
     loop.pass_by(0.2)
-    node.look()
+    node.poll()
 
     assert node.looks[1:] == [Elapsed(2, 0, 0.0), None]
     loop.pass_by(4.3)
@@ -110,7 +110,7 @@ def test_an_earlier_deadline_is_not_missed(loop: Loop) -> None:
     loop.pass_by(1)
 
     node.spare_ticks = 1
-    node.look()
+    node.poll()
     loop.pass_by(3)
 
     assert node.looks[2:] == [Elapsed(1, 0, 0.0)] * 3
@@ -124,8 +124,8 @@ def test_events_within_one_tick_do_not_postpone_the_timer(loop: Loop) -> None:
     timers_set = len(loop.timers)
 
     node.spare_ticks = 5
-    node.look()
-    node.look()
+    node.poll()
+    node.poll()
 
     assert len(loop.timers) == timers_set
 
@@ -149,6 +149,6 @@ def test_a_stopped_ticker_counts_nothing(loop: Loop) -> None:
 
     node.ticker.stop()
     loop.pass_by(10)
-    node.look()
+    node.poll()
 
     assert node.looks == [None]

@@ -148,7 +148,7 @@ async def test_a_record_that_hangs_delays_no_write(tmp_path: Path) -> None:
     record = Record()
     async with pair(tmp_path, record, dataclasses.replace(CONFIG, tie_breaker_call_s=0.05)) as members:
         record.hangs = True
-        members[1].node.tie_breaker.look()
+        members[1].node.tie_breaker.poll()
 
         await members[1].put(b"key")
         await eventually(lambda: members[1].node.tie_breaker.trouble == "no answer in time")

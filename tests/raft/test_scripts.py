@@ -75,7 +75,7 @@ class Script:
                 self.expect_read(int(node), int(context), tail.strip())
             case ["expect", what, *nodes]:
                 for node in nodes:
-                    assert self.look(what, node) == " ".join(tail.split()), f"{what} of {node}"
+                    assert self.poll(what, node) == " ".join(tail.split()), f"{what} of {node}"
             case _:
                 self.act(words, tail)
 
@@ -130,7 +130,7 @@ class Script:
             case _:
                 raise ValueError(f"unknown command {words}")
 
-    def look(self, what: str, node: str) -> str:
+    def poll(self, what: str, node: str) -> str:
         group = self.group
         if what == "state":
             leader, follower = numbers(node.replace(">", " "))

@@ -36,7 +36,7 @@ def work():
 
 async def result_of(search):
     async with asyncio.timeout(30):
-        while (found := await search.look()).unchecked:  # noqa: ASYNC110 - a report is the only way to ask
+        while (found := await search.poll()).unchecked:  # noqa: ASYNC110 - a report is the only way to ask
             await asyncio.sleep(0.01)
     return found
 
@@ -61,7 +61,7 @@ async def test_a_search_that_yields_to_logins_continues_at_the_next_report(work)
     users = {f"user{number}": user_with(b"") for number in range(NAMES_MAX + 2)}
     search = EmptyPasswords(lambda: UserTable(users=users), work)
     work.is_full = True
-    assert (await search.look()).unchecked == len(users)
+    assert (await search.poll()).unchecked == len(users)
 
     work.is_full = False
     found = await result_of(search)

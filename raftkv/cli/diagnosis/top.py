@@ -52,12 +52,12 @@ def top(settings: Settings, interval: float, once: bool) -> None:
         if once or not sys.stdout.isatty():
             time.sleep(interval)
             console = Console(width=None if sys.stdout.isatty() else PLAIN_WIDTH)
-            console.print(_look(screen, reports))
+            console.print(_render(screen, reports))
             return
         with Live(console=Console(), screen=True, auto_refresh=False) as live, _keys() as key_within:
             is_wanted = True
             while is_wanted:
-                live.update(_look(screen, reports), refresh=True)
+                live.update(_render(screen, reports), refresh=True)
                 is_wanted = key_within(interval) not in (b"q", b"Q")
 
 
@@ -89,7 +89,7 @@ def _keys() -> Iterator[Callable[[float], bytes]]:
         termios.tcsetattr(keyboard, termios.TCSADRAIN, before)
 
 
-def _look(screen: Screen, reports: Reports) -> RenderableType:
+def _render(screen: Screen, reports: Reports) -> RenderableType:
     """Return the current state of the cluster, or the last known one with the error if no member answers."""
     try:
         screen.add(reports.ask())

@@ -86,12 +86,12 @@ class Migration:
             async_client_of(replace(self._destination, command_timeout=CALL_S)) as destination,
             Leases(source, destination) as leases,
         ):
-            total = await self._look(source, destination)
+            total = await self._check_clusters(source, destination)
             with self._progress:
                 copy = Copy(source, destination, self._prefix, leases, tell=self._progress.tell)
                 return await self._migrate(source, destination, copy, total, is_to_end)
 
-    async def _look(self, source: AsyncClient, destination: AsyncClient) -> int:
+    async def _check_clusters(self, source: AsyncClient, destination: AsyncClient) -> int:
         """Check that both clusters are suitable for a migration, and return the number of keys to copy."""
         theirs = await source.status(timeout=self._source.command_timeout)
         ours = await destination.status(timeout=self._destination.command_timeout)

@@ -164,7 +164,7 @@ class AsyncObservation(AsyncFeed[KeyValue]):
         try:
             async with limit:
                 while not self._pending:
-                    await self._look(is_patient=wait != 0)
+                    await self._wait_for_change(is_patient=wait != 0)
         except TimeoutError:
             is_late = limit.expired()
             if not is_late:
@@ -174,7 +174,7 @@ class AsyncObservation(AsyncFeed[KeyValue]):
             raise not_in_time(_NOTHING_NEW, timeout)
         return self._pending.popleft()
 
-    async def _look(self, *, is_patient: bool) -> None:
+    async def _wait_for_change(self, *, is_patient: bool) -> None:
         """Wait for changes. Unless `is_patient`, raise DeadlineExceeded if none has arrived."""
         if self._closed:
             raise _closed_error()

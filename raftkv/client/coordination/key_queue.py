@@ -249,7 +249,7 @@ class KeyQueue:
                 if failed.failure.code is Code.RESOURCE_EXHAUSTED:
                     log.info("%r waits with a watch: %s", place.key, failed.failure.message)
                 # The read waits until the cluster serves again.
-                if failed.failure.is_transient and await self._look(place) is not None:
+                if failed.failure.is_transient and await self._read_entry(place) is not None:
                     continue
                 return None
             return replace(place, seen_at=max(place.seen_at, seen.revision)) if seen.revision else None
@@ -266,7 +266,7 @@ class KeyQueue:
             revision, first = await self.owner(timeout=math.inf)
             if first is not None and place.is_same(first):
                 return replace(place, seen_at=revision)
-            (_, before), seen = await asyncio.gather(self._last_before(place), self._look(place))
+            (_, before), seen = await asyncio.gather(self._last_before(place), self._read_entry(place))
             if seen is None:
                 return None
             if (ahead := before or first) is not None:
@@ -287,7 +287,7 @@ class KeyQueue:
         """
         seen: QueueEntry | None = place
         while seen is not None and seen.revision == place.revision:
-            seen = None if await self._has_left(seen) else await self._look(seen, or_copy=True)
+            seen = None if await self._has_left(seen) else await self._read_entry(seen, or_copy=True)
         return seen
 
     async def leave(self, place: QueueEntry, *, timeout: float, revokes: bool = False) -> bool:
@@ -320,7 +320,7 @@ class KeyQueue:
         """Return the revision at which the queue was read, and the key directly before the member's key."""
         return await self.find(lambda: requests.last_before(self.prefix, place.revision), timeout)
 
-    async def _look(self, place: QueueEntry, *, or_copy: bool = False) -> QueueEntry | None:
+    async def _read_entry(self, place: QueueEntry, *, or_copy: bool = False) -> QueueEntry | None:
         """Return a member's current key; None if the member has left."""
         request = rpc_pb2.RangeRequest(key=place.key)  # With `keys_only`, etcd 3.7 leaves out the lease.
         found = await self._read(lambda: calls.range_page(request), math.inf)

@@ -61,7 +61,7 @@ class ReaderQueue(KeyQueue):
                 if not await self._has_left(writer):
                     break  # The events are compacted.
             else:
-                return await self._look(place)
+                return await self._read_entry(place)
         return None if writers is None else place
 
     async def _writers_before(self, place: QueueEntry, timeout: float) -> list[QueueEntry] | None:

@@ -334,7 +334,7 @@ class Dispatcher:
             if await search.wait(len(self._seats())):
                 await self._prepare_bids()
         elif orders.is_held_up:
-            if await search.look(len(self._seats())):
+            if await search.has_free_job(len(self._seats())):
                 await self._prepare_bids()
             orders.is_held_up = search.has_abandoned_next()
             if search.has_foreign:

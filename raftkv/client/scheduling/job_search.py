@@ -77,12 +77,12 @@ class JobSearch:
             had_claims = self.has_claims
             if self._events is not None:
                 await self._follow(self._events)
-            elif not await self.look(wanted):
+            elif not await self.has_free_job(wanted):
                 self._events = watch_from(self._requests.home, self._revision + 1, prefix=self._store.prefix)
             if self._free or (self.has_claims and not had_claims):
                 return bool(self._free)
 
-    async def look(self, wanted: int) -> bool:
+    async def has_free_job(self, wanted: int) -> bool:
         """Return whether a job is free, without waiting for one."""
         if len(self._free) < min(wanted, self.backlog) or not self._free or time.monotonic() > self._fresh_until:
             await self._read(wanted)

@@ -112,13 +112,13 @@ class DirectLine:
             if self._user.get(None) is turn:
                 self._user.clear()
 
-    def _look(self, channel: Channel, connection: Connection) -> None:
+    def _check_idle(self, channel: Channel, connection: Connection) -> None:
         """On the event loop, hang up as soon as the line is idle or the engine's connection has ended."""
         if channel is self._channel:
             connection.call_at_end(self.hang_up)  # A stopping server waits for its clients to disconnect.
             if not connection.is_ready or time.monotonic() - self._used_at > IDLE_S:
                 self.hang_up()
-            connection.loop.call_later(POLL_INTERVAL_S, self._look, channel, connection)
+            connection.loop.call_later(POLL_INTERVAL_S, self._check_idle, channel, connection)
 
     def abort(self) -> None:
         """Close the socket without sending anything. Only the line's user or a forked child may call this."""
@@ -161,7 +161,7 @@ class DirectLine:
         if self._channel is None:
             self._beside = connection, connection.token
             self._channel = self._access.dial_blocking(connection.address, OPEN_S)
-            _call_soon(connection, self._look, self._channel, connection)
+            _call_soon(connection, self._check_idle, self._channel, connection)
             self._require_own_cluster(connection.address, metadata)
             self._stream = self._with_room().begin(paths.BATCHES, metadata=metadata)
             self._stream.read(time.monotonic() + OPEN_S)

@@ -99,7 +99,7 @@ class Runner:
         """The background tasks, such as the renewals of leases."""
         self._deferred: dict[LoopTask, float] = {}
         """The tasks among them that have not started yet, with the times at which they are due."""
-        self._looks_on: Engine | None = None
+        self._polled_engine: Engine | None = None
         """The engine on whose event loop a call of `_start_due` is scheduled."""
         self._newest: LoopStart | None = None
         self._parked_by: int | None = None
@@ -252,21 +252,21 @@ class Runner:
         loop, engine = self._running(), self.usable()
         self._users.add(user)
         self._deferred[user] = time.monotonic() + DEFER_S
-        if self._looks_on is not engine:
-            loop.call_soon_threadsafe(self._look_soon, engine)
+        if self._polled_engine is not engine:
+            loop.call_soon_threadsafe(self._poll_soon, engine)
 
-    def _look_soon(self, engine: Engine, delay_s: float = 0.0) -> None:
-        if self._looks_on is not engine:
-            self._looks_on = engine
+    def _poll_soon(self, engine: Engine, delay_s: float = 0.0) -> None:
+        if self._polled_engine is not engine:
+            self._polled_engine = engine
             asyncio.get_running_loop().call_later(delay_s, self._start_due, engine)
 
     def _start_due(self, engine: Engine) -> None:
-        self._looks_on = None  # First, so that a task that is deferred meanwhile wakes the loop again.
+        self._polled_engine = None  # First, so that a task that is deferred meanwhile wakes the loop again.
         if engine.is_closed:
             return
         for user, due_at in self._deferred.copy().items():
             if (left_s := due_at - time.monotonic()) > 0:
-                self._look_soon(engine, left_s)
+                self._poll_soon(engine, left_s)
                 return
             if self._deferred.pop(user, None) is not None:
                 user.use(engine)

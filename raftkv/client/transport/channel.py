@@ -278,7 +278,7 @@ class Channel(asyncio.Protocol):
         headers += timeout_header(timeout)
         call = self._connection.send_request(lambda connection, number: Call(self, connection, number, path), headers)
         if self._timer is None:
-            self._look_again()
+            self._schedule_check()
         return call
 
     async def ask(
@@ -381,25 +381,25 @@ class Channel(asyncio.Protocol):
 
     # Detection of silent servers --------------------------------------------------------------------------------------
 
-    def _look_again(self) -> None:
+    def _schedule_check(self) -> None:
         """As long as calls wait for responses, check at intervals whether the server still responds."""
         self._timer = None
         if self._connection.streams and self._is_open:
-            self._timer = self._loop.call_later(ASK_AFTER_S, self._look, self._connection.signs_of_life)
+            self._timer = self._loop.call_later(ASK_AFTER_S, self._check_alive, self._connection.signs_of_life)
 
-    def _look(self, signs: int) -> None:
+    def _check_alive(self, signs: int) -> None:
         if self._connection.streams and self._connection.signs_of_life == signs and not self.is_kept:
             self._connection.ping()
             self.flush()
             self._timer = self._loop.call_later(SIGN_S, self._give_up, signs)
         else:
-            self._look_again()
+            self._schedule_check()
 
     def _give_up(self, signs: int) -> None:
         if self._connection.signs_of_life == signs:
             self._fail("the server does not respond to a ping")
         else:
-            self._look_again()
+            self._schedule_check()
 
     def _fail(self, why: str) -> None:
         self.trouble = why

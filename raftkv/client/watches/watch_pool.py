@@ -60,7 +60,7 @@ class WatchPool:
         self._streams: set[WatchStream] = set()
         self._shared: dict[Sharing, WatchStream] = {}
         """The streams to which the client adds new watches."""
-        self._looking: asyncio.Task[None] | None = None
+        self._checking: asyncio.Task[None] | None = None
         self._near_search = NearSearch(pool)
         self._searches: set[asyncio.Task[None]] = set()
         self._moving: dict[WatchStream, asyncio.Task[None]] = {}
@@ -124,7 +124,7 @@ class WatchPool:
         try:
             async with ending:
                 self._waits[ending] = connection
-                self._start_looking()  # An eager task would end at once if there were no wait yet.
+                self._start_checking()  # An eager task would end at once if there were no wait yet.
                 return await connection.call_unary(kind, request, timeout)
         except TimeoutError:
             raise CallFailed(Failure(Code.UNAVAILABLE, "the server does not answer", Outcome.UNKNOWN)) from None
@@ -205,18 +205,18 @@ class WatchPool:
     def add(self, watch: OpenWatch) -> None:
         """Register a watch, so that its server is checked, and `close` ends it."""
         self._watches.add(watch)
-        self._start_looking()
+        self._start_checking()
 
-    def _start_looking(self) -> None:
-        if self._looking is None:
-            self._looking = asyncio.get_running_loop().create_task(self._look_for_life())
+    def _start_checking(self) -> None:
+        if self._checking is None:
+            self._checking = asyncio.get_running_loop().create_task(self._check_servers())
 
     def discard(self, watch: OpenWatch) -> None:
         """Unregister a watch that has ended."""
         self._watches.discard(watch)
         self._was_used = True
 
-    async def _look_for_life(self) -> None:
+    async def _check_servers(self) -> None:
         """While there are watches or waits, check their servers."""
         pause_s = self._quiet_s
         while self._watches or self._waits or self._was_used:
@@ -230,7 +230,7 @@ class WatchPool:
             pause_s = min((left_s for left_s in quiet_in_s.values() if left_s > 0), default=self._quiet_s)
             if quiet := [one for one, left_s in quiet_in_s.items() if left_s <= 0]:
                 await asyncio.gather(*(self._ask(connection) for connection in quiet))
-        self._looking = None
+        self._checking = None
 
     def _search_if_due(self, current: Connection) -> None:
         if self._near_search.begins(current):
@@ -279,8 +279,8 @@ class WatchPool:
     async def close(self) -> None:
         """End all watches, and close the connections. This method can be called several times."""
         self.is_closed = True
-        tasks = [*self._moving.values(), *self._searches, *([self._looking] if self._looking else [])]
-        self._looking = None
+        tasks = [*self._moving.values(), *self._searches, *([self._checking] if self._checking else [])]
+        self._checking = None
         for task in tasks:
             task.cancel()
         if tasks:

@@ -154,16 +154,16 @@ def _voters(answer: rpc_pb2.MemberListResponse) -> int:
 
 
 def _settled(target: Target, deadline_s: float) -> tuple[str, str]:
-    """Call ``look`` repeatedly, until it finds no problem or the deadline has passed."""
+    """Call ``poll`` repeatedly, until it finds no problem or the deadline has passed."""
     end = time.monotonic() + deadline_s
     while True:
-        trouble, leader = look(target)
+        trouble, leader = poll(target)
         if not trouble or time.monotonic() > end:
             return trouble, leader
         time.sleep(POLL_S)
 
 
-def look(target: Target) -> tuple[str, str]:
+def poll(target: Target) -> tuple[str, str]:
     """Return the first problem found and the name of the leader. Each is empty if there is none."""
     answers = probe.statuses(target.endpoints, tls=target.tls, deadline_s=CALL_TIMEOUT_S)
     silent = [f"{name} ({target.endpoints[name]}) {why}" for name, why in answers.items() if isinstance(why, str)]

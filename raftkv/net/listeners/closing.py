@@ -23,7 +23,7 @@ def close(transport: asyncio.Transport) -> None:
     if not transport.is_closing():  # After a second call, asyncio's TLS transport fails in every method.
         transport.close()
     if transport.get_extra_info("ssl_object") is not None:
-        _look_soon(transport)
+        _check_soon(transport)
 
 
 def discard_at_close(transport: asyncio.Transport) -> None:
@@ -45,7 +45,7 @@ def _unsent_in_kernel(socket: Any) -> int:
     return 0 if socket is None else int(struct.unpack("i", fcntl.ioctl(socket.fileno(), termios.TIOCOUTQ, bytes(4)))[0])
 
 
-def _look_soon(transport: asyncio.Transport) -> None:
+def _check_soon(transport: asyncio.Transport) -> None:
     """Check again after a short time, because the event loop might not have written the last data yet."""
     asyncio.get_running_loop().call_later(POLL_INTERVAL_S, _abort_when_taken, transport)
 
@@ -59,6 +59,6 @@ def _abort_when_taken(transport: asyncio.Transport) -> None:
     except (OSError, ValueError):
         return
     if transport.get_write_buffer_size() or unsent:
-        _look_soon(transport)
+        _check_soon(transport)
     else:
         transport.abort()

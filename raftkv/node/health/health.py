@@ -77,7 +77,7 @@ class HealthSample:
     """For how long the process has been paused most of the time."""
     disk_free_bytes: int | None = None
     """Free space on the disk; None if unknown."""
-    space_look_s: float = 0.0
+    space_check_s: float = 0.0
     """Duration so far of the check of the free space, which can hang like a write; 0 if none is in progress."""
 
 
@@ -118,7 +118,7 @@ class HealthJudge:
 
     def _measure_strain(self, signs: HealthSample, now_s: float) -> None:
         dogs, strains = self._watchdogs, self._strains
-        write_s = max(signs.log_write_s, signs.space_look_s)
+        write_s = max(signs.log_write_s, signs.space_check_s)
         stuck = max(_multiple(write_s, dogs.fsync_s), _multiple(signs.apply_wait_s, dogs.apply_s))
         stuck = max(stuck, min(_multiple(signs.starved_s, LAGS_MIN * dogs.loop_s), STARVED_STRAIN_MAX))
         late = _multiple(signs.loop_lag_s, dogs.loop_s)
@@ -137,7 +137,7 @@ class HealthJudge:
         free = signs.disk_free_bytes
         if free is not None and free < dogs.disk_free_bytes:
             found.append((Severity.FULL, f"{free >> 20} MiB are free on the disk"))
-        write_s = max(signs.log_write_s, signs.space_look_s)
+        write_s = max(signs.log_write_s, signs.space_check_s)
         if 0 < dogs.fsync_s < write_s:
             found.append((Severity.STUCK, f"the disk has not responded for {write_s:.2f} s"))
         if 0 < dogs.apply_s < signs.apply_wait_s:

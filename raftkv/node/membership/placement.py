@@ -72,7 +72,7 @@ class Placement:
     """One member's view of the candidates. Every member keeps it, so that a new leader can decide at once.
 
     Attributes:
-        own: this member's candidacy at the last `look`.
+        own: this member's candidacy at the last `poll`.
     """
 
     def __init__(self, raft: Raft, *, priority: int) -> None:
@@ -87,7 +87,7 @@ class Placement:
         self._reasons: deque[tuple[int, Reason] | None] = deque(maxlen=LASTING_LOOKS)
         """The term and the reason for a transfer at each of the last looks."""
 
-    def look(self, now_s: float, links: Mapping[NodeId, Distance], reports: Mapping[NodeId, Candidacy]) -> None:
+    def poll(self, now_s: float, links: Mapping[NodeId, Distance], reports: Mapping[NodeId, Candidacy]) -> None:
         """Record the links that work, and the last report of each peer. Call it once a second."""
         self._now_s = now_s
         current = {node: (now_s, one) for node, one in reports.items() if node in links}
@@ -114,7 +114,7 @@ class Placement:
         )
 
     def decide(self, current: Collection[NodeId], *, is_chosen: bool) -> Move | None:
-        """Return the transfer that the leader must begin now, and count it. Call it after each `look` of a leader.
+        """Return the transfer that the leader must begin now, and count it. Call it after each `poll` of a leader.
 
         `current` are the followers that are healthy and have caught up.
         """

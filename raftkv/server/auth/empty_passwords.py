@@ -33,7 +33,7 @@ class EmptyPasswords:
         self._is_empty: dict[str, bool] = {}
         self._search: asyncio.Task[None] | None = None
 
-    async def look(self) -> report_pb2.EmptyPasswords:
+    async def poll(self) -> report_pb2.EmptyPasswords:
         """Return what is known so far, and check the other hashes."""
         if self._search is not None and self._search.done():
             search, self._search = self._search, None

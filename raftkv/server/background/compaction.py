@@ -58,7 +58,7 @@ EARLY_S = 0.002
 class Plan(Protocol):
     """Decides which revision to compact, and when to compact it."""
 
-    look_s: float
+    poll_interval_s: float
     """Interval in seconds at which `due` must be called."""
 
     def due(self, now_s: float, revision: int, compacted: int, *, leads: bool) -> int:
@@ -80,7 +80,7 @@ class Periodic:
         assert retention_s > 0, f"retention of {retention_s} s"
         self._retention_s = retention_s
         self._interval_s = min(retention_s, HOUR_S)
-        self.look_s = self._interval_s / LOOKS
+        self.poll_interval_s = self._interval_s / LOOKS
         self._seen: deque[tuple[float, int]] = deque()
         """Past revisions with the times at which they were seen: those within the retention, and up to two older ones.
         """
@@ -102,14 +102,14 @@ class Periodic:
         return old[-1]
 
     def done(self, now_s: float) -> None:
-        # Without the subtraction, a slightly early call of `due` would delay the next compaction by `look_s` seconds.
-        self._next_s = now_s + self._interval_s - self.look_s / 2
+        # Without the subtraction, a slightly early call of `due` would delay the next compaction by `poll_interval_s` seconds.
+        self._next_s = now_s + self._interval_s - self.poll_interval_s / 2
 
 
 class ByRevision:
     """Plans compactions that keep the history of a fixed number of revisions."""
 
-    look_s = BY_REVISION_S
+    poll_interval_s = BY_REVISION_S
 
     def __init__(self, retention: int) -> None:
         assert retention > 0, f"retention of {retention} revisions"
@@ -167,8 +167,8 @@ async def keep_compacting(node: Node, machine: StateMachine, profiles: Profiles)
         now_s = time.monotonic()
         for compaction, at_s in due_at.items():
             if at_s <= now_s + EARLY_S:
-                await compaction.look()
-                due_at[compaction] = time.monotonic() + compaction.look_s
+                await compaction.poll()
+                due_at[compaction] = time.monotonic() + compaction.poll_interval_s
         await asyncio.sleep(min([now_s + FLAGS_POLL_INTERVAL_S, *due_at.values()]) - time.monotonic())
 
 
@@ -192,9 +192,9 @@ class AutoCompaction:
         self._plan = plan
         self._revisions = revisions
         self._clock = clock
-        self.look_s = plan.look_s
+        self.poll_interval_s = plan.poll_interval_s
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Compact the history if this node is the leader and a compaction is due."""
         leads = self._node.raft.role is RoleName.LEADER
         target = self._plan.due(self._clock(), *self._revisions(), leads=leads)

@@ -64,11 +64,11 @@ class LeaderKeeper:
         if self._placement.own.quorum_s_max < math.inf:
             self._transport.announce()
 
-    def look_and_announce(self) -> None:
+    def update_and_announce(self) -> None:
         """Call it once a second."""
         node, placement = self._node, self._placement
         links, reports = self._working_links(), self._reports()
-        placement.look(self._now(), links, reports)
+        placement.poll(self._now(), links, reports)
         node.peers.set_preferred({peer for peer, one in reports.items() if one.priority > placement.own.priority})
         self._transport.announce()
         if node.raft.role is not RoleName.LEADER:
@@ -88,10 +88,10 @@ class LeaderKeeper:
 
     async def _forget_after_drills(self) -> None:
         """A drill hits the best leader again and again. That must not count as a member that fails whenever it leads."""
-        known = await self._last_drill.look()
+        known = await self._last_drill.poll()
         while self._placement.has_transfers:
             await asyncio.sleep(DRILL_CHECK_S)
-            if await self._last_drill.look() != known:
+            if await self._last_drill.poll() != known:
                 self._placement.forget_transfers()
 
     def successor(self) -> NodeId:

@@ -82,7 +82,7 @@ class RunningTimes:
 
 
 class ApplicationCollector(Collector):
-    """Collects on the event loop only. Await `look` before each collection."""
+    """Collects on the event loop only. Await `poll` before each collection."""
 
     def __init__(self, sources: Sources, inventory: Inventory) -> None:
         self._node = sources.node
@@ -93,13 +93,13 @@ class ApplicationCollector(Collector):
         self._paced = Paced(self._read)
         self._survey: Survey | None = None
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """A member that does not serve reports nothing, because its store might be outdated."""
-        survey = await self._paced.look(WAIT_S) if self._node.serving.is_serving else None
+        survey = await self._paced.poll(WAIT_S) if self._node.serving.is_serving else None
         self._survey = survey if survey is not None and time.monotonic() - survey.at < STALE_S else None
 
     async def _read(self) -> tuple[Survey, float]:
-        queues, schedules = await self._inventory.queues.look(None), await self._inventory.schedules.look(None)
+        queues, schedules = await self._inventory.queues.poll(None), await self._inventory.schedules.poll(None)
         if queues is None or schedules is None:
             raise Unavailable("the node could not search its store", outcome=Outcome.NOT_APPLIED)
         survey = Survey({"queues": queues.is_cut, "schedules": schedules.is_cut})

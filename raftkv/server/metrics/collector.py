@@ -71,9 +71,9 @@ class Metrics:
         # Apply committed log entries whose application was delayed because no client waits for them.
         with suppress(RequestError):
             await self._node.read_local(lambda _: None, timeout_s=SETTLE_S)
-        self._collector.key_count, _ = await asyncio.gather(self._keys.look(), self._application.look())
-        self._own.drill = await self._drill.look()
-        self._own.certificates = await self._certificates.look()
+        self._collector.key_count, _ = await asyncio.gather(self._keys.poll(), self._application.poll())
+        self._own.drill = await self._drill.poll()
+        self._own.certificates = await self._certificates.poll()
         return generate_latest(self._registry), CONTENT_TYPE
 
 
@@ -85,7 +85,7 @@ class KeyCount:
         self._counting: asyncio.Task[None] | None = None
         self._count = 0
 
-    async def look(self) -> int:
+    async def poll(self) -> int:
         """Return the number of keys in the store; the last known number if counting takes too long."""
         if self._counting is None or self._counting.done():
             self._counting = asyncio.create_task(self._count_keys())

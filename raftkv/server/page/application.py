@@ -237,7 +237,7 @@ QUESTIONS: Final[dict[str, Callable[[Application, Question], Awaitable[Json]]]] 
 
 async def _table(search: Paced[Names], describe: Callable[[bytes], Awaitable[Any]]) -> Json:
     """Describe the names that the user may read. `rows` is None until the first search has ended."""
-    if (found := await search.look(NAMES_WAIT_S)) is None:
+    if (found := await search.poll(NAMES_WAIT_S)) is None:
         return {"rows": None}
     rows: list[Json] = []
     for name in found.names:

@@ -119,27 +119,27 @@ class Observer:
         self._members = Members(sources)
         self._stories = Stories(self._members)
         self._view: View | None = None
-        self._looking: asyncio.Task[View] | None = None
+        self._collecting: asyncio.Task[View] | None = None
 
-    async def look(self) -> View:
+    async def poll(self) -> View:
         """Return the current state of the cluster, which is collected once for concurrent calls."""
         now = asyncio.get_running_loop().time()
         if self._view is not None and now - self._view.at < FRESH_S:
             return self._view
-        task = self._looking
+        task = self._collecting
         if task is None:
-            task = self._looking = asyncio.create_task(self._look(now), name="raftkv-page")
-            task.add_done_callback(self._looked)
+            task = self._collecting = asyncio.create_task(self._collect(now), name="raftkv-page")
+            task.add_done_callback(self._collected)
         # If one page is closed, other pages might still wait for this task, so it must not be cancelled.
         return await shielded(task)
 
-    def _looked(self, task: asyncio.Task[View]) -> None:
-        """Store the result of `_look`. An error reaches the callers of `look` through the task."""
-        self._looking = None
+    def _collected(self, task: asyncio.Task[View]) -> None:
+        """Store the result of `_collect`. An error reaches the callers of `poll` through the task."""
+        self._collecting = None
         if not task.cancelled() and task.exception() is None:
             self._view = task.result()
 
-    async def _look(self, now: float) -> View:
+    async def _collect(self, now: float) -> View:
         members = self._members.ids
         asking = (self._ask(member, REPORT_S) for member in members)
         read_ms, *found = await asyncio.gather(self._time_a_read(), *asking)

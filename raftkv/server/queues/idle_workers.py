@@ -84,12 +84,12 @@ class IdleWorkers:
         if len(request.worker) > WORKER_BYTES_MAX:
             raise InvalidArgument(f"raftkv: the name of a worker has more than {WORKER_BYTES_MAX} bytes")
         if not request.wait_ms:
-            return await _look(self._node, request.prefix, context.caller, timeout_s=context.timeout_s, is_local=False)
+            return await _poll(self._node, request.prefix, context.caller, timeout_s=context.timeout_s, is_local=False)
         if self._count >= WAITERS_MAX:
             raise ResourceExhausted(TOO_MANY_WAITERS.format(count=WAITERS_MAX))
         name = (context.caller, request.prefix)
         if name not in self._rooms:
-            look = partial(_look, self._node, request.prefix, context.caller, timeout_s=self._timeout_s, is_local=True)
+            look = partial(_poll, self._node, request.prefix, context.caller, timeout_s=self._timeout_s, is_local=True)
             watch = partial(InnerWatch, self._watches, context, can_move=True)
             self._rooms[name] = _Room(request.prefix, look, watch, partial(self._rooms.pop, name))
         self._count += 1
@@ -109,7 +109,7 @@ class _Room:
         watch: Callable[..., InnerWatch],
         on_end: Callable[[], object],
     ) -> None:
-        self._look = look
+        self._poll = look
         self._watch = watch
         self._prefix = prefix
         self._on_end = on_end
@@ -127,7 +127,7 @@ class _Room:
         self._head_start_s = HEAD_START_S
         self._wakes_from = math.inf
         self._timer: asyncio.TimerHandle | None = None
-        self._looking: asyncio.Task[None] | None = None
+        self._polling: asyncio.Task[None] | None = None
         self._following = asyncio.create_task(self._follow(), name="raftkv-idle-workers")
 
     async def wait(self, request: store_pb2.WaitForJobsRequest, wait_s: float) -> store_pb2.WaitForJobsResponse:
@@ -154,7 +154,7 @@ class _Room:
         request = rpc_pb2.WatchCreateRequest(key=self._prefix, range_end=end_of(self._prefix), fragment=True)
         try:
             while True:
-                self._seen = await self._look()
+                self._seen = await self._poll()
                 request.start_revision = self._seen.revision + 1
                 self._advance()
                 async with self._watch(request) as changes:
@@ -194,25 +194,25 @@ class _Room:
         elif self._woken:
             self._head_start_s = min(2 * self._head_start_s, CLAIM_S)
 
-    async def _look_again(self) -> None:
+    async def _poll_again(self) -> None:
         try:
             self._is_stale = False
-            self._seen = await self._look()
+            self._seen = await self._poll()
         except RequestError as error:
             self._end(error)
         else:
             self._wake()  # Even if the queue has changed again, because a busy one always has.
-            self._looking = None
+            self._polling = None
             self._advance()
 
     def _advance(self) -> None:
         """Take the step that is due now, or set the timer for it."""
         if self._timer is not None:
             self._timer.cancel()
-        if self._is_ended or self._looking is not None:
+        if self._is_ended or self._polling is not None:
             return
         if self._waiters and self._is_stale:
-            self._looking = asyncio.create_task(self._look_again(), name="raftkv-idle-workers")
+            self._polling = asyncio.create_task(self._poll_again(), name="raftkv-idle-workers")
             return
         again_at = self._wake()
         if not self._waiters:
@@ -254,7 +254,7 @@ class _Room:
                     waiter.result.set_result(error)
 
 
-async def _look(
+async def _poll(
     node: Node, prefix: bytes, caller: Caller, *, timeout_s: float, is_local: bool
 ) -> store_pb2.WaitForJobsResponse:
     def read(machine: StateMachine) -> store_pb2.WaitForJobsResponse:

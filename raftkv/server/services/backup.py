@@ -44,7 +44,9 @@ class BackupService:
         if request.reader:
             self._node.keep_log_for(request.reader, request.after if request.HasField("after") else None)
         begin = time.time()
-        index, revision, lineage, version = await self._node.read(_look, timeout_s=context.timeout_s, is_short=True)
+        index, revision, lineage, version = await self._node.read(
+            _position_of, timeout_s=context.timeout_s, is_short=True
+        )
         response = backup_pb2.ReadResponse(
             header=header(self._node, revision),
             stamp=backup_pb2.Stamp(begin=begin, end=time.time(), index=index, revision=revision),
@@ -86,5 +88,5 @@ class BackupService:
         return backup_pb2.Position(index=index, term=number, term_mark=term.mark, checksum=checksum)
 
 
-def _look(machine: StateMachine) -> tuple[int, int, Lineage, int]:
+def _position_of(machine: StateMachine) -> tuple[int, int, Lineage, int]:
     return machine.applied_index, machine.revision, machine.records.lineage, machine.records.cluster_version

@@ -176,7 +176,7 @@ class Renewals:
                 answers = [as_result(answers)] * len(leases)
             respond_to(dict(zip(leases, answers, strict=True)))
 
-        self._timers[caller] = self._loop.call_later(POLL_INTERVAL_S, self._look, caller, began, POLL_INTERVAL_S)
+        self._timers[caller] = self._loop.call_later(POLL_INTERVAL_S, self._check_late, caller, began, POLL_INTERVAL_S)
         checked = validation.renewals(leases)
         renewal = Renewal(list(leases), respond_to)
         validation.submit_then(self._node, checked, complete, caller=caller, timeout_s=self._timeout_s, renewal=renewal)
@@ -190,7 +190,7 @@ class Renewals:
         else:
             del self._waiting[caller]
 
-    def _look(self, caller: Caller, began: float, waited_s: float, leaderless_s: float = 0.0) -> None:
+    def _check_late(self, caller: Caller, began: float, waited_s: float, leaderless_s: float = 0.0) -> None:
         """Call `on_late` if an entry takes too long. A renewal can wait behind large writes, which do not impair this
         member, and etcd's client leaves a stream only after an error.
         """
@@ -199,7 +199,9 @@ class Renewals:
         later_s = waited_s + POLL_INTERVAL_S if patience_s < math.inf else 0.0
         awaits_leader = raft.leader == NO_NODE and raft.role is RoleName.FOLLOWER and not raft.is_cut_off
         leaderless_s = leaderless_s + POLL_INTERVAL_S if awaits_leader else 0.0
-        self._timers[caller] = self._loop.call_later(POLL_INTERVAL_S, self._look, caller, began, later_s, leaderless_s)
+        self._timers[caller] = self._loop.call_later(
+            POLL_INTERVAL_S, self._check_late, caller, began, later_s, leaderless_s
+        )
         # A member that has had no leader since its start cannot know whether the others have one.
         is_left_out = leaderless_s > LEFT_OUT_S if node.leader_changes else self._loop.time() - began > PATIENCE_S
         if waited_s > patience_s or is_left_out:

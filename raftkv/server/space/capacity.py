@@ -137,7 +137,7 @@ class Capacity:
             return size_bytes
         return usable_bytes * index_bytes / index_bytes_max(self.memory_bytes)
 
-    def look(self, *, has_alarm: bool = False) -> None:
+    def update(self, *, has_alarm: bool = False) -> None:
         """Update `has_spare_space`, the effort of packing, and the limit that keeps `is_full` cheap. Call it regularly."""
         own = self._profiles.own()
         self._last_limit_bytes = self.limit_bytes

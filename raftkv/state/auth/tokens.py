@@ -86,7 +86,7 @@ class Tokens:
         self.clock_every_ms = CLOCK_EVERY_MS
         """While login tokens exist, the leader advances the replicated clock at least once in this interval."""
         for token in self._tokens.values():
-            self._look_at_ttl(token)
+            self._note_ttl(token)
 
     def __len__(self) -> int:
         return len(self._tokens)
@@ -113,7 +113,7 @@ class Tokens:
         self._digests[caller.user].add(digest)
         self._tokens[digest] = token
         self._changed.add(digest)
-        self._look_at_ttl(token)
+        self._note_ttl(token)
         heappush(self._deadlines, (token.deadline_ms, digest))
         if len(self._deadlines) > 2 * len(self._tokens) + TOKENS_PER_USER_MAX:  # Most entries in the heap are outdated.
             self._deadlines = [(token.deadline_ms, one) for one, token in self._tokens.items()]
@@ -178,7 +178,7 @@ class Tokens:
         self._changed.clear()
         return [(digest, self._tokens.get(digest)) for digest in changed]
 
-    def _look_at_ttl(self, token: Token) -> None:
+    def _note_ttl(self, token: Token) -> None:
         self.clock_every_ms = min(self.clock_every_ms, token.ttl_ms // USES_TOLD_IN_A_TTL)
 
     def _forget(self, digest: bytes) -> None:

@@ -39,7 +39,7 @@ def test_a_member_that_is_seconds_but_few_entries_behind_counts_nowhere(raftkv, 
                 "spare": state()["spares"] == [spare],
                 "doctor": state()["spare"] == 1,
                 "alert": b"\nraftkv_failures_tolerated 1" in metrics.read(),
-                "drill": not target.look(target.discover([cluster.endpoint(leader)]))[0],
+                "drill": not target.poll(target.discover([cluster.endpoint(leader)]))[0],
                 "may stop": command("doctor", "--may-stop", leader).code == 0,
             }
 

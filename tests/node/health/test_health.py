@@ -17,7 +17,7 @@ DOGS = Watchdogs(fsync_s=0.3, apply_s=1.0, loop_s=0.25, disk_free_bytes=1000, re
     ("signs", "severity", "reason"),
     [
         (HealthSample(log_write_s=0.31), Severity.STUCK, "the disk has not responded for 0.31 s"),
-        (HealthSample(space_look_s=0.5), Severity.STUCK, "the disk has not responded for 0.50 s"),
+        (HealthSample(space_check_s=0.5), Severity.STUCK, "the disk has not responded for 0.50 s"),
         (HealthSample(apply_wait_s=1.5), Severity.STUCK, "nothing was applied for 1.50 s"),
         (HealthSample(disk_free_bytes=999), Severity.FULL, "0 MiB are free on the disk"),
     ],
@@ -88,28 +88,28 @@ def test_a_state_machine_with_nothing_to_do_is_not_stuck() -> None:
     monitor = HealthMonitor(DOGS, clock=clock, log_write_since=lambda: None)
     clock.now += 60.0
 
-    assert monitor.look(done_index=0, apply_queued_index=0, loop_lag_s=0.0).severity is Severity.WELL
+    assert monitor.sample(done_index=0, apply_queued_index=0, loop_lag_s=0.0).severity is Severity.WELL
 
 
 def test_a_state_machine_that_does_not_move_is_stuck_from_the_moment_it_had_work() -> None:
     clock = Clock()
     monitor = HealthMonitor(DOGS, clock=clock, log_write_since=lambda: None)
     clock.now += 60.0
-    monitor.look(done_index=0, apply_queued_index=5, loop_lag_s=0.0)
+    monitor.sample(done_index=0, apply_queued_index=5, loop_lag_s=0.0)
     clock.now += 0.9
-    assert monitor.look(done_index=0, apply_queued_index=5, loop_lag_s=0.0).severity is Severity.WELL
+    assert monitor.sample(done_index=0, apply_queued_index=5, loop_lag_s=0.0).severity is Severity.WELL
     clock.now += 0.2
 
-    assert monitor.look(done_index=0, apply_queued_index=5, loop_lag_s=0.0).severity is Severity.STUCK
+    assert monitor.sample(done_index=0, apply_queued_index=5, loop_lag_s=0.0).severity is Severity.STUCK
 
 
 def test_the_duration_of_the_current_log_write_counts() -> None:
     clock = Clock()
     monitor = HealthMonitor(DOGS, clock=clock, log_write_since=lambda: 100.0)
-    assert monitor.look(done_index=0, apply_queued_index=0, loop_lag_s=0.0).severity is Severity.WELL
+    assert monitor.sample(done_index=0, apply_queued_index=0, loop_lag_s=0.0).severity is Severity.WELL
     clock.now = 100.4
 
-    assert monitor.look(done_index=0, apply_queued_index=0, loop_lag_s=0.0).severity is Severity.STUCK
+    assert monitor.sample(done_index=0, apply_queued_index=0, loop_lag_s=0.0).severity is Severity.STUCK
 
 
 async def test_the_free_disk_space_is_measured(tmp_path: Path) -> None:
@@ -140,7 +140,7 @@ def stalled(*, times: int, lag_s: float, is_computing: bool = False) -> HealthMo
     )
     for _ in range(times):
         now_s += lag_s + 0.01
-        monitor.look(done_index=0, apply_queued_index=0 if is_computing else 1, loop_lag_s=lag_s)
+        monitor.sample(done_index=0, apply_queued_index=0 if is_computing else 1, loop_lag_s=lag_s)
     return monitor
 
 

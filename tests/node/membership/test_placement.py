@@ -43,7 +43,7 @@ def test_of_the_near_voters_one_that_reaches_the_most_leads():
 def test_a_leader_that_stops_prefers_a_restarted_voter_to_a_distant_one(other_ms, successor):
     placement = Placement(new_raft(voters=(1, 2, 3)), priority=0)
     links = {2: Distance(other_ms / 1000, other_ms / 1000, 60), 3: Distance(0.002, 0.002, 60)}
-    placement.look(0, links, {2: voter(other_ms)})
-    placement.look(20, links, {2: voter(other_ms), 3: voter(ping_ms=float("inf"))})
+    placement.poll(0, links, {2: voter(other_ms)})
+    placement.poll(20, links, {2: voter(other_ms), 3: voter(ping_ms=float("inf"))})
 
     assert placement.successor({2, 3}) == successor

@@ -50,7 +50,9 @@ async def pair_after_the_probation() -> AsyncIterator[Pair]:
         flight=flight,
     )
     settings = ClusterSettings(voters=2)
-    keeper = VoterKeeper(node, pair, settings=lambda: settings, connected=pair.connected, zones=dict, look_s=0.001)
+    keeper = VoterKeeper(
+        node, pair, settings=lambda: settings, connected=pair.connected, zones=dict, poll_interval_s=0.001
+    )
     running = asyncio.create_task(keeper.run())
     try:
         await pair.looked_often()

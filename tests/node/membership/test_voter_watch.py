@@ -33,7 +33,7 @@ def test_a_restarted_leader_does_not_undo_a_replacement_that_it_finds_in_its_log
         now_s=100.0,
         step_s=60.0,
     )
-    watch.look(112.0)
+    watch.poll(112.0)
 
     planned = watch.planned()
     assert planned is not None
@@ -66,7 +66,7 @@ class Watched:
         for _ in range(round(seconds / STEP_S)):
             self.group.tick(20)
             self.now_s += STEP_S
-            self.watch.look(self.now_s)
+            self.watch.poll(self.now_s)
         planned = self.watch.planned()
         return frozenset() if planned is None or planned.wait_s else planned.promoted
 

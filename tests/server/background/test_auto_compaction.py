@@ -41,7 +41,7 @@ def compactions(plan: Plan, *, hours: float, writes_a_second: int = 1) -> list[t
             found.append((now_s / HOUR, target))
             compacted = target
             plan.done(now_s)
-        now_s += plan.look_s
+        now_s += plan.poll_interval_s
     return found
 
 
@@ -134,7 +134,7 @@ async def test_a_retention_in_revisions_does_not_count_those_that_a_jump_has_ski
 
         await AutoCompaction(
             leader.node, ByRevision(5), revisions=lambda: positions_of(machine), clock=float, gaps=lambda: machine.gaps
-        ).look()
+        ).poll()
 
         assert machine.compact_revision == 8
 
@@ -144,7 +144,7 @@ async def test_only_the_leader_runs_automatic_compaction(tmp_path: Path) -> None
         await leader.leads()
         for this in (alone, leader):
             revisions = (lambda machine: lambda: (6, machine.compact_revision))(this.machine)
-            await AutoCompaction(this.node, ByRevision(5), revisions=revisions, clock=lambda: 0.0).look()
+            await AutoCompaction(this.node, ByRevision(5), revisions=revisions, clock=lambda: 0.0).poll()
 
         assert (alone.machine.compact_revision, leader.machine.compact_revision) == (-1, 1)
 

@@ -46,7 +46,7 @@ def apply_or_hang(machine, entries, *arguments, **options):
 
 
 if __name__ == "__main__":
-    ByRevision.look_s = 0.1
+    ByRevision.poll_interval_s = 0.1
     StateMachine.apply_in_steps = apply_or_hang
     sys.argv[1:1] = ["serve"]
     main()

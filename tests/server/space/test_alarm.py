@@ -38,7 +38,7 @@ class First:
             upkeep=SimpleNamespace(space_measured=lambda has_spare, effort: None),
         )
         self.capacity = Capacity(node, machine, profiles)
-        self.capacity.look()
+        self.capacity.update()
         self.alarm = SpaceAlarm(node, machine, self.capacity, profiles)
 
     def changes(self) -> list[tuple[int, int]]:

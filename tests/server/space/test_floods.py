@@ -29,7 +29,7 @@ async def measured(sizes, profiles):
     )
     machine = SimpleNamespace(revision=1, compact_revision=0, bytes_in_use=0)
     capacity = SimpleNamespace(
-        look=lambda **_: None, usable_bytes=lambda *_: 100, allowed_bytes=lambda *_: 100, share=0, quota_bytes=100
+        update=lambda **_: None, usable_bytes=lambda *_: 100, allowed_bytes=lambda *_: 100, share=0, quota_bytes=100
     )
     alarm = SimpleNamespace(leads=False, is_raised=False, warn=lambda: None, change=lambda _: asyncio.sleep(0))
     keeper = SpaceKeeper(node, machine, capacity, profiles, alarm)

@@ -82,7 +82,7 @@ def test_a_member_ends_if_it_can_accept_no_more_connections(servers):
 
 
 def test_a_member_serves_after_a_bug_in_its_report_and_metrics(servers):
-    with broken_member(servers, "raftkv.server.certificate_dates.CertificateDates.look") as (_, port):
+    with broken_member(servers, "raftkv.server.certificate_dates.CertificateDates.poll") as (_, port):
         endpoint = f"127.0.0.1:{port}"
         with Caller([endpoint], Timeouts(call_s=20, dial_s=20)) as caller, pytest.raises(RequestError):
             caller.call(paths.NODE_REPORT)

@@ -63,8 +63,8 @@ class Member:
         cluster, now_s = self._cluster, self._cluster.now_s
         self.raft.set_severity(int(now_s < self.sick_until))
         self.raft.tick()
-        self.voters.look(now_s)
-        self._placement.look(now_s, {node: self._distance(node) for node in self.links}, self.reports)
+        self.voters.poll(now_s)
+        self._placement.poll(now_s, {node: self._distance(node) for node in self.links}, self.reports)
         self._placement.own.declines = bool(self.raft.severity) or self.raft.is_cut_off
         for node in self.links:
             cluster.members[node].reports[self.id] = self._placement.own

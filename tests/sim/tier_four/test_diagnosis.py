@@ -79,7 +79,7 @@ class Scene:
             self.network.resume(self.hosts[name].program)
 
     async def page(self, name):
-        view = await self.hosts[name].program.run(self.network.create_task, self._observers[name].look())
+        view = await self.hosts[name].program.run(self.network.create_task, self._observers[name].poll())
         return json.loads(view.cluster) | json.loads(view.stories)
 
     async def doctor(self, host):

@@ -60,7 +60,7 @@ class LeaseWatch:
     def alive(self) -> frozenset[int]:
         return self._alive
 
-    def look(self, machine: StateMachine) -> None:
+    def poll(self, machine: StateMachine) -> None:
         """Compare the leases after each job of a state machine."""
         if machine.applied_index <= self._index:
             return

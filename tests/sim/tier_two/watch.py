@@ -74,7 +74,7 @@ class StateWatch:
         self._applied: dict[tuple[int, int], int] = {}
         self._values: dict[tuple[bytes, int], bytes] = {}
 
-    def look(self, member: Member) -> None:
+    def poll(self, member: Member) -> None:
         """Compare the state after each job."""
         machine = member.machine
         index, life = machine.applied_index, (member.id, member.incarnation)
@@ -88,7 +88,7 @@ class StateWatch:
             raise Violation(
                 "state machine safety", f"{member} applied {index}, committed {self._checkers.last_committed}"
             )
-        self._leases.look(machine)
+        self._leases.poll(machine)
         if index % HASHED_EVERY == 0 and member.id in machine.membership.members:
             # A node that has not joined yet has the members that it was started with, and no membership.
             self._checkers.state(index, self.digest(machine))
