@@ -10,8 +10,8 @@ term. The *lineage* of a log lists its terms with their marks, and is kept when 
     n3   │ term 1, mark 7f3a │ term 2, mark c401 ──│ term 3, …     another history, if n1 has committed its last entries
     n4   │ term 1, mark 95be ──│                                   a cluster that was created a second time
 
-Members exchange a `Claim`, which describes their log. `conflict` decides whether two members may exchange entries, and
-`contains_writes` decides whether a member may replace its data by that of another member. Claims travel apart
+Members exchange a `LogSummary`, which describes their log. `conflict` decides whether two members may exchange entries, and
+`contains_writes` decides whether a member may replace its data by that of another member. Summaries travel apart
 from heartbeats, so they slow down neither requests nor failovers.
 
 Older data has no marks and no lineage, so a part of a lineage can be unknown. An unknown part is
@@ -35,7 +35,7 @@ from raftkv.state.command_table import COMMANDS
 
 MARK_BYTES: Final = 8
 TERMS_MAX: Final = 1000
-"""A lineage keeps its first term and this number of the latest terms. A claim with all of them has 24 kB."""
+"""A lineage keeps its first term and this number of the latest terms. A summary with all of them has 24 kB."""
 UNKNOWN: Final = 0
 _WRITES: Final = frozenset(name for name, row in COMMANDS.items() if row.changes_data)
 
@@ -100,7 +100,7 @@ class Lineage:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Claim:
+class LogSummary:
     """A member's description of its log and of its cluster.
 
     Attributes:
@@ -126,11 +126,11 @@ class Claim:
     is_serving: bool = False
     voters: int = 0
 
-    def leads(self, other: Claim) -> bool:
+    def leads(self, other: LogSummary) -> bool:
         """Whether this member is a leader that must have all committed entries of `other` (Raft paper §5.4.3)."""
         return self.is_leader and self.term >= other.term
 
-    def firm_index(self, other: Claim) -> int:
+    def firm_index(self, other: LogSummary) -> int:
         """The index up to which the entries of this log can never be replaced by those of `other`."""
         return self.last_index if self.leads(other) else self.commit_index
 
@@ -138,12 +138,12 @@ class Claim:
         return peer_pb2.Claim(lineage=self.lineage.numbers(), **{name: getattr(self, name) for name in _PLAIN_FIELDS})
 
     @staticmethod
-    def of(message: peer_pb2.Claim) -> Claim:
+    def of(message: peer_pb2.Claim) -> LogSummary:
         plain = {name: getattr(message, name) for name in _PLAIN_FIELDS}
-        return Claim(lineage=Lineage.of(message.lineage), **plain)
+        return LogSummary(lineage=Lineage.of(message.lineage), **plain)
 
 
-_PLAIN_FIELDS: Final = tuple(field.name for field in fields(Claim) if field.name != "lineage")
+_PLAIN_FIELDS: Final = tuple(field.name for field in fields(LogSummary) if field.name != "lineage")
 
 
 def mark_data(mark: int) -> bytes:
@@ -162,17 +162,17 @@ def is_write(entry: Entry) -> bool:
     return any(command.WhichOneof("operation") in _WRITES for command in commands)
 
 
-def is_stranger(claim: peer_pb2.Claim, founder: int) -> bool:
-    """Return whether a claim is from another cluster than that of `founder`. Both can have the same flags and IDs."""
-    return _differ(founder_of(claim), founder)
+def is_stranger(summary: peer_pb2.Claim, founder: int) -> bool:
+    """Return whether a summary is from another cluster than that of `founder`. Both can have the same flags and IDs."""
+    return _differ(founder_of(summary), founder)
 
 
-def founder_of(claim: peer_pb2.Claim) -> int:
+def founder_of(summary: peer_pb2.Claim) -> int:
     """Return the mark of the cluster's first leader; UNKNOWN until its first entry is committed."""
-    return Lineage.of(claim.lineage[:3]).founder if claim.commit_index else UNKNOWN
+    return Lineage.of(summary.lineage[:3]).founder if summary.commit_index else UNKNOWN
 
 
-def conflict(own: Claim, other: Claim) -> str:
+def conflict(own: LogSummary, other: LogSummary) -> str:
     """Return why two logs belong to different histories; an empty string if nothing shows that they do.
 
     `own` must be current. `other` can be outdated.
@@ -191,19 +191,19 @@ def conflict(own: Claim, other: Claim) -> str:
     return ""
 
 
-def lacks_commit(claim: Claim, earlier: Claim) -> bool:
-    """Return whether a log lacks the last entry that an earlier claim has reported as committed.
+def lacks_commit(summary: LogSummary, earlier: LogSummary) -> bool:
+    """Return whether a log lacks the last entry that an earlier summary has reported as committed.
 
-    A member never loses such an entry, so the two claims are then from different copies of its data.
+    A member never loses such an entry, so the two summaries are then from different copies of its data.
     """
     index = earlier.commit_index
-    if claim.last_index < index:
+    if summary.last_index < index:
         return True
-    found, committed = claim.lineage.term_at(index), earlier.lineage.term_at(index)
+    found, committed = summary.lineage.term_at(index), earlier.lineage.term_at(index)
     return _differ(found.number, committed.number) or _differ(found.mark, committed.mark)
 
 
-def contains_writes(other: Claim, own: Claim, *, needs_marks: bool) -> bool:
+def contains_writes(other: LogSummary, own: LogSummary, *, needs_marks: bool) -> bool:
     """Return whether `other` has committed every write that `own` has committed.
 
     Equal marks prove this. If the mark of the last write is unknown and `needs_marks` is not set, it is enough that
@@ -222,7 +222,7 @@ def contains_writes(other: Claim, own: Claim, *, needs_marks: bool) -> bool:
     return not needs_marks and own.lineage.founder == other.lineage.founder
 
 
-def is_ahead(one: Claim, other: Claim) -> bool:
+def is_ahead(one: LogSummary, other: LogSummary) -> bool:
     """Return whether `one` has all writes of `other`, and further writes."""
     if one.has_writes and not other.has_writes and _differ(one.lineage.founder, other.lineage.founder):
         return True

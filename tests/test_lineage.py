@@ -7,8 +7,8 @@ import pytest
 from raftkv.lineage import (
     TERMS_MAX,
     UNKNOWN,
-    Claim,
     Lineage,
+    LogSummary,
     Term,
     conflict,
     contains_writes,
@@ -23,7 +23,7 @@ from raftkv.raft.types import Entry, EntryKind
 def claim(*terms, commit, last=None, write=None, **fields):
     """`terms` are triples of first index, number and mark."""
     write = commit if write is None else write
-    return Claim(
+    return LogSummary(
         lineage=Lineage(tuple(Term(*term) for term in terms)),
         term=terms[-1][1],
         commit_index=commit,

@@ -122,8 +122,8 @@ def _described(data_dir: Path) -> dict[str, Any] | None:
     from raftkv.storage.refusal import recorded_refusal
 
     found, refusal = read_stored_data(data_dir), recorded_refusal(data_dir)
-    identity, founder = found.identity, found.claim.lineage.founder
-    if identity is None and not found.claim.last_index:
+    identity, founder = found.identity, found.summary.lineage.founder
+    if identity is None and not found.summary.last_index:
         return None
     return {
         "member": identity and identity.name,
@@ -131,7 +131,7 @@ def _described(data_dir: Path) -> dict[str, Any] | None:
         "cluster_id": identity and f"{identity.cluster_id:x}",
         "founder": f"{founder:016x}" if founder else None,
         "term": found.last_term,
-        "index": found.claim.last_index,
+        "index": found.summary.last_index,
         "last_write": found.last_write and dict(zip(("term", "index"), found.last_write, strict=True)),
         "revision": found.revision or None,
         "refused": refusal and str(refusal),

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from raftkv.errors import CorruptionError, DataLostError, StorageError
-from raftkv.lineage import Claim, Lineage, Term, is_write
+from raftkv.lineage import Lineage, LogSummary, Term, is_write
 from raftkv.pb import rpc_pb2
 from raftkv.raft.types import EntryKind
 from raftkv.state.machine import MemberTable, StateMachine
@@ -29,7 +29,7 @@ class StoredData:
 
     Attributes:
         identity: the owner of the data; None if it is unknown.
-        claim: the committed history. If the database is damaged, the last committed entry counts as a write.
+        summary: the committed history. If the database is damaged, the last committed entry counts as a write.
         members: the member table; empty if the database is damaged.
         revision: the revision of the database, without the last writes in the log; 0 if the database is damaged.
         last_term: the term of the last entry in the log.
@@ -38,7 +38,7 @@ class StoredData:
     """
 
     identity: Identity | None = None
-    claim: Claim = field(default_factory=Claim)
+    summary: LogSummary = field(default_factory=LogSummary)
     members: list[rpc_pb2.Member] = field(default_factory=list)
     revision: int = 0
     last_term: int = 0
@@ -89,7 +89,7 @@ def read_stored_data(data_dir: Path) -> StoredData:
         found.last_write = (last.term, last.index)
     elif write_index and has_state:
         found.last_write = (lineage.term_at(write_index).number, write_index)
-    found.claim = Claim(
+    found.summary = LogSummary(
         lineage=lineage,
         last_index=max(commit_index, log.last_index),
         commit_index=commit_index,

@@ -1,7 +1,7 @@
 """Compares this member's history and data with those of each peer, and stops the member if it has to yield.
 
 `raftkv.lineage` explains how histories are compared. Members with different histories are never connected. This module
-collects the facts about such a peer, and carries out what `meeting.decide` makes of them.
+collects the facts about such a peer, and carries out what `history_conflicts.decide` makes of them.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from raftkv.errors import DataLostError, DivergedError, PeerDataError, PeerError, StorageError
-from raftkv.lineage import TERMS_MAX, Claim, conflict, founder_of, is_stranger, is_write
+from raftkv.lineage import TERMS_MAX, LogSummary, conflict, founder_of, is_stranger, is_write
 from raftkv.node import Node
 from raftkv.node.events import Failed
 from raftkv.node.kept_log import read_entry
@@ -22,7 +22,17 @@ from raftkv.pb import peer_pb2, report_pb2
 from raftkv.raft import Raft, RoleName
 from raftkv.raft.quorum import has_quorum
 from raftkv.raft.types import NodeId
-from raftkv.server.meeting import Differs, Meeting, Misses, Refuses, Removes, Report, Verdict, WasRemoved, decide
+from raftkv.server.history_conflicts import (
+    Differs,
+    Facts,
+    Misses,
+    Refuses,
+    Removes,
+    Report,
+    Verdict,
+    WasRemoved,
+    decide,
+)
 from raftkv.server.other_histories import OtherHistories
 from raftkv.state.machine import MemberTable, StateMachine
 from raftkv.state.machine.skipping import original_checksum
@@ -40,7 +50,7 @@ FOUNDER_POLL_INTERVAL_S: Final = 0.05
 SERVING_S: Final = 3.0
 """Time for which a node that never had a leader does not campaign after an unconnected peer has reported one."""
 RECENT_TERMS: Final = 16
-"""Number of terms in a claim sent to a connected peer. The handshake has already compared the whole lineages."""
+"""Number of terms in a summary sent to a connected peer. The handshake has already compared the whole lineages."""
 STILL_SERVE: Final = "the members that it has removed still serve; start it without --force-new-cluster"
 LOST_DATA: Final = "it has lost its data: this member has run before, in a cluster with others"
 
@@ -94,7 +104,7 @@ class LineageGuard:
         self.held = ""
 
     async def run(self, announce: Callable[[], None]) -> None:
-        """Regularly send this member's claim to its peers."""
+        """Regularly send this member's summary to its peers."""
         now = asyncio.get_running_loop().time
         has_stepped_down, self._led_at = False, now()
         while not self._node.stopped.done():
@@ -145,7 +155,7 @@ class LineageGuard:
             self._node.inbox.post(Failed(error))
 
     def introduce(self, hello: peer_pb2.Hello) -> None:
-        hello.claim.CopyFrom(self.claim())
+        hello.claim.CopyFrom(self.summary())
         if (known := self._records.mark_of(hello.receiver)) is not None:
             hello.receiver_data.CopyFrom(
                 peer_pb2.DataMark(data_id=known.data_id, incarnation=known.incarnation, run_id=known.run_id)
@@ -182,40 +192,40 @@ class LineageGuard:
 
         This detects a follower restored from a copy that was made while it was running, which `PeerRecords` cannot.
         """
-        raft, claim = self._node.raft, Claim.of(hello.claim)
+        raft, summary = self._node.raft, LogSummary.of(hello.claim)
         follower = raft.status().followers.get(hello.sender)
-        if follower is None or claim.term > raft.term:
+        if follower is None or summary.term > raft.term:
             return False
         index = follower.match_index
-        ours, theirs = self._own().lineage.term_at(index).number, claim.lineage.term_at(index).number
-        return claim.last_index < index or (ours != theirs and bool(ours and theirs))
+        ours, theirs = self._own().lineage.term_at(index).number, summary.lineage.term_at(index).number
+        return summary.last_index < index or (ours != theirs and bool(ours and theirs))
 
     # The histories of peers -------------------------------------------------------------------------------------------
 
-    def claim(self, *, is_short: bool = False) -> peer_pb2.Claim:
+    def summary(self, *, is_short: bool = False) -> peer_pb2.Claim:
         return self._own(RECENT_TERMS if is_short else TERMS_MAX).message()
 
-    def conflict(self, claim: peer_pb2.Claim) -> str:
-        own, other = self._own(), Claim.of(claim)
+    def conflict(self, summary: peer_pb2.Claim) -> str:
+        own, other = self._own(), LogSummary.of(summary)
         checksum = _checksum(self._node.raft, other.commit_index) if other.commit_index <= own.firm_index(other) else 0
         # A leader that was resumed from a snapshot of its memory has the same mark, but writes other entries.
         differs = checksum and other.commit_checksum and checksum != other.commit_checksum
         return conflict(own, other) or (f"their committed entries {other.commit_index} differ" if differs else "")
 
-    def accepted(self, peer: NodeId, claim: peer_pb2.Claim) -> None:
+    def accepted(self, peer: NodeId, summary: peer_pb2.Claim) -> None:
         self._refusals.pop(peer, None)
         self._refused_by.pop(peer, None)
         self._diverged.pop(peer, None)
         self._serving_until.pop(peer, None)
-        term = Claim.of(claim).lineage.term_at(claim.commit_index).number
-        self._committed[peer] = (term, claim.commit_index)
+        term = LogSummary.of(summary).lineage.term_at(summary.commit_index).number
+        self._committed[peer] = (term, summary.commit_index)
         self._require_log()
 
-    def answered(self, peer: NodeId, claim: peer_pb2.Claim) -> None:
+    def answered(self, peer: NodeId, summary: peer_pb2.Claim) -> None:
         if peer in self._refused_by:
-            if self._decide(claim, Refuses()) is Verdict.HAS_LOST_DATA:
+            if self._decide(summary, Refuses()) is Verdict.HAS_LOST_DATA:
                 self._stop(DataLostError(f"{self._data_dir.path}: {self._refused_by[peer]}", is_final=True))
-        elif claim.is_serving:
+        elif summary.is_serving:
             self._serving_until[peer] = asyncio.get_running_loop().time() + SERVING_S
             self._require_log()
 
@@ -239,14 +249,14 @@ class LineageGuard:
         if roster.claim.is_serving and self._node.raft.leader and (why := self.conflict(roster.claim)):
             self._other_histories.add(roster, why, asyncio.get_running_loop().time())
 
-    def removal(self, source: str, claim: peer_pb2.Claim, *, is_survivor: bool = False) -> Removed | None:
-        verdict = self._decide(claim, Removes(is_survivor))
+    def removal(self, source: str, summary: peer_pb2.Claim, *, is_survivor: bool = False) -> Removed | None:
+        verdict = self._decide(summary, Removes(is_survivor))
         return None if verdict is Verdict.CONTINUE else Removed(source, is_final=verdict is Verdict.STOP_FOR_GOOD)
 
-    def diverged(self, peer: NodeId, claim: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:
+    def diverged(self, peer: NodeId, summary: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:
         self._refusals[peer] = report_pb2.Refusal(member=peer, reason=why, has_diverged=True)
         now = asyncio.get_running_loop().time()
-        self._diverged[peer] = math.inf if claim.is_serving else min(now, self._diverged.get(peer, now))
+        self._diverged[peer] = math.inf if summary.is_serving else min(now, self._diverged.get(peer, now))
         self._committed.pop(peer, None)
         self._require_log()
         urls, listened = self._own_urls(), self._listened_urls
@@ -254,7 +264,7 @@ class LineageGuard:
             has_twin=has_twin and (not urls.isdisjoint(listened) or awaits_name(urls, listened)),
             other_leaderless_s=max(0.0, now - self._diverged[peer]),
         )
-        self._differ(self._node.name_of(peer), why, self._decide(claim, report, why))
+        self._differ(self._node.name_of(peer), why, self._decide(summary, report, why))
 
     def missed(self, roster: peer_pb2.Roster) -> None:
         node, table, own_urls = self._node, MemberTable.of(roster.table), self._own_urls()
@@ -281,21 +291,21 @@ class LineageGuard:
         elif report.is_only_voter and is_same_cluster and (why := self.conflict(roster.claim)):
             self._differ(", ".join(urls), why, verdict, urls)
 
-    def _decide(self, claim: peer_pb2.Claim, report: Report, why: str = "") -> Verdict:
+    def _decide(self, summary: peer_pb2.Claim, report: Report, why: str = "") -> Verdict:
         """Return the verdict about a peer. `Verdict.PROVE` is carried out here, and becomes `Verdict.CONTINUE`."""
         membership = self._node.raft.membership  # It has no voters until a joining member has the leader's log.
         agreeing = set(membership.members) - self._diverged.keys()
-        meeting = Meeting(
+        facts = Facts(
             own=self._own(),
-            other=Claim.of(claim),
-            conflict=why or self.conflict(claim),
-            is_stranger=is_stranger(claim, founder_of(self.claim(is_short=True))),
+            other=LogSummary.of(summary),
+            conflict=why or self.conflict(summary),
+            is_stranger=is_stranger(summary, founder_of(self.summary(is_short=True))),
             is_alone=len(self._node.members) == 1,
             has_quorum_left=bool(membership.voters) and has_quorum(membership, agreeing),
             has_had_leader=bool(self._node.leader_changes),
             leaderless_s=max(0.0, asyncio.get_running_loop().time() - self._led_at),
         )
-        verdict = decide(meeting, report)
+        verdict = decide(facts, report)
         if verdict is not Verdict.PROVE:
             return verdict
         self._node.mark_term()
@@ -327,7 +337,7 @@ class LineageGuard:
         is_held = self.held or (is_left_out and not self._node.leader_changes)
         self._node.require_log(*((COUNTER_MAX, COUNTER_MAX) if is_held else max(known, default=(0, 0))))
 
-    def _own(self, terms_max: int = TERMS_MAX) -> Claim:
+    def _own(self, terms_max: int = TERMS_MAX) -> LogSummary:
         raft = self._node.raft
         # The apply thread changes the records, and sets the applied index last.
         records = self._machine.records
@@ -339,7 +349,7 @@ class LineageGuard:
         starts = [start.index + step for start in raft.term_starts(applied_index) for step in (0, 1)]
         entries = [raft.entry(index) for index in starts if index <= raft.last_index]
         unapplied = map(raft.entry, range(applied_index + 1, raft.last_index + 1))
-        return Claim(
+        return LogSummary(
             lineage=lineage.after(entries).shortened(terms_max),
             term=raft.term,
             last_index=raft.last_index,

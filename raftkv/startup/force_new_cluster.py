@@ -3,7 +3,7 @@
 The survivor begins a new term, as if a quorum had elected it, and appends entries that remove all other members. All
 older entries in its log count as committed. It then starts as usual, and new members can join. The cluster keeps its
 ID and its sessions. A removed member that starts again is told of its removal, and stops.
-If the removed members still serve as a cluster, `raftkv.server.meeting` decides which side stops.
+If the removed members still serve as a cluster, `raftkv.server.history_conflicts` decides which side stops.
 
 The new term has a mark of its own (`raftkv.lineage`), and is higher than the term in the tie-breaker's record. If
 another member has continued alone, it therefore stops when it finds the new term in the record.

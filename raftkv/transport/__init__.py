@@ -30,7 +30,7 @@ posts the event `PeerLost`, and the node sends its requests again.
 
 A `Hello` identifies the sender's cluster, member ID, data and protocol version. A node whose `Hello` does not match
 what the receiver expects is refused, and is told the reason. A node that has lost its data, or was restored from an
-older copy of its data, must not vote, so its peers refuse it. Members also exchange a `Claim` that describes their
+older copy of its data, must not vote, so its peers refuse it. Members also exchange a `LogSummary` that describes their
 logs: in the handshake, when a term begins, and once a second. Members with different histories are not connected.
 
 Anyone can connect to the peer port. An invalid message closes its connection, but never stops the node. A member table

@@ -103,7 +103,7 @@ class CloneCheck:
             self._moving[link.node] = runs, now
         silent = f"{link.name} does not answer at {', '.join(link.peer.dials)}"
         advice = f"if the member has moved, run raftkv member update {quote(link.name)} --peer-urls=URLS"
-        if link.claim is not None and hello.claim.last_index < link.claim.commit_index:
+        if link.summary is not None and hello.claim.last_index < link.summary.commit_index:
             raise PeerError(f"{silent}, and this node has an older copy of its data; {advice}")
         if now < self._moving[link.node][1] + wait_s:
             raise PeerError(f"{silent}, so this node might be a copy of it, and waits {wait_s:g} s; {advice}")

@@ -24,7 +24,7 @@ from contextlib import asynccontextmanager
 
 from raftkv import wire
 from raftkv.errors import LEADER_CHANGED, FailedPrecondition, Outcome, PeerError, RequestError, Unavailable
-from raftkv.lineage import Claim, founder_of, is_stranger, lacks_commit
+from raftkv.lineage import LogSummary, founder_of, is_stranger, lacks_commit
 from raftkv.net.listeners.call import Call
 from raftkv.net.listeners.listener import Listener
 from raftkv.net.listeners.rpc import Rpc
@@ -242,7 +242,7 @@ class Discovery:
         """Exchange member tables with a peer, if the peer responds."""
         is_verified = link.is_verified  # Another task might change the address before the response arrives.
         try:
-            roster = await ask_for_roster(link.address, self._with_claim(), tls=self._tls)
+            roster = await ask_for_roster(link.address, self._with_summary(), tls=self._tls)
         except PeerError as error:
             log.debug("cannot get the member table: %s", error)
             if self._node_id > link.node:
@@ -257,14 +257,14 @@ class Discovery:
         else:
             self._note_unverified(roster)
 
-    def _with_claim(self) -> peer_pb2.Roster:
+    def _with_summary(self) -> peer_pb2.Roster:
         own = self._own()
         return peer_pb2.Roster(
             cluster_id=own.cluster_id,
             index=own.index,
             table=own.table,
             list_ids=own.list_ids,
-            claim=self._histories.claim(),
+            claim=self._histories.summary(),
             sender=self._node_id,
             run_id=self._run_id,
         )
@@ -279,7 +279,7 @@ class Discovery:
             return
         self._histories.met(roster)
         why = self._histories.conflict(roster.claim)
-        is_foreign = bool(why) or is_stranger(roster.claim, founder_of(self._histories.claim(is_short=True)))
+        is_foreign = bool(why) or is_stranger(roster.claim, founder_of(self._histories.summary(is_short=True)))
         is_called = roster.sender == link.node
         is_survivor = _is_survivor(roster, self._own(), link)
         if is_foreign and not (is_called or is_survivor):  # A stale name has led to another installation.
@@ -334,12 +334,12 @@ class Discovery:
             _check_cluster(theirs.cluster_id, self._own())
             self._on_call()
             self._note_unverified(theirs)
-        return self._with_claim()
+        return self._with_summary()
 
     async def _answer_second_run(self, link: PeerLink, theirs: peer_pb2.Roster) -> peer_pb2.Roster:
         """Answer a caller while another run of its member is connected. The caller's table is not used."""
         found = await ask_member(link, self._own().cluster_id, self._tls, DOUBT_S, founder_of(theirs.claim))
-        roster = self._with_claim()
+        roster = self._with_summary()
         roster.to_clone = found is not None and found.run_id != theirs.run_id
         return roster
 
@@ -371,8 +371,10 @@ def _is_survivor(theirs: peer_pb2.Roster, own: peer_pb2.Roster, link: PeerLink) 
     has_same_url = not _urls_of(theirs, theirs.sender).isdisjoint(_urls_of(own, link.node))
     has_taken_place = has_same_url and link.node in theirs.table.removed
     is_forced = (is_called or has_taken_place) and kept <= {link.node}
-    # The peer's last claim is not stored. Otherwise, a survivor with an older volume would count as a copy for ever.
-    contradicts_peer = link.claim is not None and lacks_commit(Claim.of(theirs.claim), Claim.of(link.claim))
+    # The peer's last log summary is not stored. Otherwise, a survivor with an older volume would count as a copy for ever.
+    contradicts_peer = link.summary is not None and lacks_commit(
+        LogSummary.of(theirs.claim), LogSummary.of(link.summary)
+    )
     is_copy = link.is_connected or contradicts_peer
     return is_forced and not is_copy
 

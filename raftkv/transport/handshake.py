@@ -46,11 +46,11 @@ class PeerIdentities(Protocol):
 class Histories(Protocol):
     """Compares this member's history with those of its peers (`raftkv.lineage`). Called on the event loop."""
 
-    def claim(self, *, is_short: bool = False) -> peer_pb2.Claim:
-        """Describe this member's log. A short claim has only its first and its latest terms."""
+    def summary(self, *, is_short: bool = False) -> peer_pb2.Claim:
+        """Describe this member's log. A short summary has only its first and its latest terms."""
 
     def introduce(self, hello: peer_pb2.Hello) -> None:
-        """Add this member's claim, and its record of the receiver's data, to a `Hello`."""
+        """Add this member's summary, and its record of the receiver's data, to a `Hello`."""
 
     def check(self, hello: peer_pb2.Hello) -> str:
         """Return why the sender has another history; otherwise an empty string. Raises PeerDataError if the sender has
@@ -63,22 +63,22 @@ class Histories(Protocol):
     def is_recorded(self, hello: peer_pb2.Hello) -> bool:
         """Whether the `Hello` is from the run of its sender that was accepted last."""
 
-    def conflict(self, claim: peer_pb2.Claim) -> str:
-        """Return why a claim shows another history; otherwise an empty string."""
+    def conflict(self, summary: peer_pb2.Claim) -> str:
+        """Return why a summary shows another history; otherwise an empty string."""
 
-    def accepted(self, peer: NodeId, claim: peer_pb2.Claim) -> None:
+    def accepted(self, peer: NodeId, summary: peer_pb2.Claim) -> None:
         """Report that a connected peer has this member's history."""
 
-    def answered(self, peer: NodeId, claim: peer_pb2.Claim) -> None:
+    def answered(self, peer: NodeId, summary: peer_pb2.Claim) -> None:
         """Report that a verified peer with this member's history has answered a request, but is not connected."""
 
-    def diverged(self, peer: NodeId, claim: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:
+    def diverged(self, peer: NodeId, summary: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:
         """Report that a verified peer has another history. `has_twin`: it has reached another run of this member."""
 
     def met(self, roster: peer_pb2.Roster) -> None:
         """Report the member table of any caller or peer with this cluster's ID, which might serve another history."""
 
-    def removal(self, source: str, claim: peer_pb2.Claim, *, is_survivor: bool = False) -> Removed | None:
+    def removal(self, source: str, summary: peer_pb2.Claim, *, is_survivor: bool = False) -> Removed | None:
         """Judge the report of a verified peer that this member was removed. Returns the event if the report counts.
 
         `is_survivor`: the peer continues this member's cluster after `--force-new-cluster`.
@@ -184,7 +184,7 @@ class Handshake:
     def refusal(self, error: PeerDataError | PeerDiverged) -> bytes:
         """Return the last frame that is sent to a refused peer, which tells it the reason."""
         if isinstance(error, PeerDiverged):
-            return peer_pb2.Frame(diverged=str(error), claim=self.histories.claim()).SerializeToString()
+            return peer_pb2.Frame(diverged=str(error), claim=self.histories.summary()).SerializeToString()
         return peer_pb2.Frame(data_refused=str(error), too_old=isinstance(error, PeerTooOld)).SerializeToString()
 
     async def forget(self, node: NodeId) -> None:

@@ -65,7 +65,7 @@ class Streams:
         on_dead: called when the process of a peer has ended.
         start: starts a background task.
         dial_wait_s: timeout for opening a connection.
-        profile: returns this member's profile, which is sent with each claim.
+        profile: returns this member's profile, which is sent with each log summary.
     """
 
     def __init__(
@@ -191,7 +191,7 @@ class Streams:
                 if isinstance(error, PeerDiverged):
                     self._verify_divergence(first.hello, str(error))
             elif self._handshake.is_of_cluster(first.hello) and first.hello.sender in self._removed():
-                stream.send(peer_pb2.Frame(removed=True, claim=self._histories.claim()).SerializeToString())
+                stream.send(peer_pb2.Frame(removed=True, claim=self._histories.summary()).SerializeToString())
             if not self._is_late_call_back(first.hello):
                 self._log_once(log, f"refused a peer from {caller}", str(error))
             stream.refuse(str(error))
@@ -258,7 +258,7 @@ class Streams:
         link.version_known = hello.cluster_version_highest
         link.json_urls = hello.json_urls
         link.zone = hello.zone
-        link.claim = hello.claim
+        link.summary = hello.claim
         self.announce([link])  # The logs might have changed during the handshake.
         self._report(PeerConnected(link.node, has_restarted))
         log.debug("connected with %s", link.name)
@@ -275,26 +275,28 @@ class Streams:
                 self._report_loss(link, reason, pace.round_trip_s)
 
     def announce(self, links: Iterable[PeerLink]) -> None:
-        """Send this member's claim (the description of its log) to these peers. If a peer's last claim conflicts with
+        """Send this member's log summary to these peers. If a peer's last log summary conflicts with
         this member's log, close its stream instead.
         """
-        frame = peer_pb2.Frame(claim=self._histories.claim(is_short=True), profile=self._profile()).SerializeToString()
+        frame = peer_pb2.Frame(
+            claim=self._histories.summary(is_short=True), profile=self._profile()
+        ).SerializeToString()
         for link in links:
             if link.stream is not None and self._compare(link, link.stream):
                 link.stream.send(frame)
 
     def _compare(self, link: PeerLink, stream: PeerStream) -> bool:
-        """Compare the peer's last claim with this member's log, and return whether they are compatible.
+        """Compare the peer's last log summary with this member's log, and return whether they are compatible.
 
         If they are, report this to `Histories`. If not, close the stream. The next handshake then compares the complete
         lineages, and decides which member must stop.
         """
-        assert link.claim is not None, f"{link.name} is connected without a handshake"
-        if why := self._histories.conflict(link.claim):
+        assert link.summary is not None, f"{link.name} is connected without a handshake"
+        if why := self._histories.conflict(link.summary):
             log.warning("closing the stream with %s: %s", link.name, why)
             stream.close(why)
             return False
-        self._histories.accepted(link.node, link.claim)
+        self._histories.accepted(link.node, link.summary)
         return True
 
     async def _watch(self, link: PeerLink, stream: PeerStream, silence_s: float) -> None:
@@ -335,7 +337,7 @@ class Streams:
         if frame.data_refused or frame.removed or frame.diverged:
             self._report_refusal(link, frame)
         if frame.HasField("claim"):
-            link.claim = frame.claim
+            link.summary = frame.claim
             if not self._compare(link, stream):
                 return []
         if frame.HasField("profile"):

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from raftkv.server.meeting import HOMELESS_S
+from raftkv.server.history_conflicts import HOMELESS_S
 from raftkv.transport import streams
 from tests.history.scripts import PAIR, THREE, by_id, simulate
 from tests.sim.tier_three.episodes import write

@@ -9,7 +9,7 @@ from typing import Any
 
 from raftkv import lineage
 from raftkv.raft import follower
-from raftkv.server import lineage_guard, meeting, server
+from raftkv.server import history_conflicts, lineage_guard, server
 from raftkv.server.background.tie_breaker import TieBreakerKeeper
 from raftkv.server.lineage_guard import LineageGuard
 from raftkv.startup import decision, rebuilding
@@ -37,7 +37,7 @@ def a_member_that_differs_continues(plant: Planter) -> None:
 
 @bug(63, tier=3, seed=10)
 def a_quorum_stops_for_another_quorum(plant: Planter) -> None:
-    plant(meeting, "_is_quorum", lambda _: False)
+    plant(history_conflicts, "_is_quorum", lambda _: False)
     original = LineageGuard.diverged
     plant(LineageGuard, "diverged", lambda *arguments, **_: original(*arguments))
 

@@ -7,7 +7,7 @@ from raftkv.transport.events import Removed
 
 
 class OneHistory:
-    """All members have the same history, except those whose claim has the term `OTHER`."""
+    """All members have the same history, except those whose summary has the term `OTHER`."""
 
     OTHER = 666
 
@@ -18,11 +18,11 @@ class OneHistory:
         self.has_diverged: list[int] = []
         self.callers: list[peer_pb2.Roster] = []
 
-    def claim(self, *, is_short: bool = False) -> peer_pb2.Claim:
+    def summary(self, *, is_short: bool = False) -> peer_pb2.Claim:
         return peer_pb2.Claim(term=self.term)
 
     def introduce(self, hello: peer_pb2.Hello) -> None:
-        hello.claim.CopyFrom(self.claim())
+        hello.claim.CopyFrom(self.summary())
 
     def check(self, hello: peer_pb2.Hello) -> str:
         return self.conflict(hello.claim)
@@ -33,22 +33,22 @@ class OneHistory:
     def is_recorded(self, hello: peer_pb2.Hello) -> bool:
         return hello.run_id in self.recorded
 
-    def conflict(self, claim: peer_pb2.Claim) -> str:
-        return "another history" if (claim.term == self.OTHER) != (self.term == self.OTHER) else ""
+    def conflict(self, summary: peer_pb2.Claim) -> str:
+        return "another history" if (summary.term == self.OTHER) != (self.term == self.OTHER) else ""
 
-    def accepted(self, peer: int, claim: peer_pb2.Claim | None) -> None:
+    def accepted(self, peer: int, summary: peer_pb2.Claim | None) -> None:
         pass
 
-    def answered(self, peer: int, claim: peer_pb2.Claim) -> None:
+    def answered(self, peer: int, summary: peer_pb2.Claim) -> None:
         pass
 
-    def diverged(self, peer: int, claim: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:
+    def diverged(self, peer: int, summary: peer_pb2.Claim, why: str, *, has_twin: bool = False) -> None:
         self.has_diverged.append(peer)
 
     def met(self, roster: peer_pb2.Roster) -> None:
         pass
 
-    def removal(self, source: str, claim: peer_pb2.Claim, *, is_survivor: bool = False) -> Removed | None:
+    def removal(self, source: str, summary: peer_pb2.Claim, *, is_survivor: bool = False) -> Removed | None:
         return Removed(source)
 
     def refused(self, peer: int, why: str) -> bool:

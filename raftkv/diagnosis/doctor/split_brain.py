@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from raftkv.lineage import Claim, conflict
+from raftkv.lineage import LogSummary, conflict
 from raftkv.pb.report_pb2 import NodeReport
 from raftkv.raft.types import NodeId
 
@@ -51,7 +51,7 @@ def _first_serving(reports: Sequence[NodeReport]) -> NodeReport:
 
 def _conflict(one: NodeReport, other: NodeReport) -> str:
     """Either report can be the older one, so only committed entries count, also those of a leader."""
-    return conflict(*(replace(Claim.of(report.claim), is_leader=False) for report in (one, other)))
+    return conflict(*(replace(LogSummary.of(report.claim), is_leader=False) for report in (one, other)))
 
 
 def _peer_urls(report: NodeReport) -> str:

@@ -1,13 +1,13 @@
 from __future__ import annotations
 
 from raftkv.diagnosis.doctor.summary import examine
-from raftkv.lineage import Claim, Lineage, Term
+from raftkv.lineage import Lineage, LogSummary, Term
 from tests.diagnosis.doctor.reports import cluster_of, healthy, mentions
 
 
 def with_history(report, mark, *, commit_index=100, **fields):
     lineage = Lineage((Term(1, 1, 1), Term(50, 3, mark)))
-    claim = Claim(lineage=lineage, term=3, last_index=commit_index, commit_index=commit_index, **fields)
+    claim = LogSummary(lineage=lineage, term=3, last_index=commit_index, commit_index=commit_index, **fields)
     report.claim.CopyFrom(claim.message())
 
 

@@ -256,7 +256,7 @@ async def follow_the_manual(cluster: Cluster) -> None:
     """Continue with the latest data, set the data of the other members aside, and let them join."""
     crash(cluster, *cluster.hosts)
     with_data = [host for host in cluster.hosts if (host.disk / "state" / "data.mdb").exists()]
-    survivor = max(with_data, key=lambda host: read_stored_data(host.disk).claim.commit_index)
+    survivor = max(with_data, key=lambda host: read_stored_data(host.disk).summary.commit_index)
     cluster.say(f"the operator continues with {survivor.name}")
     (survivor.disk / "force-new-cluster.done").unlink(missing_ok=True)
     survivor.start(force_new_cluster=True)

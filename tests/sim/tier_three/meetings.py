@@ -6,8 +6,8 @@ import asyncio
 from dataclasses import replace
 
 from raftkv.offline.restoring import restore
+from raftkv.server.history_conflicts import HOMELESS_S
 from raftkv.server.lineage_guard import ANNOUNCE_S
-from raftkv.server.meeting import HOMELESS_S
 from tests.sim.checkers import Violation
 from tests.sim.tier_three.checks import NOTICE_S, committed_keys
 from tests.sim.tier_three.cluster import Cluster

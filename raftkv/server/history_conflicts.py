@@ -26,7 +26,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
-from raftkv.lineage import Claim, contains_writes, is_ahead
+from raftkv.lineage import LogSummary, contains_writes, is_ahead
 
 HOMELESS_S: Final = 5.0
 """Time in which a member of a working cluster finds its leader, after a start or in an election."""
@@ -88,7 +88,7 @@ Report = Differs | Removes | Refuses | WasRemoved | Misses
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Meeting:
+class Facts:
     """What a member knows about itself and one peer.
 
     Attributes:
@@ -100,8 +100,8 @@ class Meeting:
         leaderless_s: time since this process last had a leader, or has started.
     """
 
-    own: Claim
-    other: Claim
+    own: LogSummary
+    other: LogSummary
     conflict: str = ""
     is_stranger: bool = False
     is_alone: bool = False
@@ -121,56 +121,56 @@ class Verdict(Enum):
     """Stop for good, because the data is not that of the member at this address."""
 
 
-def decide(meeting: Meeting, report: Report) -> Verdict:
-    if _can_do_without_stranger(meeting):
+def decide(facts: Facts, report: Report) -> Verdict:
+    if _can_do_without_stranger(facts):
         # Only a quorum without any write can be outdated. It has started without its volumes, and the peer has them.
         is_homeless = isinstance(report, Differs) and report.other_leaderless_s > HOMELESS_S
-        return Verdict.STOP_FOR_GOOD if is_homeless and is_ahead(meeting.other, meeting.own) else Verdict.CONTINUE
-    if isinstance(report, Removes) and report.is_survivor and _is_quorum(meeting.other):
+        return Verdict.STOP_FOR_GOOD if is_homeless and is_ahead(facts.other, facts.own) else Verdict.CONTINUE
+    if isinstance(report, Removes) and report.is_survivor and _is_quorum(facts.other):
         return Verdict.STOP_FOR_GOOD
-    if _is_quorum(meeting.own) and _is_quorum(meeting.other) and _are_apart(meeting):
-        return Verdict.CONTINUE if isinstance(report, Misses) else _continue(meeting)  # Anyone can call.
+    if _is_quorum(facts.own) and _is_quorum(facts.other) and _are_apart(facts):
+        return Verdict.CONTINUE if isinstance(report, Misses) else _continue(facts)  # Anyone can call.
     match report:
         case Differs():
-            return _if_it_differs(meeting, report)
+            return _if_it_differs(facts, report)
         case Removes():
-            return _if_it_removes(meeting)
+            return _if_it_removes(facts)
         case Refuses():  # Without a leader, or without a quorum that it accepts, the peer might have recorded a clone.
-            return Verdict.HAS_LOST_DATA if meeting.other.is_serving else Verdict.CONTINUE
+            return Verdict.HAS_LOST_DATA if facts.other.is_serving else Verdict.CONTINUE
         case WasRemoved():
-            return Verdict.STOP_FOR_GOOD if _outlasts(meeting.other, meeting.own) else Verdict.CONTINUE
+            return Verdict.STOP_FOR_GOOD if _outlasts(facts.other, facts.own) else Verdict.CONTINUE
         case Misses():
-            return _if_it_misses(meeting, report)
+            return _if_it_misses(facts, report)
 
 
-def _can_do_without_stranger(meeting: Meeting) -> bool:
+def _can_do_without_stranger(facts: Facts) -> bool:
     """A member that is alone has no peer that vouches for it: it might have lost its disk, and founded a new cluster."""
-    return meeting.is_stranger and not meeting.is_alone and (meeting.own.is_serving or meeting.has_quorum_left)
+    return facts.is_stranger and not facts.is_alone and (facts.own.is_serving or facts.has_quorum_left)
 
 
-def _is_quorum(claim: Claim) -> bool:
-    return claim.is_serving and claim.voters > 1
+def _is_quorum(summary: LogSummary) -> bool:
+    return summary.is_serving and summary.voters > 1
 
 
-def _may_be_quorum(meeting: Meeting) -> bool:
-    is_electing = meeting.has_quorum_left and meeting.leaderless_s <= HOMELESS_S
-    return meeting.own.voters > 1 and (meeting.own.is_serving or is_electing)
+def _may_be_quorum(facts: Facts) -> bool:
+    is_electing = facts.has_quorum_left and facts.leaderless_s <= HOMELESS_S
+    return facts.own.voters > 1 and (facts.own.is_serving or is_electing)
 
 
-def _are_apart(meeting: Meeting) -> bool:
+def _are_apart(facts: Facts) -> bool:
     """If a cluster has written nothing since it was copied, only the last terms show that the leaders differ."""
-    own, other = (one.lineage.term_at(one.last_index).number for one in (meeting.own, meeting.other))
-    return bool(meeting.conflict) or own != other
+    own, other = (one.lineage.term_at(one.last_index).number for one in (facts.own, facts.other))
+    return bool(facts.conflict) or own != other
 
 
-def _continue(meeting: Meeting) -> Verdict:
-    return Verdict.CONTINUE if meeting.conflict else Verdict.PROVE
+def _continue(facts: Facts) -> Verdict:
+    return Verdict.CONTINUE if facts.conflict else Verdict.PROVE
 
 
-def _if_it_differs(meeting: Meeting, report: Differs) -> Verdict:
-    own, other = meeting.own, meeting.other
+def _if_it_differs(facts: Facts, report: Differs) -> Verdict:
+    own, other = facts.own, facts.other
     is_other_electing = other.voters > 1 and not other.is_serving and report.other_leaderless_s <= HOMELESS_S
-    if report.has_twin or (_may_be_quorum(meeting) and _is_quorum(other)) or (_is_quorum(own) and is_other_electing):
+    if report.has_twin or (_may_be_quorum(facts) and _is_quorum(other)) or (_is_quorum(own) and is_other_electing):
         return Verdict.CONTINUE
     if is_ahead(other, own):
         return Verdict.STOP_FOR_GOOD
@@ -178,23 +178,23 @@ def _if_it_differs(meeting: Meeting, report: Differs) -> Verdict:
         return Verdict.CONTINUE
     if own.is_serving and own.voters <= other.voters:
         return Verdict.STOP_FOR_GOOD
-    return Verdict.CONTINUE if meeting.has_quorum_left else Verdict.STOP
+    return Verdict.CONTINUE if facts.has_quorum_left else Verdict.STOP
 
 
-def _if_it_removes(meeting: Meeting) -> Verdict:
-    own, other = meeting.own, meeting.other
+def _if_it_removes(facts: Facts) -> Verdict:
+    own, other = facts.own, facts.other
     # A member that has just started does not wait: with other removed members, it would elect a leader meanwhile.
-    is_quorum = meeting.has_had_leader and _may_be_quorum(meeting)
-    if _outlasts(own, other) or (is_quorum and other.voters > 1 and _are_apart(meeting)):
-        return _continue(meeting)
-    if meeting.conflict and not other.is_serving:  # A leftover member of another history.
+    is_quorum = facts.has_had_leader and _may_be_quorum(facts)
+    if _outlasts(own, other) or (is_quorum and other.voters > 1 and _are_apart(facts)):
+        return _continue(facts)
+    if facts.conflict and not other.is_serving:  # A leftover member of another history.
         return Verdict.CONTINUE
     # Without a record, removed members could elect a leader while the peer restarts, and would then never stop.
     is_final = other.voters > 1 or (other.voters == 1 and not contains_writes(own, other, needs_marks=False))
     return Verdict.STOP_FOR_GOOD if is_final else Verdict.STOP
 
 
-def _outlasts(cluster: Claim, single: Claim) -> bool:
+def _outlasts(cluster: LogSummary, single: LogSummary) -> bool:
     """Whether a cluster continues, although a single voter has removed its members with `--force-new-cluster`.
 
     The flag is meant for a cluster that is lost. If it still serves, the side that is ahead continues, and otherwise the
@@ -205,17 +205,17 @@ def _outlasts(cluster: Claim, single: Claim) -> bool:
     return cluster.voters > 1 or is_ahead(cluster, single)
 
 
-def _if_it_misses(meeting: Meeting, report: Misses) -> Verdict:
+def _if_it_misses(facts: Facts, report: Misses) -> Verdict:
     """Anyone who can connect to the peer port can send such a table. It therefore counts only if this node has no peer
     to ask: if it is new and has never had a leader, or if it is the only voter.
     """
-    is_empty = report.is_new and not meeting.own.write_index
+    is_empty = report.is_new and not facts.own.write_index
     if not report.is_same_cluster:  # The ID does not follow from the flags, for example after a restore.
-        has_lost_data = is_empty and meeting.is_alone and report.has_had_member
-    elif is_empty and (meeting.is_alone or not meeting.has_had_leader):
+        has_lost_data = is_empty and facts.is_alone and report.has_had_member
+    elif is_empty and (facts.is_alone or not facts.has_had_leader):
         has_lost_data = True
-    elif report.is_only_voter and meeting.conflict:
-        return _if_it_differs(meeting, Differs())
+    elif report.is_only_voter and facts.conflict:
+        return _if_it_differs(facts, Differs())
     else:
-        has_lost_data = report.is_only_voter and meeting.other.commit_index > meeting.own.last_index
+        has_lost_data = report.is_only_voter and facts.other.commit_index > facts.own.last_index
     return Verdict.HAS_LOST_DATA if has_lost_data else Verdict.CONTINUE

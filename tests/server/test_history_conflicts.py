@@ -6,19 +6,29 @@ from dataclasses import replace
 
 import pytest
 
-from raftkv.lineage import Claim, Lineage, Term
-from raftkv.server.meeting import Differs, Meeting, Misses, Refuses, Removes, Report, Verdict, WasRemoved, decide
+from raftkv.lineage import Lineage, LogSummary, Term
+from raftkv.server.history_conflicts import (
+    Differs,
+    Facts,
+    Misses,
+    Refuses,
+    Removes,
+    Report,
+    Verdict,
+    WasRemoved,
+    decide,
+)
 
 CONTINUE, PROVE, STOP, FOR_GOOD, LOST = Verdict
 COPIED_AT = 10
 LONG_S = 6.0
 
 
-def side(voters: int = 3, *, term: int = 2, serves: bool = True, writes: bool = True, founder: int = 1) -> Claim:
+def side(voters: int = 3, *, term: int = 2, serves: bool = True, writes: bool = True, founder: int = 1) -> LogSummary:
     """A member whose log has the common term 1, and then `term`. `writes`: whether it has written in that term."""
     terms = (Term(1, 1, founder), Term(COPIED_AT + 1, term, term))
     write_index = 20 if writes else COPIED_AT
-    return Claim(
+    return LogSummary(
         lineage=Lineage(terms),
         term=term,
         last_index=20,
@@ -31,12 +41,12 @@ def side(voters: int = 3, *, term: int = 2, serves: bool = True, writes: bool = 
     )
 
 
-def peer(voters: int = 3, **state) -> Claim:
+def peer(voters: int = 3, **state) -> LogSummary:
     return side(voters, term=3, **state)
 
 
-def meet(own: Claim, other: Claim, **facts) -> Meeting:
-    return Meeting(own=own, other=other, **{"conflict": "they differ", **facts})
+def meet(own: LogSummary, other: LogSummary, **facts) -> Facts:
+    return Facts(own=own, other=other, **{"conflict": "they differ", **facts})
 
 
 IDLE = side(writes=False)
@@ -130,9 +140,9 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize(("meeting", "report", "verdict"), CASES.values(), ids=CASES)
-def test_the_facts_decide_whether_a_member_stops(meeting: Meeting, report: Report, verdict: Verdict) -> None:
-    assert decide(meeting, report) is verdict
+@pytest.mark.parametrize(("facts", "report", "verdict"), CASES.values(), ids=CASES)
+def test_the_facts_decide_whether_a_member_stops(facts: Facts, report: Report, verdict: Verdict) -> None:
+    assert decide(facts, report) is verdict
 
 
 @pytest.mark.parametrize("report", [Differs(), HOMELESS, Removes(), Refuses(), WasRemoved(), Misses()], ids=repr)
