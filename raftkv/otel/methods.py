@@ -14,12 +14,12 @@ from typing import Any, Final
 from raftkv.adapters import entries
 from raftkv.client.administration import AsyncAdministration
 from raftkv.client.asynchronous import AsyncClient, AsyncRange, AsyncTxn
+from raftkv.client.coordination.contender import AsyncContender
+from raftkv.client.coordination.contender_sync import Contender
 from raftkv.client.coordination.electing import AsyncElection, Election
 from raftkv.client.coordination.leasing import AsyncLease
 from raftkv.client.coordination.leasing_sync import Lease
 from raftkv.client.coordination.locking import AsyncLock, Lock
-from raftkv.client.coordination.queue_member import AsyncQueueMember
-from raftkv.client.coordination.queue_member_sync import QueueMember
 from raftkv.client.coordination.registering import AsyncRegistration, Registration
 from raftkv.client.maintenance import AsyncMaintenance, Maintenance
 from raftkv.client.operation import Operation
@@ -101,8 +101,8 @@ def _of_coordination() -> Iterator[tuple[object, str, Traced]]:
     yield Lock, "_acquire", of_member("acquire", is_wait=True)
     yield AsyncLock, "acquire", of_member("acquire", is_wait=True)
     yield from ((lock, "release", of_member("release")) for lock in (Lock, AsyncLock))
-    yield from ((member, "_end_block", of_member("release")) for member in (Lock, QueueMember))
-    yield AsyncQueueMember, "__aexit__", of_member("release")
+    yield from ((member, "_end_block", of_member("release")) for member in (Lock, Contender))
+    yield AsyncContender, "__aexit__", of_member("release")
     for election in Election, AsyncElection:
         yield election, "campaign", of_member("campaign", is_wait=True)
         yield from ((election, name, of_member(name)) for name in ("proclaim", "resign", "leader"))
@@ -140,8 +140,8 @@ def _name_for_lease(name: str, lease: Lease | AsyncLease) -> str | None:
     return None if inner._goes_with_client or _is_inner(lease) else name
 
 
-def _name_for_member(name: str, member: QueueMember[Any] | AsyncQueueMember) -> str | None:
-    inner = member._inner if isinstance(member, QueueMember) else member
+def _name_for_member(name: str, member: Contender[Any] | AsyncContender) -> str | None:
+    inner = member._inner if isinstance(member, Contender) else member
     is_of_a_schedule = inner._lends is not None and inner._lends._goes_with_client
     if is_of_a_schedule or _is_inner(member):
         return None
@@ -152,7 +152,7 @@ def _name_for_member(name: str, member: QueueMember[Any] | AsyncQueueMember) -> 
 
 def _is_inner(subject: object) -> bool:
     """Whether this is the asyncio object inside a blocking one, which has the span."""
-    return isinstance(subject, AsyncLease | AsyncQueueMember) and isinstance(subject._home, Runner)
+    return isinstance(subject, AsyncLease | AsyncContender) and isinstance(subject._home, Runner)
 
 
 def _noting_batch(start: Function) -> Function:

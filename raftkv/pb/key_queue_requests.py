@@ -3,26 +3,26 @@
     NAME/694d81417acd4754   lease 694d81417acd4754   create revision 17   owner
     NAME/694d81417acd4757   lease 694d81417acd4757                   21   waits until 17 is deleted
     NAME/694d81417acd475a   lease 694d81417acd475a                   22   waits until 21 is deleted
-    NAME/notes              no lease                                 20   not a member
+    NAME/notes              no lease                                 20   not a contender
 
-Each member of a queue has a key that is named after its lease and attached to it. The owner of the lock, or the leader
-of the election, is the member whose key has the lowest create revision. Each waiting member watches only the key of the
-member before it. The deletion of a key therefore wakes only one waiting member, not all. The create revision of the
+Each contender of a queue has a key that is named after its lease and attached to it. The owner of the lock, or the leader
+of the election, is the contender whose key has the lowest create revision. Each waiting contender watches only the key of the
+contender before it. The deletion of a key therefore wakes only one waiting contender, not all. The create revision of the
 owner's key is the *fencing token*: it increases from owner to owner.
 
-A member becomes the owner only when `owner` returns its key. Finding no earlier key is not enough, because the member's
+A contender becomes the owner only when `owner` returns its key. Finding no earlier key is not enough, because the contender's
 own key might have been deleted, too. A key that was detached from its lease loses its place in the queue. It must be
 deleted and created again, because its old create revision could put it ahead of the current owner.
 
-A member whose value has the mark of `is_shared` is a *reader*, and is an owner if no *writer* is before it. Any member
+A contender whose value has the mark of `is_shared` is a *reader*, and is an owner if no *writer* is before it. Any contender
 without the mark is a writer, so programs that know no shared locks need no change.
 
-Locks share the key space with data. Other keys below the name of a lock are not members of its queue, whatever their
+Locks share the key space with data. Other keys below the name of a lock are not contenders of its queue, whatever their
 names are.
 
 The layout is that of etcd's Go client (clientv3/concurrency). Clients of raftkv, Go programs and etcdctl can therefore
 wait for the same lock. Unlike raftkv, the Go client also waits for other keys that begin with the name of the lock,
-although they are not members of its queue (etcd-io/etcd#6278).
+although they are not contenders of its queue (etcd-io/etcd#6278).
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from raftkv.pb import rpc_pb2
 
 PAGE_KEYS: Final = 10_000
 """Maximum number of keys per request when a search lists the whole queue, which it must do if it finds a key that is
-not a member.
+not a contender.
 """
 _LEASE_ID = re.compile(rb"-?[0-9a-f]{1,16}")
 LEASE_NAME_BYTES_MAX: Final = 17
@@ -67,22 +67,22 @@ def prefix_of(name: bytes) -> bytes:
 
 
 def key_of(prefix: bytes, lease: int) -> bytes:
-    """Return the key of the member with this lease."""
+    """Return the key of the contender with this lease."""
     return prefix + b"%x" % lease
 
 
-def is_member(prefix: bytes, found: FoundKey) -> bool:
-    """Return whether a key belongs to a member of the queue."""
+def is_contender(prefix: bytes, found: FoundKey) -> bool:
+    """Return whether a key belongs to a contender of the queue."""
     return found.lease != 0 and found.key == key_of(prefix, found.lease)
 
 
 def is_shared(value: bytes) -> bool:
-    """Return whether the value of a member's key marks it as a reader."""
+    """Return whether the value of a contender's key marks it as a reader."""
     return value.startswith(SIGNATURE_BEGINNING) and value.endswith(_SHARED_END)
 
 
 def name_of(key: bytes, lease: int) -> bytes | None:
-    """Return the name of the queue in which a key on this lease is a member; None for any other key."""
+    """Return the name of the queue in which a key on this lease is a contender; None for any other key."""
     ending = key_of(b"/", lease)
     return key.removesuffix(ending) if lease and key.endswith(ending) else None
 
@@ -100,16 +100,16 @@ def enter(prefix: bytes, lease: int, value: bytes) -> rpc_pb2.TxnRequest:
 def owner(prefix: bytes) -> Search:
     """Return the key and the value of the client that holds the lock or leads the election."""
     revision, found = yield _one_of(prefix, rpc_pb2.RangeRequest.ASCEND)
-    if found and not is_member(prefix, found[0]):
-        members = yield from all_members(prefix, revision)
-        if not members:
+    if found and not is_contender(prefix, found[0]):
+        contenders = yield from all_contenders(prefix, revision)
+        if not contenders:
             return None
-        _, found = yield rpc_pb2.RangeRequest(key=min(members, key=_created).key, revision=revision)
+        _, found = yield rpc_pb2.RangeRequest(key=min(contenders, key=_created).key, revision=revision)
     return found[0] if found else None
 
 
 def oldest(prefix: bytes, count: int) -> rpc_pb2.RangeRequest:
-    """Read the oldest keys below a prefix. A member that is among them has fewer than `count` members before it."""
+    """Read the oldest keys below a prefix. A contender that is among them has fewer than `count` contenders before it."""
     request = _one_of(prefix, rpc_pb2.RangeRequest.ASCEND)
     request.limit = min(count, PAGE_KEYS)
     return request
@@ -122,9 +122,9 @@ def latest_before(prefix: bytes, create_revision: int, count: int) -> rpc_pb2.Ra
     return request
 
 
-def values_of(members: Sequence[FoundKey]) -> rpc_pb2.RangeRequest:
-    """Read the narrowest range of keys and create revisions that contains these members."""
-    keys, revisions = [one.key for one in members], list(map(_created, members))
+def values_of(contenders: Sequence[FoundKey]) -> rpc_pb2.RangeRequest:
+    """Read the narrowest range of keys and create revisions that contains these contenders."""
+    keys, revisions = [one.key for one in contenders], list(map(_created, contenders))
     return rpc_pb2.RangeRequest(
         key=min(keys),
         range_end=max(keys) + b"\0",
@@ -134,11 +134,11 @@ def values_of(members: Sequence[FoundKey]) -> rpc_pb2.RangeRequest:
 
 
 def last_before(prefix: bytes, create_revision: int) -> Search:
-    """Find the key of the last member that entered before `create_revision`."""
+    """Find the key of the last contender that entered before `create_revision`."""
     revision, found = yield latest_before(prefix, create_revision, 1)
-    if found and not is_member(prefix, found[0]):
-        members = yield from all_members(prefix, revision)
-        return max((one for one in members if one.create_revision < create_revision), key=_created, default=None)
+    if found and not is_contender(prefix, found[0]):
+        contenders = yield from all_contenders(prefix, revision)
+        return max((one for one in contenders if one.create_revision < create_revision), key=_created, default=None)
     return found[0] if found else None
 
 
@@ -189,12 +189,12 @@ def _one_of(prefix: bytes, order: rpc_pb2.RangeRequest.SortOrder) -> rpc_pb2.Ran
     return request
 
 
-def all_members(prefix: bytes, revision: int = 0, *, with_values: bool = False) -> Search:
-    """Find the keys of all members of a queue at a revision (0: the current one).
+def all_contenders(prefix: bytes, revision: int = 0, *, with_values: bool = False) -> Search:
+    """Find the keys of all contenders of a queue at a revision (0: the current one).
 
     Even `with_values`, the keys are listed first, because data below the name of a lock can be large.
     """
-    members: list[Any] = []
+    contenders: list[Any] = []
     request = rpc_pb2.RangeRequest(
         key=prefix, range_end=end_of(prefix), revision=revision, limit=PAGE_KEYS, keys_only=True
     )
@@ -203,15 +203,15 @@ def all_members(prefix: bytes, revision: int = 0, *, with_values: bool = False) 
         named: Sequence[Any] = [one for one in found if _LEASE_ID.fullmatch(one.key, len(prefix))]
         if named and not any(one.lease for one in found):
             _, named = yield _with_leases(named[0].key, named[-1].key, request.revision)
-        page = [one for one in named if is_member(prefix, one)]
+        page = [one for one in named if is_contender(prefix, one)]
         if page and with_values:
             reading = values_of(page)
             reading.revision = request.revision
             _, named = yield reading
-            page = [one for one in named if is_member(prefix, one)]
-        members += page
+            page = [one for one in named if is_contender(prefix, one)]
+        contenders += page
         if len(found) < PAGE_KEYS:
-            return members
+            return contenders
         request.key = found[-1].key + b"\0"
 
 

@@ -132,7 +132,7 @@ def kv(endpoint: str) -> Iterator[raftkv.Client]:
 @pytest.fixture
 def patient_leaving(monkeypatch: pytest.MonkeyPatch) -> None:
     """Give clients on a busy host more time to tell the servers when they release a lock or close."""
-    monkeypatch.setattr("raftkv.client.coordination.queue_member.CLEANUP_S", WAIT_S)
+    monkeypatch.setattr("raftkv.client.coordination.contender.CLEANUP_S", WAIT_S)
     monkeypatch.setattr("raftkv.client.transport.engine.LAST_S", WAIT_S)
 
 

@@ -30,7 +30,7 @@ async def lease(queue: FakeQueue) -> AsyncLease:
 
 @pytest.fixture
 def lock(queue: FakeQueue, lease: AsyncLease, monkeypatch: pytest.MonkeyPatch) -> AsyncLock:
-    monkeypatch.setattr("raftkv.client.coordination.queue_member.RELEASE_S", 0.1)
+    monkeypatch.setattr("raftkv.client.coordination.contender.RELEASE_S", 0.1)
     return AsyncLock(queue.home, "n", 10, timeout=0.1, wait=None, lease=lease)
 
 

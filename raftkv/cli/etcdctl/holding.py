@@ -68,7 +68,7 @@ def run_command(
     on_lost: Callable[[], object],
 ) -> Ending:
     """Run a command, which gets SIGTERM and at most `grace_max_s` later SIGKILL, both before the lock can expire."""
-    from raftkv.client.coordination.queue_member_sync import ownership_of
+    from raftkv.client.coordination.contender_sync import ownership_of
 
     hold = ownership_of(held)
     notice_s = min(hold.granted_ttl * NOTICE_SHARE, grace_max_s + KILL_MARGIN_S)
@@ -76,7 +76,7 @@ def run_command(
     environment = dict(os.environb) | {
         b"RAFTKV_FENCING_TOKEN": b"%d" % held.fencing_token,
         b"ETCD_LOCK_KEY": held.key,
-        b"ETCD_LOCK_REV": b"%d" % hold.place.seen_at,
+        b"ETCD_LOCK_REV": b"%d" % hold.entry.seen_at,
     }
     sys.stdout.flush()
     return guard.run(command, environment, left_s=lambda: hold.remaining() - notice_s, grace_s=grace_s, on_lost=on_lost)

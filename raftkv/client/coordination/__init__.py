@@ -1,9 +1,9 @@
 """Leases, and the locks and elections built on them.
 
-    Lock, Election ──► QueueMember ──► AsyncQueueMember: queue, own, leave
+    Lock, Election ──► Contender ──► AsyncContender: queue, own, leave
                                          │ LocalMutex   callers in this process, one at a time
-                                         │ KeyQueue     members in the cluster, in order of their create revisions
-                                         │ AsyncLease   deletes the member's key if this process dies
+                                         │ KeyQueue     contenders in the cluster, in order of their create revisions
+                                         │ AsyncLease   deletes the contender's key if this process dies
                                          └ Ownership    lost with the lease or the key
 
 A shared lock has another rule for becoming an owner (`reader_queue`). A blocking lock that is free and briefly held stays on

@@ -43,7 +43,7 @@ class DirectHold:
         self._move_to_loop = move_to_loop
         self._entering = queue.entering(lease, b"")
         self._entering.waiter = ThreadWaiter()
-        self._place: QueueEntry | None = None
+        self._entry: QueueEntry | None = None
         self._is_over = False
         self._is_by_thread: dict[str, bool] = {}
         """The side that has claimed the steps "take" and "release"."""
@@ -68,24 +68,24 @@ class DirectHold:
         """Enter the queue. Returns the entry if it is an owner; otherwise `entered` must follow."""
         self._runner.defer(self)
         try:
-            self._place, ttl = self._runner.perform(self._entering, timeout)
+            self._entry, ttl = self._runner.perform(self._entering, timeout)
         except RequestError:  # `entered` repeats the request, and reports its error.
             return None
         self.lease.confirm(ttl)
-        return self._place if self._place is not None and self._place.was_free else None
+        return self._entry if self._entry is not None and self._entry.was_free else None
 
-    async def leave(self, hold: Ownership, timeout: float) -> bool:
+    async def leave(self, ownership: Ownership, timeout: float) -> bool:
         """Delete the key, and revoke the lease. Returns whether the key existed. Blocks, and never suspends."""
-        hold.end("it was released")
-        was_there = self._runner.perform(self._queue.leaving(hold.place), timeout)
+        ownership.end("it was released")
+        was_there = self._runner.perform(self._queue.leaving(ownership.entry), timeout)
         self._runner.discard(self)
         self._is_over = True
         return was_there
 
-    def clean_up(self, hold: Ownership) -> None:
+    def clean_up(self, ownership: Ownership) -> None:
         """Let the event loop revoke the lease if the thread's release has failed, or was interrupted."""
         if self._is_by_thread.get("release") and not self._is_over:
-            self._runner.run_if_open(lambda _: self._revoke_soon(hold))
+            self._runner.run_if_open(lambda _: self._revoke_soon(ownership))
 
     # On the event loop ------------------------------------------------------------------------------------------------
 
@@ -99,19 +99,19 @@ class DirectHold:
 
     def adopt(self) -> AsyncLease:
         """Like `start_lease`, after the thread has left `enter` without becoming the owner."""
-        if self._place is None:
+        if self._entry is None:
             self._entering.settle(None)  # After an interrupt, it might still be queued.
             self.lease.unanswered.add(self._entering)
         return self.start_lease()
 
     async def entered(self) -> tuple[QueueEntry, bytes]:
         """Finish `enter`; see `KeyQueue.enter`."""
-        if self._place is not None and not self.lease.is_presumed:
-            return self._place, b""
+        if self._entry is not None and not self.lease.is_presumed:
+            return self._entry, b""
         return await self._queue.enter(self.lease, b"", spent_s=self.spent_s)
 
-    async def _revoke_soon(self, hold: Ownership) -> None:
-        hold.end("it was released")
+    async def _revoke_soon(self, ownership: Ownership) -> None:
+        ownership.end("it was released")
         self.lease.stop_renewing("it was released")
         self.start_lease()
 

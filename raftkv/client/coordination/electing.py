@@ -14,13 +14,13 @@ from typing import Final, Self
 from raftkv.client.calls import Key, Value, to_bytes
 from raftkv.client.cancelling import is_cancelled
 from raftkv.client.closing import AsyncFeed, Feed
+from raftkv.client.coordination.contender import AsyncContender
+from raftkv.client.coordination.contender_sync import Contender
 from raftkv.client.coordination.key_queue import KeyQueue
 from raftkv.client.coordination.leasing import checked_wait, not_in_time
 from raftkv.client.coordination.leasing_sync import in_a_thread
 from raftkv.client.coordination.local_mutex import Caller, this_task
 from raftkv.client.coordination.loop_tasks import EngineProvider
-from raftkv.client.coordination.queue_member import AsyncQueueMember
-from raftkv.client.coordination.queue_member_sync import QueueMember
 from raftkv.client.threads.forwarding import described_by, forwarded, on_loop
 from raftkv.client.threads.runner import Runner
 from raftkv.client.transport.engine import Engine
@@ -32,7 +32,7 @@ from raftkv.errors import Cancelled, Compacted, DeadlineExceeded, Outcome, Still
 _NOTHING_NEW: Final = "no new leader or value"
 
 
-class AsyncElection(AsyncQueueMember):
+class AsyncElection(AsyncContender):
     """An election. Create it with `AsyncClient.election`."""
 
     NEVER_OURS = "not elected: campaign first"
@@ -46,7 +46,7 @@ class AsyncElection(AsyncQueueMember):
         timeout: float,
         on_lost: Callable[[AsyncElection], object] | None = None,
     ) -> None:
-        """Arguments are those of `AsyncQueueMember`. The client requests a new lease for every election."""
+        """Arguments are those of `AsyncContender`. The client requests a new lease for every election."""
         queue = KeyQueue(home, name, timeout=timeout, is_election=True)
         super().__init__(home, name, ttl, timeout=timeout, lease=None, on_lost=on_lost, queue=queue)
 
@@ -98,7 +98,7 @@ class AsyncElection(AsyncQueueMember):
         if not self._is_ours:
             raise RuntimeError(self.NEVER_OURS)
         self.require()
-        await self._queue.set_value(self.hold.place, self._lease, to_bytes(value, "value"), self.seconds(timeout))
+        await self._queue.set_value(self.ownership.entry, self._lease, to_bytes(value, "value"), self.seconds(timeout))
 
     async def resign(self, *, timeout: Duration | None = None) -> None:
         """Give up the leadership, so that the next candidate leads. Does nothing if this candidate does not lead.
@@ -194,7 +194,7 @@ class AsyncObservation(AsyncFeed[KeyValue]):
             return
         for event in batch:
             self._revision = event.item.mod_revision
-            is_candidate = event.kind == "put" and self._queue.has_member(event.item)
+            is_candidate = event.kind == "put" and self._queue.has_contender(event.item)
             if self._leader is None and is_candidate:  # There is no other leader, so this candidate leads.
                 self._leader = event.key
             if event.key == self._leader:
@@ -245,7 +245,7 @@ def _closed_error() -> Cancelled:
     return Cancelled("the observation is closed", outcome=Outcome.NOT_APPLIED)
 
 
-class Election(QueueMember[AsyncElection]):
+class Election(Contender[AsyncElection]):
     """An election. Create it with `Client.election`. The object uses an `AsyncElection` on the client's event loop."""
 
     def __init__(

@@ -1,4 +1,4 @@
-"""A queue of keys in the store, in which members wait for the first place. See `raftkv.pb.key_queue_requests`."""
+"""A queue of keys in the store, in which contenders wait for the first place. See `raftkv.pb.key_queue_requests`."""
 
 from __future__ import annotations
 
@@ -43,21 +43,21 @@ NODE_WAITS_MAX: Final = 3
 LONG_WAIT_S: Final = 1.0
 """After a shorter wait, the time at which an owner has entered the queue stands for the time at which it became one."""
 COPY_DISTANCE_MIN: Final = 10_000_000
-"""`raftkv migrate` creates each key much later than this many revisions. No member misses as many within its TTL."""
+"""`raftkv migrate` creates each key much later than this many revisions. No contender misses as many within its TTL."""
 
 
 @dataclass(frozen=True, slots=True)
 class QueueEntry:
-    """A member's key.
+    """A contender's key.
 
     Attributes:
-        key: the member's key.
+        key: the contender's key.
         revision: revision at which the key was created.
         lease: the ID of the lease to which the key is attached.
         seen_at: latest revision at which the client has seen the key.
-        was_free: whether the response to `enter` has shown that the member is an owner.
+        was_free: whether the response to `enter` has shown that the contender is an owner.
         was_full: whether it has shown more keys than there can be owners, or a writer before a reader.
-        has_waited: whether the member has waited for `LONG_WAIT_S` or longer.
+        has_waited: whether the contender has waited for `LONG_WAIT_S` or longer.
     """
 
     key: bytes
@@ -69,16 +69,16 @@ class QueueEntry:
     has_waited: bool = False
 
     def fence(self, namespace: bytes) -> Condition:
-        """Return a condition that makes a transaction fail if the member has left the queue."""
+        """Return a condition that makes a transaction fail if the contender has left the queue."""
         is_attached = requests.attached_to(self.key, self.lease)
         return Condition(requests.created_at(self.key, self.revision), (is_attached,), namespace)
 
     def is_same(self, item: KeyValue) -> bool:
-        """Return whether `item` is this member's key and is still attached to the member's lease."""
+        """Return whether `item` is this contender's key and is still attached to the contender's lease."""
         return (item.key, item.create_revision, item.lease) == (self.key, self.revision, self.lease)
 
     def is_copy(self, item: KeyValue) -> bool:
-        """Return whether `item` is this member's key after a migration, which keeps the lease and the order of keys."""
+        """Return whether `item` is this contender's key after a migration, which keeps the lease and the order of keys."""
         is_far = item.create_revision >= self.revision + COPY_DISTANCE_MIN
         return is_far and (item.key, item.lease) == (self.key, self.lease)
 
@@ -91,19 +91,19 @@ class OtherMode(RuntimeError):
 
 
 class KeyQueue:
-    """A queue in the store, whose members are keys that begin with the same name.
+    """A queue in the store, whose contenders are keys that begin with the same name.
 
     Args:
         home: sends the requests of the client.
         name: prefix of the keys, without the slash at its end.
         timeout: seconds for each call.
-        is_election: whether members have values. Otherwise, their keys contain signatures.
+        is_election: whether contenders have values. Otherwise, their keys contain signatures.
     """
 
     is_shared = False
-    """Whether this client's member is a reader; see `reader_queue.py`."""
+    """Whether this client's contender is a reader; see `reader_queue.py`."""
     _slots = 1
-    """The number of members that are owners at the same time."""
+    """The number of contenders that are owners at the same time."""
 
     def __init__(self, home: EngineProvider, name: Key, *, timeout: float, is_election: bool = False) -> None:
         self.prefix = requests.prefix_of(to_bytes(name, "name"))
@@ -111,9 +111,9 @@ class KeyQueue:
         self._home = home
         self._timeout = timeout
 
-    def has_member(self, item: KeyValue) -> bool:
-        """Return whether `item` is the key of a member of this queue."""
-        return requests.is_member(self.prefix, item)
+    def has_contender(self, item: KeyValue) -> bool:
+        """Return whether `item` is the key of a contender of this queue."""
+        return requests.is_contender(self.prefix, item)
 
     def _signature(self, since: float) -> bytes:
         return sign(since)
@@ -121,13 +121,13 @@ class KeyQueue:
     def _stored(self, value: bytes) -> bytes:
         return value if self._is_election else self._signature(time.time())
 
-    def signing(self, place: QueueEntry, since: float) -> Operation[TxnResult] | None:
-        """Return the request that records since when a member is an owner; None if its key already shows that."""
-        if not (self._is_election or place.has_waited):
+    def signing(self, entry: QueueEntry, since: float) -> Operation[TxnResult] | None:
+        """Return the request that records since when a contender is an owner; None if its key already shows that."""
+        if not (self._is_election or entry.has_waited):
             return None
-        key = leader_key(place.lease) if self._is_election else place.key
-        put = rpc_pb2.RequestOp(request_put=calls.put_request(key, self._signature(since), lease=place.lease))
-        return calls.txn(requests.change(place.key, place.revision, put, lease=place.lease))
+        key = leader_key(entry.lease) if self._is_election else entry.key
+        put = rpc_pb2.RequestOp(request_put=calls.put_request(key, self._signature(since), lease=entry.lease))
+        return calls.txn(requests.change(entry.key, entry.revision, put, lease=entry.lease))
 
     def entering(self, lease: AsyncLease, value: bytes) -> Operation[tuple[QueueEntry | None, int]]:
         """Return one request that grants a presumed lease, adds its key, and finds out whether it is an owner. Its result
@@ -138,8 +138,8 @@ class KeyQueue:
         def result(done: store_pb2.LockResponse) -> tuple[QueueEntry | None, int]:
             key, created = requests.key_of(self.prefix, lease_id), done.create_revision
             was_free, was_full = self._standing(done)
-            place = QueueEntry(key, created, lease_id, created, was_free, was_full)
-            return place if created else None, done.ttl
+            entry = QueueEntry(key, created, lease_id, created, was_free, was_full)
+            return entry if created else None, done.ttl
 
         request = store_pb2.LockRequest(prefix=self.prefix, lease=lease_id, grant_ttl=ttl, value=self._stored(value))
         return Operation(LOCK, request.SerializeToString(), result)
@@ -148,10 +148,10 @@ class KeyQueue:
         """Return `was_free` and `was_full` of a new entry."""
         return 0 < done.key_count <= self._slots, done.key_count > self._slots
 
-    def leaving(self, place: QueueEntry) -> Operation[bool]:
-        """Like `entering`, for a request that revokes the member's lease. Its result is whether the key existed."""
-        request = store_pb2.LockRequest(prefix=self.prefix, lease=place.lease, leaves=True)
-        return Operation(LOCK, request.SerializeToString(), lambda done: done.create_revision == place.revision)
+    def leaving(self, entry: QueueEntry) -> Operation[bool]:
+        """Like `entering`, for a request that revokes the contender's lease. Its result is whether the key existed."""
+        request = store_pb2.LockRequest(prefix=self.prefix, lease=entry.lease, leaves=True)
+        return Operation(LOCK, request.SerializeToString(), lambda done: done.create_revision == entry.revision)
 
     async def enter(self, lease: AsyncLease, value: bytes, *, spent_s: float = 0.0) -> tuple[QueueEntry, bytes]:
         """Add a key on `lease` to the queue, unless this key exists already. Returns its entry and its stored value.
@@ -159,11 +159,11 @@ class KeyQueue:
         `spent_s` is the part of the timeout that an earlier attempt has used.
         """
         if lease.is_presumed or self._home.usable().has_compound_commands:
-            place, ttl = await lease.unanswered.send(lambda: self.entering(lease, value), self._timeout - spent_s)
+            entry, ttl = await lease.unanswered.send(lambda: self.entering(lease, value), self._timeout - spent_s)
             if lease.confirm(ttl):
                 lease.use(self._home.usable())
-            if place is not None:
-                return place, value
+            if entry is not None:
+                return entry, value
         lease_id = index(lease)
         request = requests.enter(self.prefix, lease_id, self._stored(value))
         request.usesReserve = True
@@ -175,7 +175,7 @@ class KeyQueue:
             (found,) = done.responses
             assert isinstance(found, RangeResult), f"a get was answered by {found!r}"
             assert found.first is not None, f"{key!r} does not exist, though the same transaction found it"
-            if self.has_member(found.first):
+            if self.has_contender(found.first):
                 if not self._is_election and requests.is_shared(found.first.value) != self.is_shared:
                     raise OtherMode(self.prefix)
                 stored = found.first.value if self._is_election else value
@@ -198,100 +198,100 @@ class KeyQueue:
         item = await repeated(self._home, lambda: calls.get(key), timeout)
         return None if item is None else QueueEntry(key, item.create_revision, item.lease, item.mod_revision)
 
-    async def set_value(self, place: QueueEntry, lease: AsyncLease, value: bytes, timeout: float) -> None:
-        """Change the value of the member's key.
+    async def set_value(self, entry: QueueEntry, lease: AsyncLease, value: bytes, timeout: float) -> None:
+        """Change the value of the contender's key.
 
         Raises:
-            LeaseLost: the member is not in the queue any more.
+            LeaseLost: the contender is not in the queue any more.
         """
-        put = rpc_pb2.RequestOp(request_put=calls.put_request(place.key, value, lease=lease))
-        request = requests.change(place.key, place.revision, put, lease=place.lease)
+        put = rpc_pb2.RequestOp(request_put=calls.put_request(entry.key, value, lease=lease))
+        request = requests.change(entry.key, entry.revision, put, lease=entry.lease)
         # This transaction is not sent again if it might already have been applied, because a repetition could overwrite
         # a later value.
         done = await self._home.usable().perform(calls.txn(request), timeout)
         if not done.succeeded:
-            raise LeaseLost(f"the key {place.key!r} is gone: another client might be the owner now")
+            raise LeaseLost(f"the key {entry.key!r} is gone: another client might be the owner now")
 
-    async def is_first(self, place: QueueEntry) -> bool:
-        """Return whether no member is ahead of this one. Unlike `wait_until_owner`, this does not check that its key exists."""
-        _, before = await self._last_before(place, timeout=self._timeout)
+    async def is_first(self, entry: QueueEntry) -> bool:
+        """Return whether no contender is ahead of this one. Unlike `wait_until_owner`, this does not check that its key exists."""
+        _, before = await self._last_before(entry, timeout=self._timeout)
         return before is None
 
-    async def wait_until_owner(self, place: QueueEntry) -> QueueEntry | None:
-        """Wait until this member is an owner. Returns its updated entry; None if its key was deleted."""
+    async def wait_until_owner(self, entry: QueueEntry) -> QueueEntry | None:
+        """Wait until this contender is an owner. Returns its updated entry; None if its key was deleted."""
         began = time.monotonic()
-        owner = await self._wait_until_first(place)
+        owner = await self._wait_until_first(entry)
         return replace(owner, has_waited=True) if owner and time.monotonic() - began >= LONG_WAIT_S else owner
 
-    async def _wait_until_first(self, place: QueueEntry) -> QueueEntry | None:
+    async def _wait_until_first(self, entry: QueueEntry) -> QueueEntry | None:
         owner = None
         if self._home.usable().has_batches:
-            owner = None if place.was_full else await self._among_oldest(place)
-            owner = owner or await self._wait_at_node(place)
-        return owner or await self._watch_until_first(place)
+            owner = None if entry.was_full else await self._among_oldest(entry)
+            owner = owner or await self._wait_at_node(entry)
+        return owner or await self._watch_until_first(entry)
 
-    async def _among_oldest(self, place: QueueEntry) -> QueueEntry | None:
+    async def _among_oldest(self, entry: QueueEntry) -> QueueEntry | None:
         """Return the updated entry if one read shows that it is an owner. Unlike a listing, this read is cached by the
         server, and lets it answer the next `enter` by itself.
         """
         oldest = await self._read(lambda: calls.range_page(requests.oldest(self.prefix, self._slots)), math.inf)
-        return replace(place, seen_at=oldest.revision) if any(map(place.is_same, oldest.items)) else None
+        return replace(entry, seen_at=oldest.revision) if any(map(entry.is_same, oldest.items)) else None
 
-    async def _wait_at_node(self, place: QueueEntry) -> QueueEntry | None:
+    async def _wait_at_node(self, entry: QueueEntry) -> QueueEntry | None:
         """Return the updated entry when a node reports that it is an owner. None leaves all else to `_watch_until_first`,
         which waits through outages, and raises lasting errors.
         """
-        request = self._waiting(place).SerializeToString()
+        request = self._waiting(entry).SerializeToString()
         for _ in range(NODE_WAITS_MAX):
             try:
                 seen = await self._home.usable().watch_pool().wait(WAIT_FOR_TURN, request, WAIT_CALL_S)
             except CallFailed as failed:
                 if failed.failure.code is Code.RESOURCE_EXHAUSTED:
-                    log.info("%r waits with a watch: %s", place.key, failed.failure.message)
+                    log.info("%r waits with a watch: %s", entry.key, failed.failure.message)
                 # The read waits until the cluster serves again.
-                if failed.failure.is_transient and await self._read_entry(place) is not None:
+                if failed.failure.is_transient and await self._read_entry(entry) is not None:
                     continue
                 return None
-            return replace(place, seen_at=max(place.seen_at, seen.revision)) if seen.revision else None
+            return replace(entry, seen_at=max(entry.seen_at, seen.revision)) if seen.revision else None
         return None
 
-    def _waiting(self, place: QueueEntry) -> store_pb2.WaitForTurnRequest:
+    def _waiting(self, entry: QueueEntry) -> store_pb2.WaitForTurnRequest:
         return store_pb2.WaitForTurnRequest(
-            prefix=self.prefix, lease=place.lease, create_revision=place.revision, slots=min(self._slots, _SLOTS_MAX)
+            prefix=self.prefix, lease=entry.lease, create_revision=entry.revision, slots=min(self._slots, _SLOTS_MAX)
         )
 
-    async def _watch_until_first(self, place: QueueEntry) -> QueueEntry | None:
+    async def _watch_until_first(self, entry: QueueEntry) -> QueueEntry | None:
         """Like `wait_until_owner`, with only the calls of etcd."""
         while True:
             revision, first = await self.owner(timeout=math.inf)
-            if first is not None and place.is_same(first):
-                return replace(place, seen_at=revision)
-            (_, before), seen = await asyncio.gather(self._last_before(place), self._read_entry(place))
+            if first is not None and entry.is_same(first):
+                return replace(entry, seen_at=revision)
+            (_, before), seen = await asyncio.gather(self._last_before(entry), self._read_entry(entry))
             if seen is None:
                 return None
             if (ahead := before or first) is not None:
                 await self._has_left(QueueEntry(ahead.key, ahead.create_revision, ahead.lease, revision))
 
     async def owner(self, *, timeout: float | None = None, at: int = 0) -> tuple[int, KeyValue | None]:
-        """Return the revision of the read, and the key of the queue's first member at this revision. See `find`."""
+        """Return the revision of the read, and the key of the queue's first contender at this revision. See `find`."""
         return await self.find(lambda: requests.owner(self.prefix), self._timeout if timeout is None else timeout, at)
 
     async def is_full(self) -> bool:
         """Return whether a client that enters the queue now would have to wait for the lock or election."""
         return (await self.owner())[1] is not None
 
-    async def deleted(self, place: QueueEntry) -> QueueEntry | None:
-        """Wait until the member's key is deleted or detached from its lease. This might have happened already.
+    async def deleted(self, entry: QueueEntry) -> QueueEntry | None:
+        """Wait until the contender's key is deleted or detached from its lease. This might have happened already.
 
         If a migration has replaced the key by a copy, return the entry of that.
         """
-        seen: QueueEntry | None = place
-        while seen is not None and seen.revision == place.revision:
+        seen: QueueEntry | None = entry
+        while seen is not None and seen.revision == entry.revision:
             seen = None if await self._has_left(seen) else await self._read_entry(seen, or_copy=True)
         return seen
 
-    async def leave(self, place: QueueEntry, *, timeout: float, revokes: bool = False) -> bool:
-        """Delete the member's key. Returns False if another client has deleted the key.
+    async def leave(self, entry: QueueEntry, *, timeout: float, revokes: bool = False) -> bool:
+        """Delete the contender's key. Returns False if another client has deleted the key.
 
         With `revokes`, which needs `Engine.has_compound_commands`, the same request revokes the key's lease.
         """
@@ -301,14 +301,14 @@ class KeyQueue:
             nonlocal attempts
             attempts += 1
             if revokes:
-                return self.leaving(place)
-            return calls.txn(requests.leave(place.key, place.revision, lease=place.lease))
+                return self.leaving(entry)
+            return calls.txn(requests.leave(entry.key, entry.revision, lease=entry.lease))
 
         done = await repeated(self._home, attempt, timeout)
         if not revokes and not done.succeeded:
-            item = await repeated(self._home, lambda: calls.get(place.key), timeout)
-            if item is not None and place.is_copy(item):
-                return await self.leave(replace(place, revision=item.create_revision), timeout=timeout)
+            item = await repeated(self._home, lambda: calls.get(entry.key), timeout)
+            if item is not None and entry.is_copy(item):
+                return await self.leave(replace(entry, revision=item.create_revision), timeout=timeout)
         # An earlier attempt might have deleted the key, although its response was lost.
         return (done if revokes else done.succeeded) or attempts > 1
 
@@ -316,25 +316,25 @@ class KeyQueue:
         """Watch one key, or all keys of this queue."""
         return watch_from(self._home, revision, key=key, prefix=self.prefix if key is None else None)
 
-    async def _last_before(self, place: QueueEntry, *, timeout: float = math.inf) -> tuple[int, KeyValue | None]:
-        """Return the revision at which the queue was read, and the key directly before the member's key."""
-        return await self.find(lambda: requests.last_before(self.prefix, place.revision), timeout)
+    async def _last_before(self, entry: QueueEntry, *, timeout: float = math.inf) -> tuple[int, KeyValue | None]:
+        """Return the revision at which the queue was read, and the key directly before the contender's key."""
+        return await self.find(lambda: requests.last_before(self.prefix, entry.revision), timeout)
 
-    async def _read_entry(self, place: QueueEntry, *, or_copy: bool = False) -> QueueEntry | None:
-        """Return a member's current key; None if the member has left."""
-        request = rpc_pb2.RangeRequest(key=place.key)  # With `keys_only`, etcd 3.7 leaves out the lease.
+    async def _read_entry(self, entry: QueueEntry, *, or_copy: bool = False) -> QueueEntry | None:
+        """Return a contender's current key; None if the contender has left."""
+        request = rpc_pb2.RangeRequest(key=entry.key)  # With `keys_only`, etcd 3.7 leaves out the lease.
         found = await self._read(lambda: calls.range_page(request), math.inf)
         item = found.first
-        if item is None or not (place.is_same(item) or (or_copy and place.is_copy(item))):
+        if item is None or not (entry.is_same(item) or (or_copy and entry.is_copy(item))):
             return None
-        return replace(place, revision=item.create_revision, seen_at=found.revision)
+        return replace(entry, revision=item.create_revision, seen_at=found.revision)
 
-    async def _has_left(self, place: QueueEntry) -> bool:
-        """Wait until a member has left the queue. Returns False if the events that would show it are compacted."""
+    async def _has_left(self, entry: QueueEntry) -> bool:
+        """Wait until a contender has left the queue. Returns False if the events that would show it are compacted."""
         try:
-            async with self.watch(place.key, revision=place.seen_at + 1) as events:
+            async with self.watch(entry.key, revision=entry.seen_at + 1) as events:
                 async for batch in events:
-                    if not all(event.kind == "put" and place.is_same(event.item) for event in batch):
+                    if not all(event.kind == "put" and entry.is_same(event.item) for event in batch):
                         return True
         except Compacted:
             return False

@@ -55,14 +55,14 @@ class LocalMutex:
         left_behind: the `KeyQueue.enter` call of an earlier holder, if the key that it created was not deleted yet. That
             key stays while its lease is renewed, and could be mistaken for the key of the next holder.
         is_shared: whether the last caller that has asked for the mutex wants a shared lock.
-        member: returns the lock or election of the last holder; None if it does not exist any more.
+        contender: returns the lock or election of the last holder; None if it does not exist any more.
     """
 
     def __init__(self) -> None:
         self.number = 0
         self.is_shared = False
         self.left_behind: asyncio.Future[Any] | None = None
-        self.member: Callable[[], MutexUser | None] = lambda: None
+        self.contender: Callable[[], MutexUser | None] = lambda: None
         # The reference to the task is weak, because a finished task would otherwise stay in memory together with its
         # result.
         self._holder: weakref.ref[Caller] | None = None

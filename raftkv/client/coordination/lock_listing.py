@@ -102,10 +102,10 @@ def _locks_in(page: Sequence[KeyValue]) -> dict[bytes, list[KeyValue] | None]:
 
 
 async def read_lock(sender: Requester, name: bytes, *, members_max: int | None = None) -> LockInfo | None:
-    """Describe a lock with its first `members_max` holders, and as many waiters; None if it has no members."""
+    """Describe a lock with its first `members_max` holders, and as many waiters; None if it has no contenders."""
     items, count = await _current_members(sender, name, None if members_max is None else 1 + members_max)
     if items and len(items) < count and (is_shared(items[0].value) or _first_slots(items)):
-        items, count = await _current_members(sender, name, None)  # Later members can be holders, too.
+        items, count = await _current_members(sender, name, None)  # Later contenders can be holders, too.
     return await describe(sender, name, items, count, members_max) if items else None
 
 
@@ -119,7 +119,7 @@ async def describe(
     members = [_member(item, signature) for item, signature in zip(items, signatures, strict=True)]
     if signatures[0] is None and (leader := await _leader(sender, name, items[0].lease)) is not None:
         members[0] = replace(_member(items[0], leader), value=members[0].value or "")
-    # Each member of a semaphore enters by its own number of slots, so a holder can come after a waiter.
+    # Each contender of a semaphore enters by its own number of slots, so a holder can come after a waiter.
     limits = [readers or (one.slots if one else first_slots) or 1 for one in signatures]
     held = [place for place, limit in enumerate(limits) if place < limit]
     waiters = [members[place] for place, limit in enumerate(limits) if place >= limit]
@@ -136,7 +136,7 @@ async def describe(
 
 
 def _first_slots(items: list[KeyValue]) -> int:
-    """Return the slots of the first member that records any; 0 unless this is a semaphore."""
+    """Return the slots of the first contender that records any; 0 unless this is a semaphore."""
     signatures = (Signature.parse(item.value) for item in items)
     return next((one.slots for one in signatures if one is not None and one.slots), 0)
 
@@ -170,8 +170,8 @@ async def _current_members(sender: Requester, name: bytes, members_max: int | No
 
 
 async def _members(sender: Requester, prefix: bytes, members_max: int | None) -> tuple[list[KeyValue], int]:
-    """Return the first members with their values, and the number of all members, at one revision."""
-    search = requests.all_members(prefix)
+    """Return the first contenders with their values, and the number of all contenders, at one revision."""
+    search = requests.all_contenders(prefix)
     request, revision = next(search), 0
     try:
         while True:

@@ -8,6 +8,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final, Self
 
 from raftkv.client.calls import Key
+from raftkv.client.coordination.contender import AsyncContender, Block
+from raftkv.client.coordination.contender_sync import Contender
 from raftkv.client.coordination.direct_hold import DirectHold
 from raftkv.client.coordination.key_queue import KeyQueue, QueueEntry
 from raftkv.client.coordination.lease_validity import RENEWALS_PER_TTL
@@ -16,8 +18,6 @@ from raftkv.client.coordination.leasing_sync import Lease, in_a_thread
 from raftkv.client.coordination.local_mutex import Caller, this_task
 from raftkv.client.coordination.loop_tasks import EngineProvider, attempt_s
 from raftkv.client.coordination.ownership import Ownership
-from raftkv.client.coordination.queue_member import AsyncQueueMember, Block
-from raftkv.client.coordination.queue_member_sync import QueueMember
 from raftkv.client.threads.forwarding import described_by, finished, forwarded
 from raftkv.client.threads.runner import Runner
 from raftkv.durations import Duration
@@ -26,7 +26,7 @@ from raftkv.errors import ConfigError, Outcome, StillTaken
 NO_ANSWER: Final = "no server answered the request for the lock"
 
 
-class AsyncLock(AsyncQueueMember):
+class AsyncLock(AsyncContender):
     """A lock. Create it with `AsyncClient.lock`."""
 
     NEVER_OURS = "the lock is not held: enter it, or acquire it"
@@ -44,7 +44,7 @@ class AsyncLock(AsyncQueueMember):
         queue: KeyQueue | None = None,
         renewals_per_ttl: int = RENEWALS_PER_TTL,
     ) -> None:
-        """Arguments are those of `AsyncQueueMember`, and `wait`: seconds to wait for the lock; None: no limit."""
+        """Arguments are those of `AsyncContender`, and `wait`: seconds to wait for the lock; None: no limit."""
         super().__init__(
             home,
             name,
@@ -132,7 +132,7 @@ class _ThreadsLock(AsyncLock):
     @property
     def is_ours(self) -> bool:
         direct = self._direct.get(None)
-        return ((direct is not None and direct.is_held) or self._is_ours) and not self.hold.is_over
+        return ((direct is not None and direct.is_held) or self._is_ours) and not self.ownership.is_over
 
     def is_in_hands_of(self, caller: Caller) -> bool:
         direct = self._direct.get(None)
@@ -151,10 +151,10 @@ class _ThreadsLock(AsyncLock):
         direct = DirectHold(runner, self._queue, self._make_lease(), caller, self._move_to_loop)
         if self._direct.setdefault(None, direct) is not direct or self._is_on_loop:
             return False
-        place = direct.enter(attempt_s(min(wait or self._timeout, self._timeout)))
-        if place is None or runner.is_closed or direct.lease.validity.is_over:
+        entry = direct.enter(attempt_s(min(wait or self._timeout, self._timeout)))
+        if entry is None or runner.is_closed or direct.lease.validity.is_over:
             return False
-        self._hold = Ownership(runner, self._queue, place, direct.lease.validity, on_lost=self._was_lost)
+        self._ownership = Ownership(runner, self._queue, entry, direct.lease.validity, on_lost=self._was_lost)
         if not direct.claim("take", by_thread=True):
             return False
         if block is not None:
@@ -163,21 +163,21 @@ class _ThreadsLock(AsyncLock):
 
     def release_directly(self, timeout: float, *, ends_block: bool = False, is_quiet: bool = False) -> bool:
         """Like `release`, or with `ends_block` like `end`."""
-        direct, hold, blocks = self._direct.get(None), self._hold, list(self._blocks)
-        if direct is None or hold is None or direct.caller is not threading.current_thread():
+        direct, ownership, blocks = self._direct.get(None), self._ownership, list(self._blocks)
+        if direct is None or ownership is None or direct.caller is not threading.current_thread():
             return False
-        if len(blocks) != int(ends_block) or not (self._can_go_directly and direct.is_held) or hold.is_over:
+        if len(blocks) != int(ends_block) or not (self._can_go_directly and direct.is_held) or ownership.is_over:
             return False
         try:
             if not direct.claim("release", by_thread=True):
                 return False
             if ends_block:
                 self._blocks.remove(blocks[0])  # Only now: until the claim, `abandon` must find the block.
-                finished(self._report_end(direct.leave(hold, timeout), None, is_quiet=is_quiet))
+                finished(self._report_end(direct.leave(ownership, timeout), None, is_quiet=is_quiet))
             else:
-                finished(direct.leave(hold, timeout))
+                finished(direct.leave(ownership, timeout))
         finally:
-            direct.clean_up(hold)
+            direct.clean_up(ownership)
         self._direct.clear()
         return True
 
@@ -199,7 +199,7 @@ class _ThreadsLock(AsyncLock):
             self._is_ours = True  # First, so that no thread sees the lock as released.
             self._lease = direct.start_lease()
             if not direct.is_inherited:
-                self.hold.begin()
+                self.ownership.begin()
         else:  # An interrupted block might still have this number, and must not release the next caller's mutex.
             self._mutex.give_back(self._mutex.begin(direct.caller, self._is_ownership_over))
 
@@ -244,7 +244,7 @@ class _ThreadsLock(AsyncLock):
         await super().end(is_quiet=is_quiet, caller=caller)
 
 
-class Lock(QueueMember[_ThreadsLock]):
+class Lock(Contender[_ThreadsLock]):
     """A lock. Create it with `Client.lock`."""
 
     def __init__(

@@ -27,19 +27,19 @@ class Ownership:
     An ownership ends when it is released, and is *lost* when the lease is lost or another client deletes the key.
 
     Attributes:
-        place: the owner's key in the queue.
+        entry: the owner's key in the queue.
     """
 
     def __init__(
         self,
         home: EngineProvider,
         queue: KeyQueue,
-        place: QueueEntry,
+        entry: QueueEntry,
         lease: LeaseValidity,
         *,
         on_lost: Callable[[], object],
     ) -> None:
-        self.place = place
+        self.entry = entry
         self._home = home
         self._queue = queue
         self._lease = lease
@@ -70,7 +70,7 @@ class Ownership:
             LeaseLost: the ownership is not valid. The error text says why the lock or election was lost.
         """
         if self._end is not None:
-            raise LeaseLost(f"{self.place.key!r} is no longer held: {self._end}")
+            raise LeaseLost(f"{self.entry.key!r} is no longer held: {self._end}")
         self._lease.require()
 
     def begin(self) -> None:
@@ -120,7 +120,7 @@ class Ownership:
         if not engine.is_closed:
             self._watching = engine.spawn(self._watch(engine))
             held_s = time.monotonic() - self._watch_at + WATCH_AFTER_S
-            if (signing := self._queue.signing(self.place, time.time() - held_s)) is not None:
+            if (signing := self._queue.signing(self.entry, time.time() - held_s)) is not None:
                 engine.spawn(_sign(engine, signing))
 
     def end_with_client(self) -> Operation[None] | None:
@@ -132,8 +132,8 @@ class Ownership:
 
     async def _watch(self, engine: Engine) -> None:
         try:
-            while (copy := await self._queue.deleted(self.place)) is not None:
-                self.place = copy
+            while (copy := await self._queue.deleted(self.entry)) is not None:
+                self.entry = copy
         except RequestError:
             return  # The user has no permission to watch the key, or the client is closed.
         self._watching = None

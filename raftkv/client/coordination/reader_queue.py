@@ -5,7 +5,7 @@
     NAME/475a                   22            waits until it is first, like any holder of a lock
     NAME/475d                   25   shared   waits until 22 is deleted
 
-Members join only at the end, so a reader that has no writer before it never gets one. A node of raftkv reports that in
+Contenders join only at the end, so a reader that has no writer before it never gets one. A node of raftkv reports that in
 its response to the entry, or when the last writer has left. With other servers, the reader reads the queue itself.
 """
 
@@ -30,7 +30,7 @@ SHORT_KEYS_MAX: Final = 32
 
 
 class ReaderQueue(KeyQueue):
-    """The queue of a shared lock, in which a member is an owner if no writer is before it."""
+    """The queue of a shared lock, in which a contender is an owner if no writer is before it."""
 
     is_shared = True
 
@@ -42,9 +42,9 @@ class ReaderQueue(KeyQueue):
             return not done.is_behind_writer, done.is_behind_writer
         return done.key_count == 1, False
 
-    def _waiting(self, place: QueueEntry) -> store_pb2.WaitForTurnRequest:
+    def _waiting(self, entry: QueueEntry) -> store_pb2.WaitForTurnRequest:
         return store_pb2.WaitForTurnRequest(
-            prefix=self.prefix, lease=place.lease, create_revision=place.revision, is_reader=True
+            prefix=self.prefix, lease=entry.lease, create_revision=entry.revision, is_reader=True
         )
 
     async def is_full(self) -> bool:
@@ -52,35 +52,35 @@ class ReaderQueue(KeyQueue):
         _, first = await self.owner()
         return first is not None and not requests.is_shared(first.value)
 
-    async def is_first(self, place: QueueEntry) -> bool:
-        return not place.was_full and not await self._writers_before(place, self._timeout)
+    async def is_first(self, entry: QueueEntry) -> bool:
+        return not entry.was_full and not await self._writers_before(entry, self._timeout)
 
-    async def _watch_until_first(self, place: QueueEntry) -> QueueEntry | None:
-        while writers := await self._writers_before(place, math.inf):
+    async def _watch_until_first(self, entry: QueueEntry) -> QueueEntry | None:
+        while writers := await self._writers_before(entry, math.inf):
             for writer in writers:
                 if not await self._has_left(writer):
                     break  # The events are compacted.
             else:
-                return await self._read_entry(place)
-        return None if writers is None else place
+                return await self._read_entry(entry)
+        return None if writers is None else entry
 
-    async def _writers_before(self, place: QueueEntry, timeout: float) -> list[QueueEntry] | None:
+    async def _writers_before(self, entry: QueueEntry, timeout: float) -> list[QueueEntry] | None:
         """Return the earlier writers, the latest first.
 
-        Returns None if the member's own key is gone, because a later writer might then hold the lock.
+        Returns None if the contender's own key is gone, because a later writer might then hold the lock.
         """
-        read = rpc_pb2.RequestOp(request_range=requests.latest_before(self.prefix, place.revision, SHORT_KEYS_MAX))
-        request = requests.change(place.key, place.revision, read, lease=place.lease)
+        read = rpc_pb2.RequestOp(request_range=requests.latest_before(self.prefix, entry.revision, SHORT_KEYS_MAX))
+        request = requests.change(entry.key, entry.revision, read, lease=entry.lease)
         done = await self._read(lambda: calls.txn(request), timeout)
         if not done.succeeded:
             return None
         (latest,) = done.reads
         if not latest.more:
-            return _writers(filter(self.has_member, latest.items), done.revision)
-        revision, members = await self.find(lambda: requests.all_members(self.prefix, with_values=True), timeout)
-        if not any(map(place.is_same, members)):
+            return _writers(filter(self.has_contender, latest.items), done.revision)
+        revision, contenders = await self.find(lambda: requests.all_contenders(self.prefix, with_values=True), timeout)
+        if not any(map(entry.is_same, contenders)):
             return None
-        return _writers((one for one in members if one.create_revision < place.revision), revision)
+        return _writers((one for one in contenders if one.create_revision < entry.revision), revision)
 
 
 def queue_of_lock(home: EngineProvider, name: Key, shared: object, *, timeout: float) -> KeyQueue:
@@ -90,8 +90,8 @@ def queue_of_lock(home: EngineProvider, name: Key, shared: object, *, timeout: f
     return ReaderQueue(home, name, timeout=timeout) if shared else KeyQueue(home, name, timeout=timeout)
 
 
-def _writers(members: Iterable[KeyValue], seen_at: int) -> list[QueueEntry]:
+def _writers(contenders: Iterable[KeyValue], seen_at: int) -> list[QueueEntry]:
     writers = sorted(
-        (one for one in members if not requests.is_shared(one.value)), key=lambda one: -one.create_revision
+        (one for one in contenders if not requests.is_shared(one.value)), key=lambda one: -one.create_revision
     )
     return [QueueEntry(one.key, one.create_revision, one.lease, seen_at) for one in writers]

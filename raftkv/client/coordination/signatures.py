@@ -1,9 +1,9 @@
-"""The host, the process and the time that members of locks and elections store for `raftkv locks`.
+"""The host, the process and the time that contenders of locks and elections store for `raftkv locks`.
 
     NAME/LEASE                    of a lock or semaphore: {"process": "web1:4711", "since": 1798761600.250}
     raftkv-leaders/LEASE.json     the same for the leader of an election, whose own key has the program's value
 
-The holder of a shared lock adds `"shared": true`. That mark is all that other clients and the members use. Go programs
+The holder of a shared lock adds `"shared": true`. That mark is all that other clients and the contenders use. Go programs
 write no signatures, and ignore them.
 """
 
@@ -39,7 +39,7 @@ def leader_key(lease: int) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Signature:
-    """A stored signature. `since` is when the member began to wait or to hold, by the clock of its host."""
+    """A stored signature. `since` is when the contender began to wait or to hold, by the clock of its host."""
 
     process: str
     since: datetime

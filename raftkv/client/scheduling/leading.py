@@ -59,7 +59,7 @@ class AsyncLeading(AsyncContextDecorator):
         async with AsyncExitStack() as stack:
             election = await stack.enter_async_context(self._election)
             await _elected(election, self._value, self._timeout)
-            await stack.enter_async_context(CancelledWhenLost(election.hold))
+            await stack.enter_async_context(CancelledWhenLost(election.ownership))
             self._stack = stack.pop_all()
         return election
 

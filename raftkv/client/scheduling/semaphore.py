@@ -85,9 +85,9 @@ class Semaphore(Slots[Lock]):
 
 
 class SlotQueue(KeyQueue):
-    """The queue of a semaphore, whose first `slots` members are owners.
+    """The queue of a semaphore, whose first `slots` contenders are owners.
 
-    A member that cannot wait at a node watches the whole queue, because any earlier member might leave first.
+    A contender that cannot wait at a node watches the whole queue, because any earlier contender might leave first.
     """
 
     def __init__(self, home: EngineProvider, name: Key, slots: int, *, timeout: float) -> None:
@@ -98,70 +98,70 @@ class SlotQueue(KeyQueue):
         return sign(since, self._slots)
 
     async def is_full(self) -> bool:
-        """Any `slots` members show it, so all keys are read only if the first ones include other data."""
-        has_enough, are_members = await repeated(self._home, self._sampling, self._timeout)
-        if not has_enough or are_members:
+        """Any `slots` contenders show it, so all keys are read only if the first ones include other data."""
+        has_enough, are_contenders = await repeated(self._home, self._sampling, self._timeout)
+        if not has_enough or are_contenders:
             return has_enough
-        _, members = await self._members(self._timeout)
-        return len(members) >= self._slots
+        _, contenders = await self._contenders(self._timeout)
+        return len(contenders) >= self._slots
 
     def _sampling(self) -> Operation[tuple[bool, bool]]:
-        """Ask whether the queue has at least `slots` keys, and whether its first keys are as many members."""
+        """Ask whether the queue has at least `slots` keys, and whether its first keys are as many contenders."""
 
         def result(found: rpc_pb2.RangeResponse) -> tuple[bool, bool]:
             if found.count < self._slots:
                 return False, False
-            return True, sum(requests.is_member(self.prefix, one) for one in found.kvs) == self._slots
+            return True, sum(requests.is_contender(self.prefix, one) for one in found.kvs) == self._slots
 
         request = rpc_pb2.RangeRequest(key=self.prefix, range_end=requests.end_of(self.prefix), keys_only=True)
         request.limit = min(self._slots, requests.PAGE_KEYS)
         return Operation(RANGE, request.SerializeToString(), result)
 
-    async def is_first(self, place: QueueEntry) -> bool:
-        _, members = await self._members(self._timeout)
-        return len(_earlier(members, place)) < self._slots
+    async def is_first(self, entry: QueueEntry) -> bool:
+        _, contenders = await self._contenders(self._timeout)
+        return len(_earlier(contenders, entry)) < self._slots
 
-    async def _watch_until_first(self, place: QueueEntry) -> QueueEntry | None:
-        if owner := await self._among_oldest(place):
+    async def _watch_until_first(self, entry: QueueEntry) -> QueueEntry | None:
+        if owner := await self._among_oldest(entry):
             return owner
         while True:
-            revision, members = await self._members(math.inf)
-            if not any(place.is_same(member) for member in members):
+            revision, contenders = await self._contenders(math.inf)
+            if not any(entry.is_same(contender) for contender in contenders):
                 return None
-            waits_for = {member.key: member for member in _earlier(members, place)}
+            waits_for = {contender.key: contender for contender in _earlier(contenders, entry)}
             try:
-                return await self._has_room(place, waits_for, revision)
+                return await self._has_room(entry, waits_for, revision)
             except Compacted:
                 continue
 
-    async def _has_room(self, place: QueueEntry, waits_for: dict[bytes, KeyValue], revision: int) -> QueueEntry | None:
-        """Wait until fewer than `slots` members are before this one. Returns None if its key was deleted."""
+    async def _has_room(self, entry: QueueEntry, waits_for: dict[bytes, KeyValue], revision: int) -> QueueEntry | None:
+        """Wait until fewer than `slots` contenders are before this one. Returns None if its key was deleted."""
         if len(waits_for) < self._slots:
-            return replace(place, seen_at=revision)
+            return replace(entry, seen_at=revision)
         async with self.watch(None, revision=revision + 1) as events:
             async for batch in events:
                 for event in batch:
-                    if event.key == place.key and not place.is_same(event.item):
+                    if event.key == entry.key and not entry.is_same(event.item):
                         return None
-                    member = waits_for.get(event.key)
-                    if member is not None and not _is_same(member, event.item):
+                    contender = waits_for.get(event.key)
+                    if contender is not None and not _is_same(contender, event.item):
                         del waits_for[event.key]
                 if len(waits_for) < self._slots:
-                    return replace(place, seen_at=batch.revision)
+                    return replace(entry, seen_at=batch.revision)
         raise AssertionError("a watch ended without an error")
 
-    async def _members(self, timeout: float) -> tuple[int, list[KeyValue]]:
-        """Return the store's revision, and the keys of all members that the queue had at this revision."""
-        return await self.find(lambda: requests.all_members(self.prefix), timeout)
+    async def _contenders(self, timeout: float) -> tuple[int, list[KeyValue]]:
+        """Return the store's revision, and the keys of all contenders that the queue had at this revision."""
+        return await self.find(lambda: requests.all_contenders(self.prefix), timeout)
 
 
-def _earlier(members: list[KeyValue], place: QueueEntry) -> list[KeyValue]:
-    return [member for member in members if member.create_revision < place.revision]
+def _earlier(contenders: list[KeyValue], entry: QueueEntry) -> list[KeyValue]:
+    return [contender for contender in contenders if contender.create_revision < entry.revision]
 
 
-def _is_same(member: KeyValue, item: KeyValue) -> bool:
-    """Whether `item` is a later version of `member`: not created again, and on the same lease."""
-    return (item.create_revision, item.lease) == (member.create_revision, member.lease)
+def _is_same(contender: KeyValue, item: KeyValue) -> bool:
+    """Whether `item` is a later version of `contender`: not created again, and on the same lease."""
+    return (item.create_revision, item.lease) == (contender.create_revision, contender.lease)
 
 
 def checked_slots(slots: int) -> int:

@@ -119,8 +119,8 @@ class KeyQueues:
             # could remain in the queue.
             entering = asyncio.create_task(self._enter(prefix, lease, value, context))
             try:
-                place = await shielded(entering)
-                header = await self._wait_until_first(prefix, place, deadline, context)
+                entry = await shielded(entering)
+                header = await self._wait_until_first(prefix, entry, deadline, context)
             except BaseException as error:
                 if _might_have_entered(entering):
                     leaving = self._leave_later(prefix, entering, context)
@@ -131,7 +131,7 @@ class KeyQueues:
                     error.outcome = Outcome.UNKNOWN  # It is unknown whether the key was deleted.
                 raise
             if header is not None:
-                return place, header
+                return entry, header
 
     async def new_lease(self, context: Context) -> int:
         """Grant a lease for a request that names none. The server does not renew it."""
@@ -161,38 +161,38 @@ class KeyQueues:
                 error.late.then(partial(self._entered_late, prefix, lease, context))
                 raise
             await self._pace.wait()
-            if (place := _entry_in(done, key, lease)) is not None:
-                return place
+            if (entry := _entry_in(done, key, lease)) is not None:
+                return entry
 
     def _entered_late(self, prefix: bytes, lease: int, context: Context, answers: Sequence[Any]) -> None:
         """Delete the entry of a call that had already failed when its transaction was applied."""
         (done,) = answers
-        if isinstance(done, rpc_pb2.TxnResponse) and (place := _entry_in(done, requests.key_of(prefix, lease), lease)):
+        if isinstance(done, rpc_pb2.TxnResponse) and (entry := _entry_in(done, requests.key_of(prefix, lease), lease)):
             entered: asyncio.Future[QueueEntry] = asyncio.get_running_loop().create_future()
-            entered.set_result(place)
+            entered.set_result(entry)
             self._leave_later(prefix, entered, context)
 
     async def _wait_until_first(
-        self, prefix: bytes, place: QueueEntry, deadline: float, context: Context
+        self, prefix: bytes, entry: QueueEntry, deadline: float, context: Context
     ) -> rpc_pb2.ResponseHeader | None:
         """Wait until one revision shows this entry as the first in the queue; None if the entry was deleted."""
         while True:
             header, first = await self._find(lambda: requests.owner(prefix), context)
-            if first is not None and place.is_same(first):
+            if first is not None and entry.is_same(first):
                 return header
-            place.has_waited = True
-            own = await self._range(rpc_pb2.RangeRequest(key=place.key), context)
-            if not own.kvs or not place.is_same(own.kvs[0]):
+            entry.has_waited = True
+            own = await self._range(rpc_pb2.RangeRequest(key=entry.key), context)
+            if not own.kvs or not entry.is_same(own.kvs[0]):
                 return None
-            await self._wait(prefix, place, header.revision, deadline, context)
+            await self._wait(prefix, entry, header.revision, deadline, context)
 
     async def _last_before(
-        self, prefix: bytes, place: QueueEntry, context: Context
+        self, prefix: bytes, entry: QueueEntry, context: Context
     ) -> tuple[rpc_pb2.ResponseHeader, mvcc_pb2.KeyValue | None]:
         """Return the entry directly before this one in the queue."""
-        return await self._find(lambda: requests.last_before(prefix, place.revision), context)
+        return await self._find(lambda: requests.last_before(prefix, entry.revision), context)
 
-    async def _wait(self, prefix: bytes, place: QueueEntry, revision: int, deadline: float, context: Context) -> None:
+    async def _wait(self, prefix: bytes, entry: QueueEntry, revision: int, deadline: float, context: Context) -> None:
         """Wait until this entry might have become the first one, or might have been deleted. `revision` is a revision
         at which it was not the first.
         """
@@ -200,12 +200,12 @@ class KeyQueues:
         view = self._views.get(name)
         if view is None or view.has_ended:
             view = self._views[name] = QueueView(
-                prefix, partial(self.members, prefix, context), partial(self.watch, context)
+                prefix, partial(self.contenders, prefix, context), partial(self.watch, context)
             )
         left_s = deadline - asyncio.get_running_loop().time()
         try:
             async with asyncio.timeout(None if left_s == math.inf else left_s):
-                await view.wait(place.key, place.revision, revision)
+                await view.wait(entry.key, entry.revision, revision)
         except TimeoutError:
             raise DeadlineExceeded(DEADLINE_TEXT, outcome=Outcome.NOT_APPLIED) from None
         finally:
@@ -217,12 +217,12 @@ class KeyQueues:
         if view.error is not None and view.error.message == STOPPED:
             raise Unavailable(STOPPED, outcome=Outcome.NOT_APPLIED)
 
-    async def members(
+    async def contenders(
         self, prefix: bytes, context: Context, with_values: bool = False
     ) -> tuple[int, list[mvcc_pb2.KeyValue]]:
         """Return the keys of all entries in a queue, and the revision at which they were read."""
-        header, members = await self._find(lambda: requests.all_members(prefix, with_values=with_values), context)
-        return header.revision, members
+        header, contenders = await self._find(lambda: requests.all_contenders(prefix, with_values=with_values), context)
+        return header.revision, contenders
 
     async def _find(
         self, search: Callable[[], requests.Search], context: Context
@@ -273,13 +273,13 @@ class KeyQueues:
         """
         while True:
             try:
-                place = await entering
-                request = requests.leave_unless_written(place.key, place.header.revision)
-                if place.has_waited:
+                entry = await entering
+                request = requests.leave_unless_written(entry.key, entry.header.revision)
+                if entry.has_waited:
                     await self._txn(request, context)
                     return
                 # Another call with this lease might get the lock at any moment, unless an earlier entry still exists.
-                while (before := (await self._last_before(prefix, place, context))[1]) is not None:
+                while (before := (await self._last_before(prefix, entry, context))[1]) is not None:
                     leave = rpc_pb2.RequestOp(request_txn=request)
                     behind = requests.change(before.key, before.create_revision, leave, lease=before.lease)
                     if (await self._txn(behind, context)).succeeded:

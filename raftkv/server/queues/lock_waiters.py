@@ -1,7 +1,7 @@
 """Lets raftkv's own clients wait at this node for a lock, a shared lock, a slot of a semaphore, or a leadership.
 
 Unlike in `key_queues`, the client writes and deletes its key itself. A call changes nothing, so the client keeps its
-place if the call fails. The response needs no further read: new members join at the end of a queue, so a member that
+place if the call fails. The response needs no further read: new contenders join at the end of a queue, so one that
 was an owner at some revision stays one for as long as it has its key.
 """
 
@@ -49,7 +49,7 @@ class LockWaiters:
         return {paths.WAIT_FOR_TURN: self.wait}
 
     async def wait(self, request: store_pb2.WaitForTurnRequest, context: Context) -> store_pb2.WaitForTurnResponse:
-        """Respond when the member is an owner, or has lost its key.
+        """Respond when the contender is an owner, or has lost its key.
 
         Raises:
             ResourceExhausted: too many calls wait.
@@ -82,7 +82,7 @@ class LockWaiters:
             _, prefix, slots = name
             context = context.with_timeout(math.inf)
             watch = partial(InnerWatch, self._watches, context, can_move=True)
-            read = partial(self._queues.members, prefix, context, slots == READERS)
+            read = partial(self._queues.contenders, prefix, context, slots == READERS)
             view = self._views[name] = QueueView(prefix, read, watch, slots)
         elif view in self._closing:
             self._closing.pop(view).cancel()

@@ -1,6 +1,6 @@
 """Follows the queue of one lock, semaphore or election. The calls that wait in it at a node share one watch.
 
-    watch of all keys of the queue ──► members in order ──► wakes the call that is next, and calls whose key is gone
+    watch of all keys of the queue ──► contenders in order ──► wakes the call that is next, and calls whose key is gone
 
 The cost of joining or leaving therefore does not depend on the length of the queue, and calls that are not next do no
 work.
@@ -107,10 +107,10 @@ class QueueView:
     async def _follow(self) -> None:
         try:
             while True:
-                self._revision, members = await self._read()
-                self._created = {one.key: one.create_revision for one in members}
+                self._revision, contenders = await self._read()
+                self._created = {one.key: one.create_revision for one in contenders}
                 self._order = sorted((revision, key) for key, revision in self._created.items())
-                self._writers = sorted((one.create_revision, one.key) for one in members if self._is_writer(one))
+                self._writers = sorted((one.create_revision, one.key) for one in contenders if self._is_writer(one))
                 self._changed = set(self._waiting)
                 self._wake()
                 if not await self._follow_from(self._revision + 1):
@@ -146,15 +146,15 @@ class QueueView:
             _discard(self._order, entry)
             _discard(self._writers, entry)
             self._changed.add(key)
-        if requests.is_member(self._prefix, item):
+        if requests.is_contender(self._prefix, item):
             self._created[key] = item.create_revision
             insort(self._order, (item.create_revision, key))
             if self._is_writer(item):
                 insort(self._writers, (item.create_revision, key))
             self._changed.add(key)
 
-    def _is_writer(self, member: mvcc_pb2.KeyValue) -> bool:
-        return self._slots == READERS and not requests.is_shared(member.value)
+    def _is_writer(self, contender: mvcc_pb2.KeyValue) -> bool:
+        return self._slots == READERS and not requests.is_shared(contender.value)
 
     def _owner_count(self) -> int:
         """Return the number of places, from the first on, at which a call need not wait."""
@@ -187,6 +187,6 @@ class QueueView:
 
 
 def _discard(entries: list[tuple[int, bytes]], entry: tuple[int, bytes]) -> None:
-    place = bisect_left(entries, entry)
-    if entries[place : place + 1] == [entry]:
-        del entries[place]
+    position = bisect_left(entries, entry)
+    if entries[position : position + 1] == [entry]:
+        del entries[position]

@@ -176,7 +176,7 @@ def _versions_of_leader(
     """
     versions: list[mvcc_pb2.KeyValue] = []
     for event in changed.events:
-        is_candidate = key_queue_requests.is_member(prefix, event.kv)
+        is_candidate = key_queue_requests.is_contender(prefix, event.kv)
         if is_candidate:
             key = key or event.kv.key
         if event.kv.key == key:

@@ -7,7 +7,7 @@ from typing import Final
 
 from raftkv.errors import LEASE_NOT_FOUND, NotFound
 from raftkv.pb import mvcc_pb2, rpc_pb2, store_pb2
-from raftkv.pb.key_queue_requests import LEASE_NAME_BYTES_MAX, end_of, is_member, is_shared, key_of
+from raftkv.pb.key_queue_requests import LEASE_NAME_BYTES_MAX, end_of, is_contender, is_shared, key_of
 from raftkv.state.lease import commands as lease_commands
 from raftkv.state.mvcc import commands
 from raftkv.state.mvcc.schema import KEY_BYTES_MAX, VERSION
@@ -119,7 +119,7 @@ def is_behind_writer(store: Store, request: store_pb2.LockRequest, created: int)
         if packed is not None and not candidates[key]:
             stored = store.value(packed)
             item = mvcc_pb2.KeyValue.FromString(stored)
-            candidates[key] = is_member(prefix, item) and not is_shared(item.value)
+            candidates[key] = is_contender(prefix, item) and not is_shared(item.value)
             work += len(stored) // 1024
         if packed is not None and candidates[key]:
             is_earlier = VERSION.unpack(packed)[2] < created  # A repeated request can find a later writer.

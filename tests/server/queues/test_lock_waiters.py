@@ -17,7 +17,7 @@ from tests.support import WAIT_S
 async def queue(monkeypatch):
     queue = Queue(1, 2, 3, 4)
     monkeypatch.setattr(lock_waiters, "InnerWatch", lambda _service, _context, request, **_: queue.watch(request))
-    service = lock_waiters.LockWaiters(SimpleNamespace(members=lambda *_: queue.read()), None)
+    service = lock_waiters.LockWaiters(SimpleNamespace(contenders=lambda *_: queue.read()), None)
 
     def wait(member, slots=1, **fields):
         request = store_pb2.WaitForTurnRequest(

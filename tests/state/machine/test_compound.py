@@ -193,6 +193,6 @@ def test_what_a_reader_is_told_follows_every_change(machine: StateMachine, monke
 
         found = machine.range(rpc_pb2.RangeRequest(key=prefix, range_end=requests.end_of(prefix))).kvs
         told.append(is_behind_writer(answer))
-        assert told[-1] in (None, any(requests.is_member(prefix, one) and one.value != MARKED for one in found))
+        assert told[-1] in (None, any(requests.is_contender(prefix, one) and one.value != MARKED for one in found))
     assert {True, False} <= set(told)
     assert None not in told or value == 4

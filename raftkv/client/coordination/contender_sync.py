@@ -9,9 +9,9 @@ from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import Any, Final, Generic, TypeVar
 
+from raftkv.client.coordination.contender import AsyncContender, Block
 from raftkv.client.coordination.leasing_sync import LeaseLostEvent
 from raftkv.client.coordination.ownership import Ownership
-from raftkv.client.coordination.queue_member import AsyncQueueMember, Block
 from raftkv.client.threads.blocks import guarded, if_interrupted
 from raftkv.client.threads.check_monkeypatching import stays_here
 from raftkv.client.threads.forwarding import described_by, forwarded
@@ -21,10 +21,10 @@ from raftkv.client.transaction import Condition
 from raftkv.errors import RequestError
 
 T = TypeVar("T")
-Inner = TypeVar("Inner", bound=AsyncQueueMember)
+Inner = TypeVar("Inner", bound=AsyncContender)
 
 
-class QueueMember(Generic[Inner]):
+class Contender(Generic[Inner]):
     """A lock or an election. Threads that share one lock or election object exclude each other.
 
     Attributes:
@@ -40,13 +40,13 @@ class QueueMember(Generic[Inner]):
         self.name = inner.name
         self._runner = runner
         self._inner = inner
-        self.lost = LeaseLostEvent(lambda: inner.hold)
+        self.lost = LeaseLostEvent(lambda: inner.ownership)
 
-    key: Final[bytes] = forwarded(AsyncQueueMember.key)
-    fencing_token: Final[int] = forwarded(AsyncQueueMember.fencing_token)
-    fence: Final[Condition] = forwarded(AsyncQueueMember.fence)
+    key: Final[bytes] = forwarded(AsyncContender.key)
+    fencing_token: Final[int] = forwarded(AsyncContender.fencing_token)
+    fence: Final[Condition] = forwarded(AsyncContender.fence)
 
-    @described_by(AsyncQueueMember.require)
+    @described_by(AsyncContender.require)
     def require(self) -> None:
         self._inner.require()
 
@@ -97,7 +97,7 @@ class QueueMember(Generic[Inner]):
         return repr(self._inner)
 
 
-def ownership_of(member: QueueMember[Any]) -> Ownership:
+def ownership_of(contender: Contender[Any]) -> Ownership:
     """Return the current or last ownership of a lock or election. It is no part of the public interface."""
-    inner: AsyncQueueMember = member._inner
-    return inner.hold
+    inner: AsyncContender = contender._inner
+    return inner.ownership
