@@ -112,7 +112,7 @@ def shared_rpc(path: str, local: LocalMethod) -> Rpc:
 
 
 def client_rpc(path: str, rpcs: Callable[[], Mapping[str, Rpc]]) -> Rpc:
-    """Like `shared_rpc`, but the caller is judged as a client. `rpcs` returns the methods of the client port."""
+    """Like `shared_rpc`, but the caller is authorized as a client. `rpcs` returns the methods of the client port."""
 
     async def unary(request: bytes, call: Call) -> Response:
         serve = rpcs()[path].unary

@@ -160,7 +160,7 @@ async def test_the_leader_judges_a_change_of_members_that_has_waited_on_its_way(
         await apply(members[1], revocation or change("role_add", name="other"))
         return await leader.lead(asked, timeout_s=timeout_s)
 
-    changing = Members(members[2].node, forward, set).change(LEARNER, timeout_s=TIMEOUT_S, judge=lambda: ADMIN)
+    changing = Members(members[2].node, forward, set).change(LEARNER, timeout_s=TIMEOUT_S, authorize=lambda: ADMIN)
     (result,) = await asyncio.gather(changing, return_exceptions=True)
 
     raft = members[1].raft
@@ -284,6 +284,6 @@ async def test_no_tie_breaker_record_is_created_for_a_caller_who_is_refused_afte
     keeper = TieBreakerKeeper(cluster_id=1, table=lambda: table, is_ready=bool, wanted="", credentials=Credentials())
 
     with pytest.raises(PermissionDenied):
-        await keeper.set(f"file://{place}", members[1].node, None, timeout_s=TIMEOUT_S, judge=refuse)
+        await keeper.set(f"file://{place}", members[1].node, None, timeout_s=TIMEOUT_S, authorize=refuse)
 
     assert list(place.iterdir()) == []

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftkv.system import backstop
-from raftkv.system.backstop import Backstop, Cause, Party, Weight
+from raftkv.system.backstop import Backstop, Cause, Principal, Weight
 from raftkv.system.memory_budget import MemoryBudget, Room, Use
 
 MIB = 1 << 20
@@ -33,8 +33,8 @@ class Client:
     socket_mib: float = 0
     is_closed: bool = False
 
-    def party(self) -> Party:
-        return Party(self.user, is_stranger=not self.user)
+    def principal(self) -> Principal:
+        return Principal(self.user, is_stranger=not self.user)
 
     def weigh(self) -> Weight:
         return Weight(int(self.held_mib * MIB), int(self.passed_mib * MIB))
@@ -77,7 +77,7 @@ def test_no_connection_is_closed_below_the_critical_level() -> None:
     assert Member(Client("ann", 100), Client("", 40)).check() == []
 
 
-def test_the_heaviest_party_loses_its_heaviest_connections_and_no_more_than_needed() -> None:
+def test_the_heaviest_principal_loses_its_heaviest_connections_and_no_more_than_needed() -> None:
     heavy, others = Client("ann", 20), [Client("ann", 10) for _ in range(10)]
     member = Member(Client("bob", 40), heavy, *others)
 
@@ -112,12 +112,12 @@ def test_a_heavy_client_goes_before_newer_light_ones() -> None:
     assert Member(heavy, *(Client(f"host {number}", 0.1) for number in range(1470))).check() == [heavy]
 
 
-@pytest.mark.parametrize("has_one_party", [True, False])
-def test_many_clients_that_hold_most_together_go_before_newer_light_ones(has_one_party: bool) -> None:
+@pytest.mark.parametrize("has_one_principal", [True, False])
+def test_many_clients_that_hold_most_together_go_before_newer_light_ones(has_one_principal: bool) -> None:
     holding = [Client(f"old {number}", 3) for number in range(50)]
     clients = [*holding, *(Client(f"new {number}") for number in range(500))]
     for client in clients:
-        client.user = "ann" if has_one_party else client.user
+        client.user = "ann" if has_one_principal else client.user
 
     assert Member(*clients).check() == holding[-4:]
 
@@ -259,7 +259,7 @@ def test_steady_clients_make_memory_tight_only_near_the_limit(later_mib, is_tigh
     assert member.is_tight is is_tight
 
 
-def test_the_log_and_the_report_name_the_party_and_the_cause(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_log_and_the_report_name_the_principal_and_the_cause(caplog: pytest.LogCaptureFixture) -> None:
     member = Member(*(Client("ann", 1) for _ in range(170)))
 
     with caplog.at_level(logging.WARNING):

@@ -5,8 +5,8 @@
 
 Users, roles and permissions are replicated state (`raftkv.state.auth`). A write carries its caller into the log, and
 the permissions for its keys are checked when it is applied. All members therefore decide alike, even if a permission
-is revoked meanwhile. Calls that the state machine does not judge have a *permit*, which is checked again after they
-have waited (`permit.py`). A member that does not know the users yet refuses all callers (`blank_member.py`).
+is revoked meanwhile. Calls that the state machine does not authorize have an *authorization*, which is checked again after they
+have waited (`call_authorization.py`). A member that does not know the users yet refuses all callers (`blank_member.py`).
 
 A login checks the password on another thread (`password_work.py`), and returns one of three kinds of token:
 

@@ -130,7 +130,7 @@ ACCESS: Final[Mapping[str, Access]] = MappingProxyType(
 
 
 class Timing(Enum):
-    """When a call is judged again (`permit.py`). A method that is not listed gets the first one, which is always safe."""
+    """When a call is authorized again (`call_authorization.py`). A method that is not listed gets the first one, which is always safe."""
 
     AFTER_QUORUM = "after a quorum has confirmed the users, and before each response"
     AT_RESPONSE = "before each response, also without a quorum; only for methods that change no data"
@@ -178,6 +178,6 @@ def timing_of(path: str) -> Timing:
     return _TIMINGS.get(path, Timing.AFTER_QUORUM)
 
 
-def needs_permit(path: str) -> bool:
+def needs_authorization(path: str) -> bool:
     """Return False for the methods for keys. Each of their reads and writes takes the caller to the state machine."""
     return timing_of(path) is not Timing.AT_EXECUTION or ACCESS[path] not in (Access.BY_KEYS, Access.BY_WATCH)

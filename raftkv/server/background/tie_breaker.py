@@ -12,7 +12,7 @@ from typing import Final
 from raftkv.errors import ConfigError, DataLostError, FailedPrecondition, InvalidArgument, RequestError, Unavailable
 from raftkv.net.listeners.call import Call
 from raftkv.node import Node
-from raftkv.node.membership.members import Judge, Members, by_this_node
+from raftkv.node.membership.members import Authorizer, Members, by_this_node
 from raftkv.node.tie_breaker import TieBreakerPort, TieBreakerRecord
 from raftkv.pb import peer_pb2, store_pb2
 from raftkv.raft import RoleName
@@ -138,11 +138,11 @@ class TieBreakerKeeper:
         *,
         timeout_s: float,
         check: Check | None = None,
-        judge: Judge = by_this_node,
+        authorize: Authorizer = by_this_node,
     ) -> None:
         """Create a new tie-breaker record at an address, and make the cluster use it. If the address is empty, the
         cluster stops using a tie-breaker record. `check` returns why the other voters cannot use the new record.
-        `judge` is that of `Members.change`.
+        `authorize` is that of `Members.change`.
 
         Raises:
             InvalidArgument: the address is malformed.
@@ -154,11 +154,11 @@ class TieBreakerKeeper:
             named = store_pb2.TieBreaker(address=address, id=secrets.randbits(63) + 1)
             # A linearizable read makes sure that this node knows the current term.
             await node.read(lambda _: None, timeout_s=timeout_s)
-            judge()
+            authorize()
             await self._create(named, node.raft.term, timeout_s)
             if check is not None and (trouble := await check(named, timeout_s / 2)):
                 raise FailedPrecondition(f"raftkv: the tie-breaker was not changed: {trouble}")
-        await members.change(store_pb2.MemberChange(tie_breaker=named), timeout_s=timeout_s, judge=judge)
+        await members.change(store_pb2.MemberChange(tie_breaker=named), timeout_s=timeout_s, authorize=authorize)
 
     async def try_record(self, named: store_pb2.TieBreaker, call: Call) -> peer_pb2.TieBreakerTrial:
         """Tell another member whether this node can read and write a new tie-breaker record."""

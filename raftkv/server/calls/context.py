@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from raftkv.net.listeners.call import Call
-from raftkv.server.auth.permit import Permit
+from raftkv.server.auth.call_authorization import Authorization
 from raftkv.state.auth import Caller
 
 
@@ -19,15 +19,20 @@ class Context:
         deadline: `timeout_s` after the creation of this object, by the monotonic clock.
         address: name of the client's connection, which is its address.
         common_name: common name in the client's certificate, for the audit log.
-        permit: None for the node's own calls, and if the state machine judges all that the call does.
+        authorization: None for the node's own calls, and if the state machine authorizes all that the call does.
     """
 
-    __slots__ = ("address", "caller", "common_name", "deadline", "permit")
+    __slots__ = ("address", "authorization", "caller", "common_name", "deadline")
 
     def __init__(
-        self, caller: Caller, timeout_s: float, address: str = "", common_name: str = "", permit: Permit | None = None
+        self,
+        caller: Caller,
+        timeout_s: float,
+        address: str = "",
+        common_name: str = "",
+        authorization: Authorization | None = None,
     ) -> None:
-        self.permit = permit
+        self.authorization = authorization
         self.caller = caller
         self.deadline = time.monotonic() + timeout_s
         self.address = address
@@ -39,14 +44,14 @@ class Context:
         return max(0.0, self.deadline - time.monotonic())
 
     def recheck(self) -> Caller:
-        """See `Permit.recheck`."""
-        return self.caller if self.permit is None else self.permit.recheck()
+        """See `Authorization.recheck`."""
+        return self.caller if self.authorization is None else self.authorization.recheck()
 
     def with_timeout(self, timeout_s: float) -> Context:
-        return Context(self.caller, timeout_s, self.address, self.common_name, self.permit)
+        return Context(self.caller, timeout_s, self.address, self.common_name, self.authorization)
 
     def with_caller(self, caller: Caller) -> Context:
-        return Context(caller, self.timeout_s, self.address, self.common_name, self.permit)
+        return Context(caller, self.timeout_s, self.address, self.common_name, self.authorization)
 
 
 def context_of(call: Call, caller: Caller, timeout_s: float) -> Context:

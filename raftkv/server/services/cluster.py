@@ -106,7 +106,7 @@ class ClusterService:
         return response
 
     async def _change(self, change: store_pb2.MemberChange, context: Context) -> MemberTable:
-        table = await self._members.change(change, timeout_s=context.timeout_s, judge=context.recheck)
+        table = await self._members.change(change, timeout_s=context.timeout_s, authorize=context.recheck)
         # Wait until this node's own member table shows the change. The wait fails if this node was removed or hangs,
         # but the membership change is committed even then.
         with suppress(Unavailable, DeadlineExceeded):

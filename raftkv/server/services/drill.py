@@ -51,7 +51,7 @@ class DrillService:
             InvalidArgument: the fault is unknown, or its duration is out of range.
             FailedPrecondition: another fault is active, or the cluster would lose its only data.
         """
-        await self._judge(context, is_fault=request.fault != Fault.NONE)
+        await self._authorize(context, is_fault=request.fault != Fault.NONE)
         fault, duration_s = request.fault, request.duration_ms / 1000
         if fault not in Fault.values():
             raise InvalidArgument(f"drill: unknown fault {int(fault)}")
@@ -79,12 +79,12 @@ class DrillService:
             loop.call_later(ANSWER_FIRST_S, self._lose_disk)
         return BreakResponse()
 
-    async def _judge(self, context: Context, *, is_fault: bool) -> None:
+    async def _authorize(self, context: Context, *, is_fault: bool) -> None:
         connection, until = self._confirmed
         is_announced = is_fault and connection == context.address and time.monotonic() < until
-        if context.permit is None or is_announced:
+        if context.authorization is None or is_announced:
             return
-        await context.permit.confirm(timeout_s=context.timeout_s)
+        await context.authorization.confirm(timeout_s=context.timeout_s)
         self._confirmed = (context.address, time.monotonic() + CONFIRMED_S)
 
     async def heal(self, _request: HealRequest, _context: Context) -> HealResponse:

@@ -146,9 +146,9 @@ class MaintenanceService:
         Only one defragmentation runs at a time, and it continues if its caller disconnects. Callers that arrive while
         it runs share its result.
         """
-        if self._defragmenting is None and context.permit is not None:
+        if self._defragmenting is None and context.authorization is not None:
             with suppress(Unavailable):  # It changes no data, and a member might need the space to rejoin its quorum.
-                await context.permit.confirm(timeout_s=context.timeout_s / 2)
+                await context.authorization.confirm(timeout_s=context.timeout_s / 2)
         task = self._defragmenting
         if task is None:
             task = self._defragmenting = asyncio.create_task(self._defragment(), name="raftkv-defragment")
@@ -203,7 +203,7 @@ class MaintenanceService:
     async def move_leader(self, request: rpc_pb2.MoveLeaderRequest, context: Context) -> rpc_pb2.MoveLeaderResponse:
         """Respond when the requested member has become the leader. The response has no header, as in etcd.
 
-        The leader's log has every change of users. Unless one is unapplied, the caller is judged without a read, so
+        The leader's log has every change of users. Unless one is unapplied, the caller is authorized without a read, so
         that an operator can replace a leader that has a backlog.
         """
         raft = self._node.raft

@@ -55,7 +55,7 @@ class TieBreakerService:
             self._members,
             timeout_s=context.timeout_s,
             check=self._why_unreadable,
-            judge=context.recheck,
+            authorize=context.recheck,
         )
         return TieBreakerResponse(header=header(self._node, 0))
 

@@ -101,9 +101,9 @@ def check_claim(rights: Rights, request: store_pb2.ClaimRequest, lease_is_in: Le
     check_lease(rights, request.lease, lease_is_in)
 
 
-Judge = Callable[[Rights, store_pb2.Command, LeaseIsIn], None]
+Authorizer = Callable[[Rights, store_pb2.Command, LeaseIsIn], None]
 
-JUDGES: Final[Mapping[str, Judge | None]] = MappingProxyType(
+AUTHORIZERS: Final[Mapping[str, Authorizer | None]] = MappingProxyType(
     {
         "put": lambda rights, command, lease_is_in: check_put(rights, command.put, lease_is_in),
         "delete_range": lambda rights, command, _: check_delete_range(rights, command.delete_range),
@@ -136,7 +136,7 @@ JUDGES: Final[Mapping[str, Judge | None]] = MappingProxyType(
 authentication is on, every kind with a check needs at least a valid login.
 """
 
-_FOR_MEMBERS: Final = frozenset(kind for kind, judge in JUDGES.items() if judge is None)
+_FOR_MEMBERS: Final = frozenset(kind for kind, authorize in AUTHORIZERS.items() if authorize is None)
 
 
 def is_for_members(command: store_pb2.Command) -> bool:
@@ -153,13 +153,13 @@ def check_command(table: UserTable, caller: Caller, command: store_pb2.Command, 
         PermissionDenied
     """
     operation = command.WhichOneof("operation")
-    judge = JUDGES.get(operation) if operation is not None else None
-    if judge is None or is_for_members(command):
+    authorize = AUTHORIZERS.get(operation) if operation is not None else None
+    if authorize is None or is_for_members(command):
         return
-    judge(table.rights_of(caller), command, lease_is_in)
+    authorize(table.rights_of(caller), command, lease_is_in)
 
 
 _OPERATIONS = {field.name for field in store_pb2.Command.DESCRIPTOR.oneofs_by_name["operation"].fields}
-assert set(JUDGES) == _OPERATIONS, (
-    f"commands without a permission check, or checks without a command: {set(JUDGES) ^ _OPERATIONS}"
+assert set(AUTHORIZERS) == _OPERATIONS, (
+    f"commands without a permission check, or checks without a command: {set(AUTHORIZERS) ^ _OPERATIONS}"
 )

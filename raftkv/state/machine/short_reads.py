@@ -47,7 +47,7 @@ def read_each(requests: Sequence[T], read: Callable[[T], bytes], *, long_bytes: 
 
 
 def read_gets(
-    store: Store, judge: ReadAuthorizer, caller: Caller, requests: Sequence[Get]
+    store: Store, authorizer: ReadAuthorizer, caller: Caller, requests: Sequence[Get]
 ) -> list[bytes | RequestError]:
     """Read single keys and short ranges, if the caller has the permission; see `read_each` and `LONG`. Requests without
     options for the same key share one read, because many clients often read the same key at the same time.
@@ -61,13 +61,13 @@ def read_gets(
 
     def read(request: Get) -> bytes:
         if not isinstance(request, bytes):
-            judge.check_range(caller, request)
+            authorizer.check_range(caller, request)
             if request.range_end and (counts.discarded_bytes >= discarded_max or store.disk_waits.must_stop()):
                 return LONG
             return read_short_range(store, request) or LONG
         answer = found.get(request)
         if answer is None:
-            judge.check_key(caller, request)
+            authorizer.check_key(caller, request)
             answer = found[request] = read_key(store, request)
         else:
             counts.ranges += 1

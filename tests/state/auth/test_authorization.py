@@ -8,7 +8,7 @@ from raftkv.errors import InvalidArgument, PermissionDenied
 from raftkv.pb import rpc_pb2 as rpc
 from raftkv.pb import store_pb2
 from raftkv.state.auth import NOBODY, THE_NODE, Caller
-from raftkv.state.auth.authorization import JUDGES, check_command
+from raftkv.state.auth.authorization import AUTHORIZERS, check_command
 from raftkv.state.auth.key_set import KeySet
 from raftkv.state.auth.users import UserTable
 from tests.state.auth.support import BOTH, READ, WRITE, switching_on, table_of, user_with
@@ -35,7 +35,7 @@ def may(table: UserTable, command: store_pb2.Command) -> bool:
     return True
 
 
-@pytest.mark.parametrize("operation", sorted(JUDGES))
+@pytest.mark.parametrize("operation", sorted(AUTHORIZERS))
 def test_commands_without_a_user_are_refused_except_those_of_members(table: UserTable, operation: str) -> None:
     command = Command()
     if operation in ("raise_version", "compact_past"):
@@ -43,7 +43,7 @@ def test_commands_without_a_user_are_refused_except_those_of_members(table: User
     else:
         getattr(command, operation).SetInParent()
 
-    if JUDGES[operation] is None:
+    if AUTHORIZERS[operation] is None:
         check_command(table, NOBODY, command, lease_is_in)
         return
     with pytest.raises(InvalidArgument, match="user name is empty"):
