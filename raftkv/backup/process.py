@@ -141,7 +141,7 @@ class StatusWriter:
         self._archive = archive
         self._board = board
         self._written_at = -math.inf
-        self._news: object = None
+        self._summary: object = None
         self._lock = threading.Lock()
         """Keeps a slow write from replacing the last status, which another thread writes when the process stops."""
 
@@ -154,9 +154,9 @@ class StatusWriter:
         status = self._board.status(str(self._archive))
         if span is None or span is not self._board.span or not status.base:
             return
-        news = (span.number, status.base, bool(status.restored_at), status.verified_at, len(status.problems))
-        if is_forced or news != self._news or time.monotonic() - self._written_at > STATUS_S:
+        summary = (span.number, status.base, bool(status.restored_at), status.verified_at, len(status.problems))
+        if is_forced or summary != self._summary or time.monotonic() - self._written_at > STATUS_S:
             if not status.restored_at and not status.is_damaged:
                 status.restored_at, status.restored_revision = span.status.restored_at, span.status.restored_revision
             self._archive.write(status_name(span.number), status, replaces=True)
-            self._written_at, self._news = time.monotonic(), news
+            self._written_at, self._summary = time.monotonic(), summary

@@ -182,7 +182,7 @@ class Operation(Generic[T]):
         left_attempts: how many of the attempts at those servers can still get a response.
         was_sent: whether the operation was ever sent to a server.
         in_doubt: whether an earlier attempt to send the operation has an unknown outcome.
-        trouble: why the last attempt to send the operation has failed; empty if no attempt has failed.
+        last_error: why the last attempt to send the operation has failed; empty if no attempt has failed.
         trace: the traced call to which the operation belongs; set only by `raftkv.otel`.
     """
 
@@ -193,13 +193,13 @@ class Operation(Generic[T]):
         "in_doubt",
         "kind",
         "lacked_room",
+        "last_error",
         "left_attempts",
         "moves",
         "request",
         "sequence",
         "session",
         "trace",
-        "trouble",
         "waiter",
         "was_sent",
     )
@@ -218,7 +218,7 @@ class Operation(Generic[T]):
         self.moves = self.left_attempts = 0
         self.was_sent = False
         self.in_doubt = False
-        self.trouble = ""
+        self.last_error = ""
 
     @property
     def is_repeatable(self) -> bool:

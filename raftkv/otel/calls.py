@@ -125,7 +125,7 @@ class Call:
         if operation.was_sent:
             self._retry_count += 1
             if len(self._retries) < RETRY_EVENTS_MAX:
-                self._retries.append((time.time_ns(), address, operation.trouble))
+                self._retries.append((time.time_ns(), address, operation.last_error))
 
     def end(self, error: BaseException | None) -> None:
         """End the span, and record the duration."""

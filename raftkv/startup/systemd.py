@@ -106,8 +106,8 @@ class Systemd:
 
     def _report(self, node: Node, *others: str) -> None:
         status = status_of(node)
-        news = [f"STATUS={status}"] if status != self._status else []
-        if self.tell("WATCHDOG=1", *others, *news):
+        changes = [f"STATUS={status}"] if status != self._status else []
+        if self.tell("WATCHDOG=1", *others, *changes):
             self._status = status
 
 

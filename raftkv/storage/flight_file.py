@@ -94,7 +94,7 @@ class FlightFile:
         self._lines: deque[bytes] = deque()
         self._bytes = 0
         self._queue: deque[bytes] = deque()
-        self._news = threading.Condition()
+        self._changed = threading.Condition()
         self._is_closing = False
         self._handle: int | None = None
         self._number: int | None = None
@@ -124,17 +124,17 @@ class FlightFile:
         """Add a line to the flight record, without waiting for the disk. The line must not contain a newline."""
         assert b"\n" not in line, "a record must not contain a line break"
         line = line[:LINE_BYTES_MAX]
-        with self._news:
+        with self._changed:
             self._remember(line)
             if len(self._queue) >= QUEUE_LINES_MAX:
                 self._queue.popleft()
                 self.lost_count += 1
             self._queue.append(line)
-            self._news.notify()
+            self._changed.notify()
 
     def lines(self, bytes_max: int) -> list[bytes]:
         """Return the newest lines of this run and earlier runs from memory, oldest first."""
-        with self._news:
+        with self._changed:
             taken: list[bytes] = []
             for line in reversed(self._lines):
                 bytes_max -= len(line) + 1
@@ -145,9 +145,9 @@ class FlightFile:
 
     def close(self, timeout_s: float) -> bool:
         """Write and sync the queued lines. Returns False if the disk does not respond within `timeout_s`."""
-        with self._news:
+        with self._changed:
             self._is_closing = True
-            self._news.notify()
+            self._changed.notify()
         self._thread.join(timeout_s)
         return not self._thread.is_alive()
 
@@ -198,12 +198,12 @@ class FlightFile:
         """Wait until there are lines to write, a sync is due, or the file is closing. Returns the next lines, which
         stay queued until they are written, and whether the file is closing.
         """
-        with self._news:
+        with self._changed:
             while not self._queue and not self._is_closing:
                 wait_s = None if self._sync_at is None else self._sync_at - time.monotonic()
                 if wait_s is not None and wait_s <= 0:
                     break
-                self._news.wait(wait_s)
+                self._changed.wait(wait_s)
             self._lost_before = self.lost_count
             batch: list[bytes] = []
             size = 0
@@ -218,16 +218,16 @@ class FlightFile:
         """Remove written lines from the queue. If the queue overflowed during the write, `append` has already dropped
         some of them and counted them as lost, so `lost_count` is corrected.
         """
-        with self._news:
+        with self._changed:
             pushed_out = min(written, self.lost_count - self._lost_before)
             self.lost_count -= pushed_out
             for _ in range(written - pushed_out):
                 self._queue.popleft()
 
     def _pause(self) -> None:
-        with self._news:
+        with self._changed:
             if not self._is_closing:
-                self._news.wait(RETRY_S)
+                self._changed.wait(RETRY_S)
 
     def _write(self, batch: Sequence[bytes]) -> None:
         if self._handle is None or self._offset >= self._segment_bytes_max:

@@ -300,13 +300,13 @@ class Discovery:
                 self._histories.answered(link.node, roster.claim)
                 if is_called and not roster.to_clone:
                     self._on_answer(link)
-            if self._is_news(roster) and (self._newer is None or roster.index > self._newer.index):
+            if self._is_newer(roster) and (self._newer is None or roster.index > self._newer.index):
                 self._newer = roster
                 self._on_newer()
 
     def _note_unverified(self, roster: peer_pb2.Roster) -> None:
         """Process a member table from an unverified node."""
-        if not self._is_news(roster) or self._histories.conflict(roster.claim):
+        if not self._is_newer(roster) or self._histories.conflict(roster.claim):
             return
         self._must_ask_again = True
         is_newer = self._unverified is None or roster.index > self._unverified.index
@@ -314,7 +314,7 @@ class Discovery:
             self._unverified = roster
             self._on_newer()
 
-    def _is_news(self, roster: peer_pb2.Roster) -> bool:
+    def _is_newer(self, roster: peer_pb2.Roster) -> bool:
         own = self._own()
         is_ours = roster.cluster_id == own.cluster_id and len(roster.table.members) <= ROSTER_MEMBERS_MAX
         return is_ours and roster.index > own.index

@@ -24,7 +24,7 @@ def patient_single_endpoint():
 
 
 def wait_s(silence, now, *, timeout=40, **more):
-    return pytest.approx(silence.leave_at(sent_at=now, deadline=now + timeout, heard_at=0, **more) - now)
+    return pytest.approx(silence.leave_at(sent_at=now, deadline=now + timeout, received_at=0, **more) - now)
 
 
 def test_the_waits_of_calls_that_gave_up_add_up_without_overlaps_and_pauses():

@@ -93,7 +93,7 @@ def _render(screen: Screen, reports: Reports) -> RenderableType:
     """Return the current state of the cluster, or the last known one with the error if no member answers."""
     try:
         screen.add(reports.ask())
-        if screen.has_news:
+        if screen.has_changed:
             screen.add_records(reports.records())
     except Failure as failure:
         return screen.draw(trouble=failure.message)

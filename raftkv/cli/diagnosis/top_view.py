@@ -49,7 +49,7 @@ class Screen:
         self._writes: deque[float] = deque(maxlen=BARS_SHOWN)
         self._events: tuple[int, ...] = ()
         self._failovers: Sequence[Failover] = ()
-        self.has_news = True
+        self.has_changed = True
         """Whether members have recorded new events since the last call of `add_records`."""
 
     def add(self, cluster: Cluster) -> None:
@@ -59,12 +59,12 @@ class Screen:
         if self._before:
             self._writes.append(max(map(self._write_rate, self._now["members"]), default=0.0))
         events = tuple(report.memories.events for report in cluster.reports)
-        self.has_news |= events != self._events
+        self.has_changed |= events != self._events
         self._events = events
 
     def add_records(self, records: Sequence[Record]) -> None:
         """Keep the latest failovers from the members' flight records, for `draw`."""
-        self.has_news = False
+        self.has_changed = False
         self._failovers = failovers(merge(records))[-FAILOVERS_SHOWN:]
 
     def draw(self, trouble: str = "") -> RenderableType:

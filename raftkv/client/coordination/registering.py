@@ -47,7 +47,7 @@ class Presence:
         self._lease = self._new_lease()
         self._own_leases: set[int] = set()
         """The leases to which the key might be attached. After an outage, the store still has the lost one."""
-        self._trouble = ""
+        self._last_error = ""
         self._task: asyncio.Task[None] | None = None
         self._was_entered = False
 
@@ -150,9 +150,9 @@ class Presence:
         is_unchanged = KeyReference(self._key).mod_revision == (0 if item is None else item.mod_revision)
         if item is not None and item.lease == lease_id:
             self._own_leases = {lease_id}
-            if self._trouble:
+            if self._last_error:
                 log.warning("%r is registered again", self._key)
-                self._trouble = ""
+                self._last_error = ""
             if self._is_outdated and item.value != self._value:
                 await self._put_if(is_unchanged, lease_id, self.timeout)
                 return
@@ -161,22 +161,22 @@ class Presence:
         elif item is not None and item.lease not in self._own_leases:
             self._report("another client has replaced the key")
         else:
-            self._report(self._trouble or "the key was deleted")
+            self._report(self._last_error or "the key was deleted")
             self._own_leases.add(lease_id)
             await self._put_if(is_unchanged, lease_id, self.timeout)
             return
         async with watch_from(self._home, found.revision + 1, key=self._key) as events:
             await events.next()
 
-    def _report(self, trouble: str) -> None:
-        if trouble != self._trouble:
-            log.warning("the registration of %r is lost: %s", self._key, trouble)
-            self._trouble = trouble
+    def _report(self, last_error: str) -> None:
+        if last_error != self._last_error:
+            log.warning("the registration of %r is lost: %s", self._key, last_error)
+            self._last_error = last_error
 
     def _report_refusal(self, error: PermissionDenied) -> None:
-        if error.message != self._trouble:
+        if error.message != self._last_error:
             log.error("the registration of %r is refused: %s", self._key, error)
-            self._trouble = error.message
+            self._last_error = error.message
 
 
 class AsyncRegistration:

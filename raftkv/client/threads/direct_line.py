@@ -243,16 +243,16 @@ class DirectLine:
         self._number += 1
         stream.send(numbered(self._number, batch_request((operation,)), operation.deadline))
         sent_at = now = time.monotonic()
-        deadline, size, has_heard = operation.deadline, len(operation.request), True
+        deadline, size, has_received = operation.deadline, len(operation.request), True
         while True:
-            if has_heard:
-                leave_at = connection.silence.leave_at(sent_at=sent_at, deadline=deadline, heard_at=now, size=size)
-            has_heard = channel.exchange(min(deadline, leave_at, now + SIGNALS_S))
+            if has_received:
+                leave_at = connection.silence.leave_at(sent_at=sent_at, deadline=deadline, received_at=now, size=size)
+            has_received = channel.exchange(min(deadline, leave_at, now + SIGNALS_S))
             if stream.is_readable:
                 return _read(stream, connection)
             now = time.monotonic()
             is_left = connection.retired or not connection.is_ready
-            if now >= deadline or (not has_heard and (is_left or now >= leave_at)):
+            if now >= deadline or (not has_received and (is_left or now >= leave_at)):
                 return None
 
 

@@ -53,7 +53,7 @@ class BatchStream:
         self._is_open = True
         self._is_taken = False
         self._is_retired = False
-        call.listen(self._hear, self._hear_end, self._send)
+        call.listen(self._on_response, self._on_end, self._send)
 
     @property
     def is_open(self) -> bool:
@@ -148,7 +148,7 @@ class BatchStream:
             batch = self._unsent.pop(number)
             self._call.say(numbered(number, batch, self._awaited[number][0]))
 
-    def _hear(self, raw: bytes) -> None:
+    def _on_response(self, raw: bytes) -> None:
         """Process an answer."""
         try:
             landed = store_pb2.NumberedResponse.FromString(raw)
@@ -161,7 +161,7 @@ class BatchStream:
             self._is_taken = True
             self._send()
 
-    def _hear_end(self, end: End) -> None:
+    def _on_end(self, end: End) -> None:
         self._end(failure_of_stream(end, is_taken=self._is_taken))
 
     def _end(self, failure: Failure) -> None:

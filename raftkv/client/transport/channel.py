@@ -54,10 +54,10 @@ class Call(Stream):
     """
 
     __slots__ = (
+        "_changed",
         "_channel",
         "_is_sign_of_life",
         "_messages",
-        "_news",
         "_on_end",
         "_on_message",
         "_on_room",
@@ -75,7 +75,7 @@ class Call(Stream):
         self._read: deque[bytes] = deque()
         """Received messages that the caller has not read yet."""
         self._unread_bytes = 0
-        self._news = asyncio.Event()
+        self._changed = asyncio.Event()
         self._on_message: Callable[[bytes], None] | None = None
         self._on_end: Callable[[End], None] | None = None
         self._on_room: Callable[[], None] | None = None
@@ -93,8 +93,8 @@ class Call(Stream):
                 if self.end.code is Code.OK:
                     return None
                 raise CallEnded(self.end)
-            self._news.clear()
-            await self._news.wait()
+            self._changed.clear()
+            await self._changed.wait()
         message = self._read.popleft()
         if not self._read:
             unread, self._unread_bytes = self._unread_bytes, 0
@@ -144,7 +144,7 @@ class Call(Stream):
             self._unread_bytes += len(piece)
         if self._on_message is None:
             self._read += messages
-            self._news.set()
+            self._changed.set()
         else:
             for message in messages:
                 self._on_message(message)
@@ -158,7 +158,7 @@ class Call(Stream):
         self._end(End(Code.INTERNAL, f"the answer is malformed: {error}"))
 
     def lost(self) -> None:
-        self._end(End(Code.UNAVAILABLE, self._channel.trouble))
+        self._end(End(Code.UNAVAILABLE, self._channel.last_error))
 
     def sent(self) -> None:
         if self._on_room is not None:
@@ -172,7 +172,7 @@ class Call(Stream):
         if code is not None:
             self.connection.settle(self, code)
             self._channel.flush()
-        self._news.set()
+        self._changed.set()
         if self._on_end is not None:
             self._on_end(end)
 
@@ -181,7 +181,7 @@ class Channel(asyncio.Protocol):
     """A `GrpcChannel` on one HTTP/2 connection.
 
     Attributes:
-        trouble: why the connection has ended.
+        last_error: why the connection has ended.
         is_kept: whether the client has no other connection. It then sends no pings, and never ends this one for silence.
     """
 
@@ -196,7 +196,7 @@ class Channel(asyncio.Protocol):
         """This future is completed when the HTTP/2 settings of the server have arrived."""
         self._gone: asyncio.Future[None] = self._loop.create_future()
         self._timer: asyncio.TimerHandle | None = None
-        self.trouble = "the connection broke"
+        self.last_error = "the connection broke"
         self.answered_at = 0.0
         self.is_kept = False
         self._has_failed = False
@@ -310,7 +310,7 @@ class Channel(asyncio.Protocol):
             call.cancel()
 
     async def close(self) -> None:
-        self.trouble = "the client closed the connection"
+        self.last_error = "the client closed the connection"
         self._is_open = False
         if hasattr(self, "_transport"):
             self.flush()
@@ -373,7 +373,7 @@ class Channel(asyncio.Protocol):
         self._connection.lost()
         self.on_end()
         if not self._settings_received.done():
-            known = NotConnected(self.trouble) if self._has_failed else None
+            known = NotConnected(self.last_error) if self._has_failed else None
             self._settings_received.set_exception(known or error or ConnectionResetError(HUNG_UP))
             self._settings_received.exception()  # Mark the exception as retrieved, so that asyncio does not log it.
         if not self._gone.done():
@@ -402,7 +402,7 @@ class Channel(asyncio.Protocol):
             self._schedule_check()
 
     def _fail(self, why: str) -> None:
-        self.trouble = why
+        self.last_error = why
         self._has_failed = True
         self._is_open = False
         self.flush()

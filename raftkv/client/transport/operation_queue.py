@@ -173,7 +173,7 @@ class InFlightCall:
         return self.connection.silence.leave_at(
             sent_at=self.started,
             deadline=self.latest,
-            heard_at=self.connection.answered_at,
+            received_at=self.connection.answered_at,
             moves=moves,
             size=size,
             logs_in=self.connection.token is None,

@@ -56,7 +56,7 @@ class PasswordSource:
         self._is_fallback = False
         """Whether the last login has used that password instead of a result of the function."""
         self.has_logged_in = False
-        self._trouble = ""
+        self._last_error = ""
         self._pause_s = 0.0
         self._paused_until = 0.0
 
@@ -82,7 +82,7 @@ class PasswordSource:
             self._is_fallback = True
             return self._accepted
         await asyncio.sleep(PAUSE_MIN_S / 10)  # The caller might try again at once.
-        raise NoPassword(self._trouble)
+        raise NoPassword(self._last_error)
 
     def accept(self, password: str) -> None:
         """Record a successful login."""
@@ -102,7 +102,7 @@ class PasswordSource:
             self._accepted = None
         if not self._is_fallback:
             self._fail("the server rejects the password from the password function")
-        return self._trouble
+        return self._last_error
 
     async def _ask(self) -> str | None:
         if self._accepted is not None and self._has_result():
@@ -120,7 +120,7 @@ class PasswordSource:
             await asyncio.sleep(0.001)
         done = next((call for call in reversed(calls) if call.done()), None)
         if done is None:
-            self._trouble = "the password function has not returned"
+            self._last_error = "the password function has not returned"
             return None
         self._calls = [call for call in self._calls if call not in calls]
         if (failure := done.exception()) is not None:
@@ -145,10 +145,10 @@ class PasswordSource:
             raise TypeError(f"the password function has returned a {type(password).__name__}; allowed: a str")
         return secret_text(password, "the result of the password function")
 
-    def _fail(self, trouble: str, error: BaseException | None = None) -> None:
-        if not self._pause_s or trouble != self._trouble:
-            log.warning("%s", trouble, exc_info=error)
-        self._trouble = trouble
+    def _fail(self, last_error: str, error: BaseException | None = None) -> None:
+        if not self._pause_s or last_error != self._last_error:
+            log.warning("%s", last_error, exc_info=error)
+        self._last_error = last_error
         self._pause_s = min(max(2 * self._pause_s, PAUSE_MIN_S), PAUSE_MAX_S)
         self._paused_until = time.monotonic() + self._pause_s
 

@@ -121,7 +121,7 @@ class Pool:
             self._look_ahead()
 
     @property
-    def trouble(self) -> str:
+    def last_error(self) -> str:
         """The reason why there is no connection, if known."""
         refusals = {address: one.refusal for address, one in self._endpoints.items()}
         return cannot_connect(self.addresses, refusals) + self._check.hint

@@ -61,14 +61,21 @@ class Silence:
         return sum(size for size in sizes if size >= LARGE_BYTES or self._endpoint_count == 1)
 
     def leave_at(
-        self, *, sent_at: float, deadline: float, heard_at: float, moves: int = 0, size: int = 0, logs_in: bool = False
+        self,
+        *,
+        sent_at: float,
+        deadline: float,
+        received_at: float,
+        moves: int = 0,
+        size: int = 0,
+        logs_in: bool = False,
     ) -> float:
         """Return the time at which the server of an unanswered call counts as silent.
 
         Args:
             sent_at: when the call was sent.
             deadline: when its caller gives up.
-            heard_at: when data last arrived. Parts of a response count, since a large one takes long.
+            received_at: when data last arrived. Parts of a response count, since a large one takes long.
             moves: how many silent servers the call has already left. Each doubles the wait.
             size: see `upload_bytes`.
             logs_in: whether the call still waits for a login.
@@ -81,8 +88,8 @@ class Silence:
             extra_s += logs_in * LOGIN_S
         elif size:
             extra_s = min(extra_s, (deadline - sent_at) / 2)
-        at = max(sent_at, heard_at) + wait_s
-        if self._waited_s:  # `heard_at` does not count here: a member without a quorum still reports each timeout.
+        at = max(sent_at, received_at) + wait_s
+        if self._waited_s:  # `received_at` does not count here: a member without a quorum still reports each timeout.
             rounds = min(self._left_count // self._endpoint_count, DOUBLINGS_MAX)
             at = min(at, max(sent_at, self._counted_at) + max(wait_s, self.stall_s * (1 << rounds)) - self._waited_s)
         return at + extra_s

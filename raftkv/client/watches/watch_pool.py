@@ -67,7 +67,7 @@ class WatchPool:
         self._waits: dict[asyncio.Timeout, Connection] = {}
         self._was_used = False
         """Whether a watch or wait has ended since the last check. Successive short ones need checks, too."""
-        self._trouble = ""
+        self._last_error = ""
         self._quiet_s = QUIET_S
         self._life_s = LIFE_S
         self.is_closed = False
@@ -79,9 +79,9 @@ class WatchPool:
         self._pool.silence.stall_s = answer_s
 
     @property
-    def trouble(self) -> str:
+    def last_error(self) -> str:
         """The reason why there is no open watch stream, if known."""
-        return self._trouble or self._pool.trouble
+        return self._last_error or self._pool.last_error
 
     async def connection(self) -> Connection:
         """Wait for a working connection, and return it."""
@@ -104,12 +104,12 @@ class WatchPool:
                 except CallFailed as failed:
                     if failed.failure.code in FINAL:
                         raise failed.failure.error_of(Outcome.NOT_APPLIED) from None
-                    self._trouble = f"{connection.address}: {failed.failure.message}"
+                    self._last_error = f"{connection.address}: {failed.failure.message}"
                     if not failed.failure.lacks_password:
                         self._pool.reject(connection)
                     await asyncio.sleep(RETRY_S)
                 else:
-                    self._trouble = ""
+                    self._last_error = ""
                     return stream
 
     async def wait(self, kind: Kind, request: bytes, timeout: float) -> Any:
@@ -270,7 +270,10 @@ class WatchPool:
     async def _doubt_while_silent(self, connection: Connection, asked_at: float) -> None:
         while connection is self._pool.current:
             at = connection.silence.leave_at(
-                sent_at=asked_at, deadline=math.inf, heard_at=connection.answered_at, logs_in=connection.token is None
+                sent_at=asked_at,
+                deadline=math.inf,
+                received_at=connection.answered_at,
+                logs_in=connection.token is None,
             )
             if at <= time.monotonic():
                 self._pool.doubt(connection, holds=False)

@@ -51,10 +51,10 @@ class Watcher(Protocol):
 
     cursor: WatchCursor
 
-    def heard(self, response: rpc_pb2.WatchResponse) -> None:
+    def on_response(self, response: rpc_pb2.WatchResponse) -> None:
         """A response has arrived."""
 
-    def parted(self, end: End | None) -> None:
+    def on_disconnect(self, end: End | None) -> None:
         """The stream no longer serves this watch. If the whole stream has ended, `end` says why. `end` is None if the
         stream continues, and this watch was paused or needs a stream of its own.
         """
@@ -190,7 +190,7 @@ class WatchStream:
             return
         asking, self._asking, self._asking_next = self._asking | self._asking_next, set(), set()
         for place in asking:
-            place.watcher.parted(None)
+            place.watcher.on_disconnect(None)
 
     def _stop_progress_timer(self) -> None:
         if self._progress_timer is not None:
@@ -215,11 +215,11 @@ class WatchStream:
             asked, self._asking = self._asking, set()
             self._ask_for_progress()
             for place in asked:
-                place.watcher.heard(response)
+                place.watcher.on_response(response)
         else:
-            self._heard(self._by_id.get(response.watch_id), response)
+            self._on_response(self._by_id.get(response.watch_id), response)
 
-    def _heard(self, place: Subscription | None, response: rpc_pb2.WatchResponse) -> None:
+    def _on_response(self, place: Subscription | None, response: rpc_pb2.WatchResponse) -> None:
         if response.canceled:
             self._by_id.pop(response.watch_id, None)
             if response.compact_revision:  # Otherwise, etcd keeps the watch, and reports no progress on this stream.
@@ -227,9 +227,9 @@ class WatchStream:
         if place is None or place.is_left:
             return
         if response.canceled and place.is_pausing:
-            place.watcher.parted(None)
+            place.watcher.on_disconnect(None)
         else:
-            place.watcher.heard(response)
+            place.watcher.on_response(response)
 
     def _created(self, response: rpc_pb2.WatchResponse) -> None:
         """Process the response to a create request; `canceled` means that it was rejected."""
@@ -242,7 +242,7 @@ class WatchStream:
             if place.is_left:
                 self.cancel(response.watch_id)
         if not place.is_left:
-            place.watcher.heard(response)
+            place.watcher.on_response(response)
 
     def _finish(self, end: End | None) -> None:
         """End the call and its watches. `end` is None if the client ends it, because no watch is left."""
@@ -254,4 +254,4 @@ class WatchStream:
         self._on_end(self, end is not None)
         for place in list(self._places):
             assert end is not None, "a stream with watches ended without a status"
-            place.watcher.parted(end)
+            place.watcher.on_disconnect(end)

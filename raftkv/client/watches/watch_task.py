@@ -72,7 +72,7 @@ class WatchTask:
         cursor: position of the watch in the history.
         buffer: batches that were not read yet.
         error: error that has ended the watch.
-        trouble: reason why no events arrive, if known.
+        last_error: reason why no events arrive, if known.
         has_begun: whether the task has started.
     """
 
@@ -88,7 +88,7 @@ class WatchTask:
         self.cursor = cursor
         self.buffer = buffer
         self.error: RequestError | None = None
-        self.trouble = "no server answered"
+        self.last_error = "no server answered"
         self.has_begun = False
         self._made_at = made_at
         self._is_owed_progress = False
@@ -102,13 +102,13 @@ class WatchTask:
         self._checking: asyncio.Task[None] | None = None
         self._left: asyncio.Future[End | RequestError | None]
         """Completed when the current stream no longer serves the watch. The result is the error that has ended the
-        watch, or the argument of `parted`.
+        watch, or the argument of `on_disconnect`.
         """
 
     @property
     def why(self) -> str:
         """Return why no server has accepted the watch."""
-        return self.trouble or ("" if self._pool is None else self._pool.trouble)
+        return self.last_error or ("" if self._pool is None else self._pool.last_error)
 
     def begin(self, pool: WatchPool) -> None:
         """Start the task that receives events."""
@@ -118,7 +118,7 @@ class WatchTask:
         self._task = asyncio.get_running_loop().create_task(self._run(pool))
         self._task.add_done_callback(lambda _: pool.discard(self))
 
-    async def news(self) -> None:
+    async def wait_for_change(self) -> None:
         """Wait until a batch or an error has arrived, or the watch was accepted."""
         self._changed.clear()
         await self._changed.wait()
@@ -168,13 +168,13 @@ class WatchTask:
         """Receive events from one server after the other, until the watch ends or all servers reject it."""
         pause_s = _RETRY_FIRST_S
         while True:
-            self.trouble = ""
+            self.last_error = ""
             if self._made_at is not None:
-                self.trouble = f"{(await pool.connection()).address} does not answer"
+                self.last_error = f"{(await pool.connection()).address} does not answer"
                 await self._find_beginning()
             sharing = Sharing.NONE if self._is_owed_progress else Sharing.WATCHES
             stream = await pool.stream(Sharing.MIRRORS if self.cursor.is_for_mirror else sharing)
-            self.trouble = f"{stream.connection.address} does not answer"
+            self.last_error = f"{stream.connection.address} does not answer"
             if await self._follow(stream):
                 pause_s = _RETRY_FIRST_S
             else:
@@ -214,7 +214,7 @@ class WatchTask:
             if is_final and not stream.connection.wants_another_login(error.message, stream.began):
                 name_right(Right("read", self.cursor.key, self.cursor.end), error, stream.connection.access)
                 raise error
-            self.trouble = f"{stream.connection.address}: {error.message}"
+            self.last_error = f"{stream.connection.address}: {error.message}"
         return place.watch_id is not None
 
     async def _check_store(self, connection: Connection) -> None:
@@ -232,7 +232,7 @@ class WatchTask:
 
     # Called by the stream ---------------------------------------------------------------------------------------------
 
-    def heard(self, response: rpc_pb2.WatchResponse) -> None:
+    def on_response(self, response: rpc_pb2.WatchResponse) -> None:
         """Process a response. Leave the stream if it ends the watch, and pause if the buffer is full."""
         try:
             batches = self.cursor.take(response)
@@ -249,8 +249,8 @@ class WatchTask:
         if self.buffer.is_full and self._place is not None:
             self._place.pause()
 
-    def parted(self, end: End | None) -> None:
-        """See `Watcher.parted`."""
+    def on_disconnect(self, end: End | None) -> None:
+        """See `Watcher.on_disconnect`."""
         self._leave(end)
 
     def _leave(self, why: End | RequestError | None) -> None:

@@ -81,7 +81,7 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
         try:
             async with asyncio.timeout(self._timeout):
                 while not self._cursor.is_created and task.error is None:
-                    await task.news()
+                    await task.wait_for_change()
         except TimeoutError:
             raise DeadlineExceeded(
                 f"the deadline passed: the watch was not created ({task.why})", outcome=Outcome.NOT_APPLIED
@@ -113,7 +113,7 @@ class AsyncWatch(AsyncFeed[WatchBatch]):
                 if not (task.has_begun and self._cursor.is_created) and not self._closed:
                     await self.start()
                 while not task.buffer and task.error is None:
-                    await task.news()
+                    await task.wait_for_change()
         except TimeoutError:
             is_late = limit.expired()
             if not is_late:

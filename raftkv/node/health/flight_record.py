@@ -161,7 +161,7 @@ class FlightRecord:
         self._names: dict[NodeId, str] = {}
         self._unnamed: set[NodeId] = set()
         self._repeats: dict[str, _Repeat] = {}
-        self._heard: dict[NodeId, float] = {}
+        self._received_at: dict[NodeId, float] = {}
         self._lags: deque[tuple[float, float]] = deque()
         self._links: Callable[[], Mapping[NodeId, str | None]] = dict
         self._sync_since: Callable[[], float | None] = lambda: None
@@ -266,9 +266,9 @@ class FlightRecord:
 
     # Observations of the node -----------------------------------------------------------------------------------------
 
-    def heard(self, messages: Sequence[Message]) -> None:
+    def received(self, messages: Sequence[Message]) -> None:
         if messages:
-            self._heard[messages[0].sender] = self._clock()
+            self._received_at[messages[0].sender] = self._clock()
 
     def peer_connected(self, node: NodeId) -> None:
         self._record("peer", peer=self._name_of(node), state="connected")
@@ -343,9 +343,9 @@ class FlightRecord:
 
     def _record_failover(self, leader: NodeId) -> None:
         """Record how long this node was without a leader, from the previous leader's last message."""
-        if self._last_leader not in (NO_NODE, leader) and self._last_leader in self._heard:
+        if self._last_leader not in (NO_NODE, leader) and self._last_leader in self._received_at:
             self.failover_at = self._wall()
-            self.failover_s = self._clock() - self._heard[self._last_leader]
+            self.failover_s = self._clock() - self._received_at[self._last_leader]
         self._last_leader = leader
 
     def _notice(self, notice: TraceEvent) -> None:
@@ -434,14 +434,14 @@ class FlightRecord:
         since = self._sync_since()
         return {
             "links": {self._name_of(node): "up" if why is None else why for node, why in sorted(self._links().items())},
-            "heard_ms": {self._name_of(node): self._heard_ms(node) for node in sorted(self._heard)},
+            "heard_ms": {self._name_of(node): self._heard_ms(node) for node in sorted(self._received_at)},
             "loop_lag_ms": _ms(max((lag for _, lag in self._lags), default=0.0)),
             "fsync_ms": None if since is None else _ms(self._clock() - since),
         }
 
     def _heard_ms(self, node: NodeId) -> int | None:
-        heard = self._heard.get(node)
-        return None if heard is None else _ms(self._clock() - heard)
+        received = self._received_at.get(node)
+        return None if received is None else _ms(self._clock() - received)
 
     def _members(self, membership: Membership) -> dict[str, Any]:
         groups = {

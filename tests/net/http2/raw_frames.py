@@ -69,9 +69,9 @@ class Peer:
         """Send frames and return the response frames."""
         for data in bytes_of(frames):
             self.server.connection.receive(data)
-        return self.heard()
+        return self.received()
 
-    def heard(self) -> list[Any]:
+    def received(self) -> list[Any]:
         return list(frames_of(self.server.take()))
 
 
@@ -88,7 +88,7 @@ class RawServer:
         """Send frames and return the response frames."""
         for data in bytes_of(frames):
             self.client.connection.receive(data)
-        return self.heard()
+        return self.received()
 
-    def heard(self) -> list[Any]:
+    def received(self) -> list[Any]:
         return list(frames_of(self.client.take()))

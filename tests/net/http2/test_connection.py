@@ -44,7 +44,7 @@ def test_an_early_http2_response_stops_the_request_body() -> None:
 
     peer.server.answer(1)
 
-    *_, trailers, reset = peer.heard()
+    *_, trailers, reset = peer.received()
     assert "END_STREAM" in trailers.flags
     assert (type(reset), reset.error_code) == (RstStreamFrame, ErrorCode.NO_ERROR)
     assert peer.say(data(1, 10)) == []
@@ -56,11 +56,11 @@ def test_an_early_http2_response_stops_the_request_body() -> None:
 def test_an_unread_http2_body_gets_no_larger_window() -> None:
     peer = Peer()
 
-    heard = peer.say(headers(1), data(1, 60_000), data(1, 10_000))
-    assert [frame.stream_id for frame in heard] == [0], "the others on the connection go on"
+    received = peer.say(headers(1), data(1, 60_000), data(1, 10_000))
+    assert [frame.stream_id for frame in received] == [0], "the others on the connection go on"
 
     peer.server.requests[1].taken(70_000)
-    (more,) = peer.heard()
+    (more,) = peer.received()
     assert (more.stream_id, more.window_increment) == (1, 70_000)
 
 
@@ -98,11 +98,11 @@ def test_http2_responses_wait_until_the_socket_is_writable() -> None:
         peer.say(headers(number, WHOLE))
         server.connection.end(server.requests[number], BLOCK)
         server.connection.end(server.requests[number], b"another end")
-    assert peer.heard() == []
+    assert peer.received() == []
     assert [frame.error_code for frame in peer.say(headers(11, WHOLE))] == [ErrorCode.REFUSED_STREAM]
 
     server.connection.resume()
-    assert [(frame.stream_id, frame.data) for frame in peer.heard()] == [(n, BLOCK) for n in (1, 3, 5, 7, 9)]
+    assert [(frame.stream_id, frame.data) for frame in peer.received()] == [(n, BLOCK) for n in (1, 3, 5, 7, 9)]
     assert not server.connection.streams
 
 
@@ -113,7 +113,9 @@ def test_one_slow_http2_stream_does_not_block_the_others() -> None:
     peer.server.answer(1, bytes(500))
     peer.server.answer(3, bytes(500))
 
-    sent = {number: sum(len(f.data) for f in peer_data) for number, peer_data in data_by_stream(peer.heard()).items()}
+    sent = {
+        number: sum(len(f.data) for f in peer_data) for number, peer_data in data_by_stream(peer.received()).items()
+    }
     assert sent == {1: 10, 3: 500}
     assert list(peer.server.connection.streams) == [1]
 
@@ -122,12 +124,12 @@ def test_a_window_update_before_an_invalid_frame_is_used() -> None:
     peer = Peer()
     peer.say(SettingsFrame(0, {4: 0}), headers(1, WHOLE))
     peer.server.answer(1, b"body")
-    peer.heard()
+    peer.received()
 
     with pytest.raises(Http2Error):
         peer.say(SettingsFrame(0, {4: 10}).serialize() + raw(6, 0, bytes(7)))
 
-    _, body, trailers, goaway = peer.heard()
+    _, body, trailers, goaway = peer.received()
     assert (body.data, trailers.stream_id) == (b"body", 1)
     assert isinstance(goaway, GoAwayFrame)
 
@@ -157,9 +159,9 @@ def test_small_window_updates_do_not_visit_every_waiting_stream(grant: Frame) ->
     assert looked_at < 50_000  # A few calls for each stream, and for each frame.
 
 
-def data_by_stream(heard: list[Any]) -> dict[int, list[DataFrame]]:
+def data_by_stream(received: list[Any]) -> dict[int, list[DataFrame]]:
     found: dict[int, list[DataFrame]] = {}
-    for frame in heard:
+    for frame in received:
         if isinstance(frame, DataFrame):
             found.setdefault(frame.stream_id, []).append(frame)
     return found
@@ -177,7 +179,7 @@ def test_a_graceful_http2_shutdown_loses_no_request() -> None:
     peer.say(headers(1, WHOLE))
 
     server.connection.send_goaway()
-    first, ping = peer.heard()
+    first, ping = peer.received()
     assert (type(first), first.last_stream_id) == (GoAwayFrame, 2**31 - 1)
     peer.say(headers(3, WHOLE))
     (last,) = peer.say(PingFrame(0, ping.opaque_data, flags=["ACK"]))
@@ -187,7 +189,7 @@ def test_a_graceful_http2_shutdown_loses_no_request() -> None:
 
     server.answer(1)
     server.answer(3)
-    *responses, last_ping = peer.heard()
+    *responses, last_ping = peer.received()
     assert {frame.stream_id for frame in responses} == {1, 3}
     assert not server.is_done
     peer.say(PingFrame(0, last_ping.opaque_data, flags=["ACK"]))
@@ -197,7 +199,7 @@ def test_a_graceful_http2_shutdown_loses_no_request() -> None:
 def test_a_graceful_http2_shutdown_of_an_idle_connection_ends() -> None:
     peer = Peer()
     peer.server.connection.send_goaway()
-    _, ping = peer.heard()
+    _, ping = peer.received()
     _, ping = peer.say(PingFrame(0, ping.opaque_data, flags=["ACK"]))
     assert not peer.server.is_done
 
@@ -215,4 +217,4 @@ def test_a_lost_http2_connection_ends_its_streams() -> None:
 
     assert all(request.is_lost for request in peer.server.requests.values())
     peer.server.connection.send(peer.server.requests[1], b"to nobody")
-    assert peer.heard() == []
+    assert peer.received() == []

@@ -133,7 +133,7 @@ def test_an_invalid_frame_of_a_client_ends_the_http2_connection(rule: str) -> No
     with pytest.raises(Http2Error) as caught:
         peer.say(*frames)
 
-    last = peer.heard()[-1]
+    last = peer.received()[-1]
     assert (type(last), last.error_code, caught.value.code) == (GoAwayFrame, code, code)
 
 
@@ -145,7 +145,7 @@ def test_an_invalid_frame_of_a_server_ends_the_http2_connection(rule: str) -> No
     with pytest.raises(Http2Error) as caught:
         server.say(*frames)
 
-    last = server.heard()[-1]
+    last = server.received()[-1]
     assert (type(last), last.error_code, caught.value.code) == (GoAwayFrame, code, code)
 
 
@@ -332,7 +332,7 @@ def test_an_unusual_but_valid_http2_request_is_answered(rule: str) -> None:
     peer.server.answer(number)
 
     assert request.is_whole
-    assert {frame.stream_id for frame in peer.heard()} == {number}
+    assert {frame.stream_id for frame in peer.received()} == {number}
 
 
 def test_frames_sent_before_the_peer_saw_the_end_of_a_stream_are_ignored() -> None:
@@ -341,7 +341,7 @@ def test_frames_sent_before_the_peer_saw_the_end_of_a_stream_are_ignored() -> No
     peer.say(headers(1), headers(3, WHOLE))
     peer.server.answer(1)
     peer.server.answer(3)
-    peer.heard()
+    peer.received()
 
     late = [data(1), headers(1, WHOLE), WindowUpdateFrame(1, 10), RstStreamFrame(1, 8), WindowUpdateFrame(3, 1)]
 
@@ -370,7 +370,7 @@ def test_a_servers_next_header_block_confirms_a_smaller_header_table() -> None:
     peer.server.answer(1)
     peer.server.answer(3)
 
-    first, *others = [frame.data for frame in peer.heard() if frame.type == 1]
+    first, *others = [frame.data for frame in peer.received() if frame.type == 1]
     assert "ACK" in acknowledgement.flags
     assert first[:1] == b"\x20"
     assert not any(data.startswith(b"\x20") for data in others)
@@ -387,7 +387,7 @@ def test_a_clients_next_header_block_confirms_a_smaller_header_table() -> None:
         server.say(*(SettingsFrame(0, {1: size}) for size in sizes))
         server.client.connection.send_request(Question, ASK)
         server.client.connection.send_request(Question, ASK)
-        sent += [frame.data for frame in server.heard()]
+        sent += [frame.data for frame in server.received()]
 
     assert [data.startswith(b"\x20") for data in sent] == [True, False, True, False]
 
@@ -406,7 +406,7 @@ def test_a_long_header_block_is_split_into_allowed_frames(frame_bytes: int) -> N
         peer.server.connection.end(peer.server.requests[number], long)
     server.client.connection.send_request(Question, ASK + long)
 
-    for frames, count in ((peer.heard(), 4), (server.heard(), 1)):
+    for frames, count in ((peer.received(), 4), (server.received(), 1)):
         blocks, pending = 0, b""
         for frame in frames:
             if frame.type in (1, 9):

@@ -131,7 +131,7 @@ def test_half_of_the_voters_of_a_cluster_without_a_tie_breaker_record_no_tie_bre
 def test_a_campaign_is_recorded_with_its_evidence() -> None:
     bench = Bench()
     bench.record.attach(links=lambda: {2: None, 3: "Socket closed"}, sync_since=lambda: bench.now - 0.4)
-    bench.record.heard([HeartbeatRequest(sender=2, receiver=1, term=1, commit_index=0)])
+    bench.record.received([HeartbeatRequest(sender=2, receiver=1, term=1, commit_index=0)])
     bench.now += 0.31
     bench.record.ticked(0.05)
 

@@ -82,7 +82,7 @@ class Driver:
             budget=self.budget,
             header=header,
             fragment_bytes=self.limits.fragment_bytes,
-            on_news=lambda _: None,
+            on_response=lambda _: None,
         )
         return Client(outbox)
 
