@@ -1,4 +1,4 @@
-"""`--leader-priority` on real members. `tests/sim/tier_four/test_placement.py` has the other cases."""
+"""`--leader-priority` on real members. `tests/sim/minority/test_placement.py` has the other cases."""
 
 import subprocess
 import sys

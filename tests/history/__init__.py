@@ -1,1 +1,1 @@
-"""Real processes whose disks are empty, late, copied or restored. `tests/sim/tier_three` does the same at random."""
+"""Real processes whose disks are empty, late, copied or restored. `tests/sim/infrastructure` does the same at random."""

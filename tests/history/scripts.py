@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from tests.sim.tier_three.cluster import Cluster, Layout
-from tests.sim.tier_three.host import Host
-from tests.sim.tier_three.run import Run
+from tests.sim.infrastructure.cluster import Cluster, Layout
+from tests.sim.infrastructure.host import Host
+from tests.sim.infrastructure.run import Run
 
 THREE = Layout(3, 3)
 PAIR = Layout(2, 2, has_tie_breaker=True)

@@ -10,7 +10,7 @@ import pytest
 from raftkv.startup.bootstrap import first_member
 from raftkv.state.machine import StateMachine
 from tests.history.scripts import PAIR, simulate, until
-from tests.sim.tier_three.episodes import write
+from tests.sim.infrastructure.episodes import write
 
 pytestmark = pytest.mark.long
 

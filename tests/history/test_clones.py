@@ -10,7 +10,7 @@ import pytest
 from raftkv.node.membership.members import STILL_RUNS
 from raftkv.transport.clones import ANOTHER_RUNS
 from tests.history.scripts import PAIR, THREE, simulate, until
-from tests.sim.tier_three.episodes import write
+from tests.sim.infrastructure.episodes import write
 
 pytestmark = pytest.mark.long
 

@@ -9,9 +9,9 @@ import pytest
 
 from raftkv.transport.clones import MOVED_AFTER_S
 from tests.history.scripts import THREE, by_id, simulate, until
-from tests.sim.tier_three.cluster import Cluster, Layout
-from tests.sim.tier_three.episodes import write
-from tests.sim.tier_three.host import Host
+from tests.sim.infrastructure.cluster import Cluster, Layout
+from tests.sim.infrastructure.episodes import write
+from tests.sim.infrastructure.host import Host
 
 pytestmark = pytest.mark.long
 

@@ -10,7 +10,7 @@ import pytest
 from raftkv.server.history_conflicts import HOMELESS_S
 from raftkv.transport import streams
 from tests.history.scripts import PAIR, THREE, by_id, simulate
-from tests.sim.tier_three.episodes import write
+from tests.sim.infrastructure.episodes import write
 
 pytestmark = pytest.mark.long
 

@@ -13,10 +13,10 @@ from raftkv.server.other_histories import OtherHistories
 from raftkv.storage import PeerRecords
 from raftkv.storage.refusal import REFUSAL_FILE
 from tests.history.scripts import by_id, simulate, until
-from tests.sim.tier_three.cluster import Layout
-from tests.sim.tier_three.episodes import write
-from tests.sim.tier_three.host import Host
-from tests.sim.tier_two.loop import PROCESS
+from tests.sim.infrastructure.cluster import Layout
+from tests.sim.infrastructure.episodes import write
+from tests.sim.infrastructure.host import Host
+from tests.sim.nodes.loop import PROCESS
 
 pytestmark = pytest.mark.long
 

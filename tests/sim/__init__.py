@@ -5,7 +5,7 @@ A seed determines the whole run. The same seed always gives the same elections, 
     swarm ──► the faults of this seed: rates, sizes, speeds                schedule: which of them are left out
                  │                                                             │ (shrink)
     nemesis ─► world: clock and network ──► member ─────────────────┐          │
-                 │                            │ tier_one: a core    │ tier_two: a whole node
+                 │                            │ core: a core    │ nodes: a whole node
                  │                            ▼                     ▼
                  └──────────────────────► checkers: check all invariants after every step
 
@@ -16,17 +16,17 @@ break. The second phase tests liveness. The simulator repairs a quorum while the
 quorum must elect a leader and commit entries. At the end, the simulator repairs all nodes, and they must catch up
 without another election.
 
-- `tier_one` runs Raft cores with simulated disks, networks and state machines, a thousand runs per minute.
-- `tier_two` runs all code of `raftkv serve` between its sockets and the operating system: the node, the state machine
+- `core` runs Raft cores with simulated disks, networks and state machines, a thousand runs per minute.
+- `nodes` runs all code of `raftkv serve` between its sockets and the operating system: the node, the state machine
   on LMDB, the log and its recovery. It simulates the event loop's time and the disk of the log.
-- `tier_three` has its own faults and checks. It runs `raftkv serve` from its flags on, and plays the infrastructure,
+- `infrastructure` has its own faults and checks. It runs `raftkv serve` from its flags on, and plays the infrastructure,
   which empties, copies and clones disks, and rolls the tie-breaker's record back.
-- `tier_four` runs the same nodes. It gives a minority lasting faults, and checks that the others serve in time.
-- `tier_five` checks that their keys and leases end on time, and `tier_six` that a hiccup causes no error.
-- `tier_seven` runs an application on the Python client, with users, locks, jobs and watches.
-- `tier_eight` runs cores in zones for minutes, and checks that the leader and the voters come to rest.
-- `tier_nine` gives these cores lasting faults, and checks that they survive each loss that their verdict allows.
-- `tier_ten` gives whole nodes slow state machines, and checks what a confirmed renewal promises.
+- `minority` runs the same nodes. It gives a minority lasting faults, and checks that the others serve in time.
+- `ttls` checks that their keys and leases end on time, and `hiccups` that a hiccup causes no error.
+- `application` runs an application on the Python client, with users, locks, jobs and watches.
+- `placement` runs cores in zones for minutes, and checks that the leader and the voters come to rest.
+- `verdict` gives these cores lasting faults, and checks that they survive each loss that their verdict allows.
+- `renewals` gives whole nodes slow state machines, and checks what a confirmed renewal promises.
 
 `python -m tests.sim` runs any number of seeds, repeats one seed with a readable trace, and reduces a failing run to the
 faults that are needed for the failure. `known_bugs` contains patches that plant common bugs in the core and the node.

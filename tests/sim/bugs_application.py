@@ -32,8 +32,8 @@ from raftkv.state.mvcc.key_blocks import KeyBlocks
 from raftkv.state.mvcc.schema import VERSION
 from raftkv.state.mvcc.store import Store
 from raftkv.state.watch import Hub, cohorts
+from tests.sim.application.run import FIRST_RESTORE_SEED
 from tests.sim.planting import Planter, bug, nothing
-from tests.sim.tier_seven.run import FIRST_RESTORE_SEED
 
 
 @bug(0, tier=7, seed=1)

@@ -7,8 +7,8 @@ from typing import Any
 from raftkv.node.membership import spares, voter_watch
 from raftkv.node.recovery import recover_raft
 from raftkv.raft import Membership, Raft, Save, SavedMark, SnapshotMeta
+from tests.sim.core import member
 from tests.sim.planting import Planter, bug
-from tests.sim.tier_one import member
 from tests.sim.zones import FIRST_ZONED_SEED
 
 

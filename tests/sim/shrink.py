@@ -9,9 +9,9 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TextIO
 
+from tests.sim.nodes.swarm import EXTRA_FAULTS
 from tests.sim.schedule import NETWORK_FAULTS, Schedule
 from tests.sim.swarm import FAULTS
-from tests.sim.tier_two.swarm import EXTRA_FAULTS
 from tests.sim.tiers import Failure, run_seed
 
 STRIKES_TRIED_MAX = 200

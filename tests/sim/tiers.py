@@ -8,20 +8,20 @@ from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass
 
+from tests.sim.application.run import Run as ApplicationRun
 from tests.sim.checkers import Violation
+from tests.sim.core.run import Run as CoreRun
+from tests.sim.hiccups.run import Run as HiccupRun
+from tests.sim.infrastructure.run import Run as InfrastructureRun
+from tests.sim.infrastructure.run import run_of as infrastructure_run
+from tests.sim.minority.run import Run as MinorityRun
+from tests.sim.nodes.run import Run as NodeRun
+from tests.sim.placement.run import Run as PlacementRun
+from tests.sim.renewals.run import Run as RenewalRun
 from tests.sim.scenario import Result, Scenario
 from tests.sim.schedule import Schedule
-from tests.sim.tier_eight.run import Run as PlacementRun
-from tests.sim.tier_five.run import Run as TimeRun
-from tests.sim.tier_four.run import Run as MinorityRun
-from tests.sim.tier_nine.run import Run as VerdictRun
-from tests.sim.tier_one.run import Run as CoreRun
-from tests.sim.tier_seven.run import Run as ApplicationRun
-from tests.sim.tier_six.run import Run as HiccupRun
-from tests.sim.tier_ten.run import Run as RenewalRun
-from tests.sim.tier_three.run import Run as InfrastructureRun
-from tests.sim.tier_three.run import run_of as infrastructure_run
-from tests.sim.tier_two.run import Run as NodeRun
+from tests.sim.ttls.run import Run as TimeRun
+from tests.sim.verdict.run import Run as VerdictRun
 from tests.small_limits import SIZES, small_limits
 
 TIERS: dict[int, Callable[..., Scenario | InfrastructureRun | PlacementRun | VerdictRun]] = {

@@ -1,4 +1,4 @@
-"""The page and the doctor beside real faults. `tests/sim/tier_four/test_diagnosis.py` has all combinations."""
+"""The page and the doctor beside real faults. `tests/sim/minority/test_diagnosis.py` has all combinations."""
 
 import pytest
 
