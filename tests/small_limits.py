@@ -32,7 +32,12 @@ TABLE: dict[str, dict[str, dict[str, float]]] = {
         "client.watches.watch_task": {"BUFFER_BYTES_MAX": 20_000},
         "node.compaction": {"STEP_ENTRIES_MIN": 8},
         "node.kept_log": {"STATE_BYTES_MIN": 1, "WRITE_BYTES_MIN": 200, "FILE_BYTES": 4000},
-        "node.requests.turns": {"TURN_COST": 100, "ALONE_COST": 50, "CHEAP_COST": 12, "SHORT_ESTIMATE_COST": 40},
+        "node.requests.cost_scheduler": {
+            "TURN_COST": 100,
+            "ALONE_COST": 50,
+            "CHEAP_COST": 12,
+            "SHORT_ESTIMATE_COST": 40,
+        },
         "state.replicated_limits": {"KEYS_DELETED_MAX": 20, "SLICE_BYTES": 4000, "WORK_SLICE_KEYS": 2},
         "server.calls.ranges": {"SLICE_KEYS": 4, "SLICES_AT_ONCE": 2},
         "server.handover": {"FEW_CONNECTIONS": 0, "CONNECTION_S": 0.3},

@@ -47,7 +47,7 @@ async def members(tmp_path):
 class AdminsCall:
     """A call with the administrator's certificate."""
 
-    deadline, connection, metadata = None, "admin", ()
+    deadline, connection_name, metadata = None, "admin", ()
     identity = SimpleNamespace(common_name="admin")
 
     def __init__(self):

@@ -11,7 +11,6 @@ from raftkv.server.audit import AuditLog
 from raftkv.server.calls.long_reads import LongReadLimit
 from raftkv.server.services.batches import StoreService
 from raftkv.state.command_table import CLIENT_COMMANDS
-from raftkv.version import CLUSTER_VERSION
 from tests.node.support import TIMEOUT_S, member
 from tests.server.gates import by_nobody
 from tests.server.services.test_batch_bounds import LIMITS, ask
@@ -44,7 +43,7 @@ async def revision_of(store):
 @pytest.mark.parametrize("name", sorted(CLIENT_COMMANDS.keys() - {"range", "compaction"}))
 async def test_a_write_is_applied_once_obeys_the_quota_and_is_audited(tmp_path, name):
     def service(limits=LIMITS, audit=None):
-        return StoreService(leader.node, limits, LongReadLimit(), audit, cluster_version=lambda: CLUSTER_VERSION)
+        return StoreService(leader.node, limits, LongReadLimit(), audit)
 
     async with member(tmp_path) as leader:
         leader.campaign()

@@ -15,8 +15,7 @@ from raftkv.net.certificates import make_self_signed
 from raftkv.net.grpc_messages import framed
 from raftkv.net.http2 import frames
 from raftkv.net.http2.hpack import encode
-from raftkv.net.listeners import time_per_iteration as pacing
-from raftkv.net.listeners import tls_server
+from raftkv.net.listeners import time_per_iteration, tls_server
 from raftkv.net.listeners.grpc_call import NEW_STREAM_S
 from raftkv.net.listeners.http2_protocol import FEW_NEW_CALLS, Http2Protocol
 from raftkv.net.listeners.rpc import MethodCounts, Rpc
@@ -287,7 +286,7 @@ async def echoed(address, context):
 
 
 async def test_handshakes_that_end_together_are_spread_over_turns(contexts, turns, monkeypatch):
-    monkeypatch.setattr(pacing, "ITERATION_S", 1e-9)
+    monkeypatch.setattr(time_per_iteration, "ITERATION_S", 1e-9)
     async with serving(contexts[0], lambda: turns.note() or Echo()) as address:
         with ExitStack() as stack:
             clients = [stack.enter_context(Client(address, contexts[1])) for _ in range(40)]

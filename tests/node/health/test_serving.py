@@ -73,5 +73,5 @@ def test_balancers_are_sent_away_during_a_long_defragmentation_but_nothing_is_re
 
 
 def test_a_member_that_is_cut_off_refuses_in_time_for_a_lease_of_seven_seconds():
-    """The README names this TTL. A renewal after a third of it needs half a second at the next member."""
+    """limits.md names this TTL. A renewal after a third of it needs half a second at the next member."""
     assert after(7 * 2 / 3 - 0.5, ISOLATED).stream_refusal(requires_leader=False, resumes=False)

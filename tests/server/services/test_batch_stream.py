@@ -367,7 +367,7 @@ async def test_a_server_that_stops_while_a_stream_opens_ends_it() -> None:
     batches = BatchStreams(Work())
 
     class Caller:
-        connection, deadline, identity, metadata = "somebody", None, None, ()
+        connection_name, deadline, identity, metadata = "somebody", None, None, ()
 
         async def write(self, _message: bytes) -> None:
             batches.stop()
@@ -389,7 +389,7 @@ async def test_responses_that_wait_for_a_paused_client_have_a_weight_until_it_re
     batches = BatchStreams(work)
 
     class Caller:
-        connection, deadline, identity, metadata = "paused", None, None, ()
+        connection_name, deadline, identity, metadata = "paused", None, None, ()
 
         async def write(self, message: bytes, **_options: float) -> None:
             if message:
