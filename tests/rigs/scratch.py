@@ -22,6 +22,6 @@ def file_system_of(path: Path) -> str:
     best, kind = "", "unknown"
     for line in Path("/proc/mounts").read_text().splitlines():
         _, mount, fs, *_ = line.split()
-        if path.absolute().is_relative_to(mount) and len(mount) >= len(best):
+        if path.resolve().is_relative_to(mount) and len(mount) >= len(best):
             best, kind = mount, fs
     return kind

@@ -117,7 +117,7 @@ def verdict_within(wait_s: float, reports: Reports, *names: str) -> tuple[list[M
     """Return whether the cluster can continue without these members. Asks again for up to `wait_s` if waiting might help.
 
     A leader that has just started reports no lag in seconds, and under load members always lack the latest entries. They
-    count if the next look, a second later, shows that they have applied them. This look is also made without time to wait.
+    count if the next poll, a second later, shows that they have applied them. This poll is also made without time to wait.
 
     Raises:
         Failure: the members do not answer, or no member has one of these names.

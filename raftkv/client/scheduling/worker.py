@@ -4,6 +4,9 @@ A worker that finishes short jobs also claims its next jobs in advance. If such 
 is returned without using up an attempt. If the process dies, it does use up one, so only first attempts are claimed in
 advance, and only if two more are allowed. Before it begins, a read confirms that it was not deleted, unless the store
 has shown this within `TRUST_S`.
+
+After an outage has ended their own leases, workers wait three seconds before they take over a job, so that its worker
+can record it as done.
 """
 
 from __future__ import annotations

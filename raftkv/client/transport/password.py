@@ -2,6 +2,8 @@
 
 The function runs on a thread of its own, and all connections share one call. If it is slow or raises, the login uses the
 last password that a server has accepted. Without one, the login fails for now, and the client waits as in an outage.
+
+If the last password is rejected, the login waits for the function. It calls it again after a failure, or after 5 s.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Runs a drill: checks and locks the cluster, injects and heals a fault in each round, and always cleans up."""
+"""Runs a drill: checks and locks the cluster, injects and heals a fault in each round, and always cleans up.
+
+At the fault, the watch resumes at another member from the oldest kept revision. In a pair, the member that is cut off
+must not write the tie-breaker's record, so a local cluster pauses it.
+"""
 
 from __future__ import annotations
 

@@ -15,6 +15,8 @@ in any role while it has lost its connections to the leader and to a quorum.
 
 Requests must survive a failure of the leader, so it reports at least the election timeout of a quorum. The other members
 report their own timeouts for this.
+
+Slowness causes no refusal during a defragmentation, or if the watchdogs of fsync, apply and loop are off.
 """
 
 from __future__ import annotations

@@ -6,6 +6,8 @@ Elections ignore all of this. Each member reports its `Candidacy` once a second,
 Every doubt favours the leader. It is judged by all links that work now, at the least distance that they can have. Other
 voters are judged by the links that have worked for `STEADY_S`, at the greatest distance. A busy host, a proxy or a
 member that reconnects to its peers one by one therefore moves nothing.
+
+A completed drill resets the count of transfers.
 """
 
 from __future__ import annotations

@@ -146,7 +146,7 @@ class _CostClass:
         """Begin and return the write whose turn has come, if there is one. One that `reserve` refuses is removed."""
         while self._waiting:
             turn, _, write = self._waiting[0]
-            assert write.cost is not None, "a write that had no look waits for its turn"
+            assert write.cost is not None, "a write that had no estimate waits for its turn"
             if not self._fits(write.cost):
                 return None
             heappop(self._waiting)
@@ -298,7 +298,7 @@ class CostScheduler:
         submission, reservations = write.submission, self.reservations
         if write.read_sets is None or submission.future.done():
             return True
-        assert write.cost is not None, "a write that had no look has its turn"
+        assert write.cost is not None, "a write that had no estimate has its turn"
         size, reply = response_bytes(write.read_sets.by_position, write.cost), write.batch or submission.future
         if not size or reservations.try_add(reply, submission.caller.user, size):
             return True
@@ -345,7 +345,7 @@ class CostScheduler:
             self._wait_for_turn(line[0])
 
     def _wait_for_turn(self, write: _Write) -> None:
-        assert write.cost is not None, "a write that had no look waits for its turn"
+        assert write.cost is not None, "a write that had no estimate waits for its turn"
         (self._cheap if write.cost < CHEAP_COST else self._costly).add(write, write.cost)
 
     def _try_window(self, write: _Write) -> bool:
@@ -422,7 +422,7 @@ class CostScheduler:
 def _parts_of(write: _Write) -> Iterator[_Write]:
     """Yield a write for each command. Unless each has its own caller, their responses and errors are returned together."""
     whole, read_sets = write.submission, write.read_sets
-    assert read_sets is not None, "a write without a read set had a look"
+    assert read_sets is not None, "a write without a read set had an estimate"
     if whole.count == 1 and read_sets.connection_of is None:
         yield write
         return

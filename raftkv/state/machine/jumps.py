@@ -10,6 +10,8 @@ might know revisions, fencing tokens and locks that the store lacks. The jump do
 No constant distance can be right twice, because a snapshot does not show what was restored after it. The new revision
 therefore comes from the clock. Members are restored separately and at different times, so a restore only stores a
 *pending* jump. The first leader completes it (`raftkv.node.pending_jump`).
+
+Patroni rejects a cluster whose term has fallen, so the term after a restore comes from the clock, too.
 """
 
 from __future__ import annotations

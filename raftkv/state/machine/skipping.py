@@ -10,6 +10,8 @@ not get the original, because a release without the bug would apply it. Every re
 without commands. The state lists the placeholders that it has applied, so later starts need no flag, and accept it.
 
 A skipped change of members still changes the votes, because Raft has used them since the entry was appended.
+
+A member that crashes within seconds after it has skipped the entry needs the flag again.
 """
 
 from __future__ import annotations
