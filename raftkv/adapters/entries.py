@@ -91,7 +91,7 @@ def add(
         kv: the client.
         key: the entry's key.
         by: the amount.
-        head: the data before the number. An `Entry` must match exactly; of bytes, only the length is certain to.
+        head: the data before the number. An `Entry` must match exactly; for bytes, a server might check only the length.
         tail: what follows the number.
         most: the highest allowed result.
 

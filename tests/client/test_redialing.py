@@ -23,7 +23,7 @@ from tests.support import WAIT_S, eventually
 
 @pytest.fixture
 def patient_single_endpoint():
-    """These tests use the real limits."""
+    """Overrides the fixture of conftest.py that lengthens the timeouts, because these tests use the real ones."""
 
 
 @pytest.fixture

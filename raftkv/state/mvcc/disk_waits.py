@@ -1,6 +1,6 @@
 """Limits the time for which the event loop waits for pages of the data file that are not in the kernel's cache.
 
-Nothing tells in advance whether a page is cached. So the loop may begin any small work, and its time counts as a wait
+Nothing tells in advance whether a page is cached. So the loop may begin any short read or log entry, and its time counts as a wait
 if the thread had a major page fault meanwhile. A busy host causes none. While the allowance is used up, the apply thread
 does all work: requests then wait for the disk, but heartbeats do not.
 """
