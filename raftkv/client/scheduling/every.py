@@ -525,7 +525,7 @@ class AsyncSchedule(PeriodicJob, AsyncClosing):
     async def _call(self, run: RunState, term: Any, revision: int) -> TakenRun:
         taken = AsyncRun(self, term, run, revision)
         limit = asyncio.timeout(self._time_limit_s)
-        async with CancelledWhenLost(term.hold):
+        async with CancelledWhenLost(term.ownership):
             try:
                 async with limit:
                     result = await settled(self._call_on_loop(taken))

@@ -70,8 +70,8 @@ class AsyncLeading(AsyncContextDecorator):
 class CancelledWhenLost:
     """Cancels its block when a lock or the leadership is lost, and then raises LeaseLost."""
 
-    def __init__(self, hold: Ownership) -> None:
-        self._hold = hold
+    def __init__(self, ownership: Ownership) -> None:
+        self._ownership = ownership
         self._scope = asyncio.timeout(None)
 
     def _cancel(self) -> None:
@@ -80,12 +80,12 @@ class CancelledWhenLost:
 
     async def __aenter__(self) -> None:
         await self._scope.__aenter__()
-        self._hold.listen(self._cancel)
+        self._ownership.listen(self._cancel)
 
     async def __aexit__(self, *exception: Any) -> None:
-        self._hold.ignore(self._cancel)
+        self._ownership.ignore(self._cancel)
         try:
             await self._scope.__aexit__(*exception)
         except TimeoutError:
-            self._hold.require()
+            self._ownership.require()
             raise

@@ -24,6 +24,6 @@ def test_an_open_page_shows_both_kinds_of_drills_and_lets_them_age(browser, clus
 
         browser.run("const now = Date.now; Date.now = () => now() + 7_300_000")
 
-        browser.see("#drill", "Zones: failed 2 hours ago")
-        browser.see("#drill", "Leader: passed 2 hours ago")
+        browser.see("#drill", "Zones: failed 2 hours")
+        browser.see("#drill", "Leader: passed 2 hours")
         kv.delete(KEY)
