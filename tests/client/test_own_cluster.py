@@ -221,7 +221,7 @@ def test_a_restore_at_one_address_is_followed_with_a_warning(
 
 
 @pytest.mark.parametrize(
-    ("own_name", "other_name", "other_count"), [("other", "child", 1), ("parent", "other", 3), ("child", "parent", 1)]
+    ("own_name", "other_name", "other_count"), [("other", "child", 3), ("parent", "other", 3), ("child", "parent", 1)]
 )
 def test_a_cluster_that_is_no_restore_of_the_own_is_never_followed(
     family, other, key, short_surveys, own_name, other_name, other_count
@@ -251,6 +251,20 @@ def test_etcd_is_followed_only_when_all_endpoints_lead_to_it(two_etcds, key, sho
         reroute(network, restored, nowhere())
         with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
             kv.get(key, timeout=4 * GONE_S)
+
+        reroute(network, restored, restored)
+
+        assert kv.get(key) is None
+
+
+def test_a_client_of_etcd_follows_only_a_restored_raftkv_at_all_endpoints(etcd, family, other, key, short_surveys):
+    """A snapshot of etcd does not name its cluster."""
+    restored = family["child"]
+    with client_of(etcd.removeprefix("http://"), key, count=2) as (network, kv):
+        for servers in ((other, other), (restored, nowhere())):
+            reroute(network, *servers)
+            with pytest.raises(raftkv.RequestError, match="belongs to another cluster"):
+                kv.get(key, timeout=4 * GONE_S)
 
         reroute(network, restored, restored)
 

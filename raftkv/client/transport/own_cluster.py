@@ -66,11 +66,16 @@ class OwnCluster:
         return self.is_hidden if cluster_id == HIDDEN else cluster_id in (0, self.id)
 
     def kinship(self, origins: frozenset[int] | None) -> Kinship:
-        """Judge another cluster by `Connection.origins`."""
+        """Judge another cluster by `Connection.origins`.
+
+        A snapshot of etcd lacks its cluster's ID, so a client of etcd cannot judge any restored cluster.
+        """
         if origins is None:
             return Kinship.UNKNOWN
-        is_related = self.id in origins or any(map(self.history.knows, origins))
-        return Kinship.RELATED if is_related else Kinship.UNRELATED
+        if self.id in origins or any(map(self.history.knows, origins)):
+            return Kinship.RELATED
+        is_etcd = self.question is not IDENTIFY
+        return Kinship.UNKNOWN if origins and is_etcd else Kinship.UNRELATED
 
     def adopt(self, cluster_id: int, endpoints: Iterable[str]) -> None:
         self.is_hidden = cluster_id == HIDDEN
