@@ -14,6 +14,7 @@ A copy of a whole disk or file system keeps the fingerprint.
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import shutil
@@ -78,9 +79,12 @@ class Fingerprint:
     def take(self, timeline: int) -> None:
         """Durably make these files the original. `timeline` is one that the member still has to begin, or 0."""
         with disk_errors(f"cannot write {self._path}"):
-            folder = self._folder or self._create()
-            self._traits = Traits.of(folder / _FILE)
-            self._move(folder, timeline)
+            try:
+                self._adopt(self._folder or self._create(), timeline)
+            except OSError as error:
+                if error.errno != errno.EXDEV:
+                    raise
+                self._adopt(self._create(), timeline)  # Overlayfs cannot rename a folder of a container's image.
             OS_FILES.sync_dir(self._path)
             # Until the other folders are gone, the next start finds a copy again.
             if others := [one for one in self._path.iterdir() if one != self._folder and one.is_dir()]:
@@ -106,6 +110,10 @@ class Fingerprint:
         OS_FILES.sync_dir(folder)
         OS_FILES.sync_dir(self._path.parent)
         return folder
+
+    def _adopt(self, folder: Path, timeline: int) -> None:
+        self._traits = Traits.of(folder / _FILE)
+        self._move(folder, timeline)
 
     def _move(self, folder: Path, timeline: int) -> None:
         self._rename_count += 1

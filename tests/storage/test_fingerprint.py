@@ -1,9 +1,11 @@
 """A copy of a data directory is told from the original, whichever tool has put it back."""
 
+import errno
 import os
 import subprocess
 from contextlib import suppress
 from itertools import count
+from pathlib import Path
 
 import pytest
 
@@ -97,6 +99,22 @@ def test_a_timeline_is_kept_until_a_rename(data):
     second.rename()
 
     assert (second.timeline, start(data).timeline) == (TIMELINE, 0)
+
+
+def test_a_folder_that_overlayfs_cannot_rename_is_replaced(data, monkeypatch):
+    start(data)
+    (in_image,) = (data / fingerprint.DIRECTORY).iterdir()
+    rename = Path.rename
+
+    def rename_unless_in_image(path, target):
+        if path == in_image:
+            raise OSError(errno.EXDEV, os.strerror(errno.EXDEV))
+        return rename(path, target)
+
+    monkeypatch.setattr(Path, "rename", rename_unless_in_image)
+
+    assert [start(data).is_copy for _ in range(2)] == [False, False]
+    assert not in_image.exists()
 
 
 class PowerCut(Exception):
