@@ -83,11 +83,13 @@ class SeenHistory:
     Attributes:
         timeline: that of the last response; 0: unknown.
         ancestors: timelines from which those that the client has seen are known to descend.
+        branches: those of the server that has last accepted a watch.
     """
 
     def __init__(self, on_loss: Callable[[str], object] = str) -> None:
         self.timeline = 0
         self.ancestors: set[int] = set()
+        self.branches: Sequence[store_pb2.Branch] = ()
         self._on_loss = on_loss
         self._revisions: dict[int, int] = {}
         self._reported: set[tuple[int, int]] = set()
@@ -142,6 +144,7 @@ class WatchTimeline:
         present = timeline_of(header.cluster_id, named.branches)
         history.note(present, header.revision)
         history.ancestors.update(one.parent for one in named.branches)
+        history.branches = named.branches
         if self._founder and named.founder not in (0, self._founder):
             why = "the store has gone back, because its cluster was created again or replaced"
         elif present and timeline not in (0, present) and seen > (shared := _shared(header, named.branches, timeline)):

@@ -138,6 +138,23 @@ def test_a_compaction_before_or_after_a_restore_makes_no_finished_job_a_lost_one
         assert outcomes(queue, lost) == ["JobLost"]
 
 
+@pytest.mark.long
+def test_a_second_restore_makes_no_finished_job_a_lost_one(node):
+    with node.connect() as kv:
+        queue = kv.queue("mails")
+        done = queue.put("done")
+        finish(node, 1)
+        compact(kv)
+        node.save()
+        lost = queue.put("lost")
+
+        node.restore()
+        node.save()
+        node.restore()
+
+        assert outcomes(queue, done, lost) == ["ended", "JobLost"]
+
+
 def test_a_client_remembers_only_its_last_jobs():
     seen = SeenJobs()
 
