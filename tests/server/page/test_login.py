@@ -151,6 +151,52 @@ def test_logging_out_leaves_nothing_of_the_user(browser: Browser, guarded: str) 
 
 
 @needs("chromium", "chromedriver")
+def test_a_token_that_a_page_of_0_14_brings_in_the_address_is_dropped_and_revoked(
+    browser: Browser, guarded: str
+) -> None:
+    wait_for_cluster_version(guarded)
+    token, other = new_token(guarded), new_token(guarded)
+
+    browser.go(f"{guarded}/#keys?key=secret&user=root&login={token}")
+
+    browser.see("#login", "user")
+    assert browser.url == f"{guarded}/#keys?key=secret"
+    wait_for(lambda: status_with(token, guarded) == 401)
+    assert status_with(other, guarded) == 200
+
+
+@needs("chromium", "chromedriver")
+@pytest.mark.parametrize("is_answered", [False, True])
+def test_an_ended_login_keeps_the_draft_but_not_the_stored_value_of_its_conflict(
+    browser: Browser, guarded: str, is_answered: bool
+) -> None:
+    http, root = Http(guarded), {"Authorization": new_token(guarded)}
+    wait_for_cluster_version(guarded)
+    http.post("/v3/kv/put", {"key": b64(b"shared"), "value": b64(b"first")}, root)
+    browser.go(f"{guarded}/#keys?key=shared")
+    log_in(browser, ROOT)
+    browser.click("#edit")
+    browser.type(" draft")
+    http.post("/v3/kv/put", {"key": b64(b"shared"), "value": b64(b"theirs")}, root)
+    browser.click("#save")
+    assert "- theirs" in browser.question()
+    if is_answered:
+        browser.answer(yes=False)
+        browser.see("#editor", "- theirs")
+
+    http.post("/page/log-out", {}, {"Authorization": token_of(browser)})
+
+    browser.see("#login", "The login has ended")
+    browser.click("#cancel-login")
+    if not is_answered:
+        browser.answer(yes=False)
+    browser.see("#editor", "Not saved")
+    left = browser.run("return [document.body.textContent, document.querySelector('#editor textarea').value]")
+    browser.run("document.querySelector('#editor').remove()")  # A draft would hold up the next test.
+    assert ("theirs" in left[0], left[1]) == (False, "first draft")
+
+
+@needs("chromium", "chromedriver")
 def test_back_shows_no_key_of_a_former_login(browser: Browser, guarded: str) -> None:
     browser.go(guarded)
     log_in(browser, ROOT)

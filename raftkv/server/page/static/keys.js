@@ -100,7 +100,7 @@ function edit({ key, current }) {
 
 async function compared(draft, current) {
   const legend = element("p", { class: "soft" }, "Your text would change the stored value like this (- removed, + added):");
-  return element("div", {}, legend, element("pre", { class: "value" }, await differenceOf(current, draft)));
+  return element("div", { class: "conflict" }, legend, element("pre", { class: "value" }, await differenceOf(current, draft)));
 }
 
 /** Show the current value of a key after a write, with a message. */

@@ -20,6 +20,10 @@ delete brought.user;
 delete brought.token;
 if (location.pathname === "/page/continue") history.replaceState(null, "", `/${location.hash}`);
 
+// During an upgrade, a page of 0.14 moves here with its token in the address, which the browser has stored by now.
+const [, safeFragment, exposedToken] = /^(.*)&user=[^&]*&login=(.+)$/.exec(location.hash) ?? [];
+if (exposedToken) history.replaceState(null, "", safeFragment);
+
 let login = stored();
 let isNeeded = false;
 let wasAdmitted = false;
@@ -77,6 +81,7 @@ export function refused(sentToken, message) {
     startOver();
   } else if (!isNeeded) {
     isNeeded = true;
+    for (const conflict of document.querySelectorAll(".conflict")) conflict.replaceChildren(); // It shows a stored value beside the draft.
     say(trouble, isDenied ? lackOfRole() : userName() || login.hasEnded ? ENDED : "");
     showUser();
     ask();
@@ -128,6 +133,7 @@ function startOver() {
 /** Connect the dialog and the header. `authenticate(name, password)` returns a token, and `revoke(token)` ends it. */
 export function offerLogin({ authenticate, revoke, drafts }) {
   hasDraft = drafts.hasDraft;
+  if (exposedToken) revoke(exposedToken).catch(console.debug); // The member keeps trying until the upgrade is finished.
 
   /** The tab forgets the token first, because the user might close it during the request. */
   async function changeUser(next) {
