@@ -65,6 +65,12 @@ def test_all_holders_waiters_and_leases_can_be_reached_by_keyboard_on_a_phone(kv
         )
 
 
+def test_the_elections_name_the_command_for_older_ones(browser, visit):
+    visit("elections")
+
+    browser.see("#elections", "(?s)became leader.*Only the latest.*raftkv why --last 100")
+
+
 def test_an_error_can_be_read_while_jobs_keep_failing(kv, browser, visit):
     def fail(first):
         kv.put_many({f"flood/failed/{number:016x}-00000000": "" for number in range(first, first + 60)})
