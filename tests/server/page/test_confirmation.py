@@ -144,6 +144,20 @@ def test_a_retry_acts_on_the_job_that_was_shown_and_leaves_the_focus_beside_it(k
     assert (browser.texts("#failed li:focus b"), jobs.counts()["waiting"]) == (["a"], 1)
 
 
+def test_the_result_of_a_drill_clears(browser, visit):
+    visit("members")
+    browser.run("""
+        const result = document.querySelector("#said");
+        window.results = [];
+        new MutationObserver(() => results.push(result.textContent)).observe(result, { childList: true })""")
+
+    browser.click(".drills button", "cut off")
+    browser.answer(yes=True)
+
+    browser.wait(lambda: browser.run("return results.at(-1) === ''"), "an empty result")
+    assert browser.run("return results.at(-2)") == "n1 is cut off from the other members for 8 seconds"
+
+
 def test_a_fault_that_would_stop_the_cluster_needs_a_confirmation(cluster, browser, visit):
     visit("members")
     browser.click(".drills button", "kill")
