@@ -253,16 +253,17 @@ def test_the_advice_to_remove_a_learner_that_blocks_a_join_works(hosts):
     assert hosts.has_data("n2")
 
 
-def test_the_advice_to_update_the_moved_member_that_a_node_joins_works(hosts):
+def test_a_node_joins_a_moved_member_through_its_call_and_advises_the_update(hosts):
     hosts.create("n1")
     hosts.nodes["n1"].stop()
     client_url = hosts.url("n1", "client")
     old_urls = ("--initial-advertise-peer-urls", hosts.url("n1"), "--listen-client-urls", client_url)
     hosts.start("n1", "", *old_urls, at="new").wait_for(READY)
-    assert "for --join with raftkv member update" in hosts.start("n2", "", "--join", client_url).refusal()
+    joining = hosts.start("n2", "", "--join", client_url)
+    joining.wait_for("if the member has moved, run raftkv member update n1")
+    joining.wait_for("is a voting member now")
 
     hosts.run(f"raftkv member update n1 --peer-urls={hosts.url('new')}")
-    hosts.start("n2", "", "--join", client_url)
 
     assert hosts.has_data("n2")
 

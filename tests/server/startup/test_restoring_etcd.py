@@ -139,9 +139,11 @@ def test_a_plain_restore_of_etcds_snapshot_jumps_and_lets_a_watch_continue(etcd,
 
     with raftkv.connect(hosts.client_urls[1], timeout=30) as kv:
         assert (kv.get("k").mod_revision, kv.put("k", "new").revision > lost[-1]) == (saved, True)
-        assert [event.text for event in kv.watch("k", revision=saved + 1).next(timeout=30)] == ["new"]
-        with pytest.raises(raftkv.errors.Compacted):
-            kv.watch("k", revision=lost[-1]).next(timeout=30)
+        watch = kv.watch("k", revision=saved)
+        assert [event.text for _ in range(2) for event in watch.next(timeout=30)] == ["saved", "new"]
+        for revision in lost:
+            with pytest.raises(raftkv.errors.Compacted):
+                kv.watch("k", revision=revision).next(timeout=30)
 
 
 def test_users_of_etcd_log_in_with_their_passwords_also_at_a_member_that_joins(etcd, hosts):
