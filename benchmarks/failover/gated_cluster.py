@@ -24,7 +24,6 @@ from raftkv.lab.cluster import SERVE, LocalCluster, probe
 from raftkv.lab.cluster.links import PROXY_READY_TEXT, Mode, ProxyControl, Rule
 from raftkv.lab.cluster.ports import LOOPBACK, hold_ports, port_of
 from raftkv.pb import rpc_pb2
-from raftkv.transport.link_monitor import PING_EVERY_S, SAMPLES_KEPT
 from tests.rigs.disks import disks_at
 from tests.rigs.scratch import scratch_directory
 
@@ -74,7 +73,7 @@ class System:
             self.cluster.up()
             if round_trip_s:
                 self.heal_links()
-                time.sleep(SAMPLES_KEPT * PING_EVERY_S)  # The nodes measure the new round trip.
+                time.sleep(3.0)  # The nodes measure the new round trip by three pings, one a second.
         except BaseException:
             self.close()
             raise

@@ -24,6 +24,7 @@ TICKS: Final = (
     "Ticker.plan",
     "Node._tick",
     "Node._check_health_and_peers",
+    "Node._look_around",  # The same in the last release.
     "Node._spare_ticks",
 )
 """The work of these functions depends on the time that has passed. It is counted apart, in a second set of counters."""

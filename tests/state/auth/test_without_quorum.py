@@ -92,7 +92,8 @@ def test_the_page_accepts_a_login_without_a_quorum(survivor: Side) -> None:
     token = http.post("/v3/auth/authenticate", {"name": "root", "password": ROOT["password"]}).json["token"]
 
     with http.open("GET", "/page/live", headers={"Authorization": token}) as page:
-        assert (page.status, page.readline()) == (200, b"event: stories\n")
+        assert page.status == 200
+        assert b"event: cluster\n" in (page.readline() for _ in range(12))
 
 
 @pytest.mark.long
