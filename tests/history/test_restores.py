@@ -47,7 +47,7 @@ def test_a_member_with_another_first_state_is_refused(hosts, others):
         hosts.get(1, "menu", timeout_s=3)
     assert "cluster" in hosts.nodes[1].wait_for("refuse")
     assert [hosts.get(number, "menu") for number in (2, 3)] == [others] * 2
-    wait_for(lambda: "start them with --join" in hosts.cli("doctor", at=2, code=None), "the doctor's advice")
+    wait_for(lambda: "#split-brain-and-diverged-logs" in hosts.cli("doctor", at=2, code=None), "the doctor's advice")
 
 
 @pytest.mark.usefixtures("backups")
