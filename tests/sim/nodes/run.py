@@ -24,7 +24,7 @@ from tests.sim.nodes.swarm import draw_afflictions, draw_extra_faults, draw_leas
 from tests.sim.nodes.watch import StateWatch
 from tests.sim.scenario import Result, Scenario
 from tests.sim.schedule import Schedule
-from tests.sim.swarm import ELECTION_TIMEOUT
+from tests.sim.swarm import ELECTION_TIMEOUT, MS
 from tests.support import memory_directory
 
 PUT_TIMEOUT_S = 1.5
@@ -42,7 +42,7 @@ class Run(Scenario):
         # An unhealthy node recovers only after this time, and leadership may move until then.
         self.settling_time += int(1e6 * self.afflictions.recovery_s) + 3 * ELECTION_TIMEOUT
         self._extra_faults = draw_extra_faults(self.rng)
-        self.loop = VirtualLoop(self.world, lambda: self.world.about(self.afflictions.job_delay))
+        self.loop = VirtualLoop(self.world, self._job_delay)
         self.leasing = draw_leasing(seed)
         self.leases = LeaseWatch(self.world)
         self.states = StateWatch(self.checkers, self.leases)
@@ -61,6 +61,11 @@ class Run(Scenario):
                 self.loop.end()
                 for member in self.members.values():
                     member.end()
+
+    def _job_delay(self) -> int:
+        """Threads heal with the disks. Each append request from the kept log takes a job, and might have a single entry."""
+        delay = self.afflictions.job_delay
+        return self.world.about(delay if self.world.is_hostile else min(delay, MS))
 
     def new_member(self, node: int, initial: Membership, tick: int) -> Member:
         return Member(

@@ -12,7 +12,7 @@ import pytest
 from tests.sim.nodes.run import Run
 from tests.sim.scenario import Result
 from tests.sim.swarm import SHORT_LINK_SEEDS
-from tests.sim.tiers import Failure, run_seed
+from tests.sim.tiers import SMALL, Failure, run_seed
 
 pytestmark = pytest.mark.long
 
@@ -48,6 +48,12 @@ def test_a_run_ends_although_a_snapshot_is_open_during_a_commit_with_new_entries
 
 def test_two_voters_that_are_removed_at_once_do_not_pass_the_leadership_back_and_forth():
     result = run_seed(2, 1012)
+
+    assert isinstance(result, Result), result
+
+
+def test_followers_catch_up_from_the_kept_log_in_tiny_append_requests_after_threads_were_slow():
+    result = run_seed(2, 100478, schedule=SMALL)
 
     assert isinstance(result, Result), result
 
