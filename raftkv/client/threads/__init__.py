@@ -2,7 +2,7 @@
 
 Ctrl-C can interrupt a waiting thread at any step. The thread therefore waits only on a plain `threading.Lock`
 (`LoopCall`), and never keeps a lock that the event loop needs. `forwarding.py` derives the blocking methods from the
-asyncio ones. A call that is alone is sent on its own thread (`direct_line.py`).
+asyncio ones. If no other call is in progress, the calling thread sends its request itself (`direct_line.py`).
 
-Every block ends through `Runner.finish`, also after an interrupt (`blocks.py`) or on the client's own thread.
+Every `with` block ends through `Runner.finish`, also after an interrupt (`blocks.py`) or on the client's own thread.
 """

@@ -1,10 +1,11 @@
 """Ends a `with` block whose `__enter__` or `__exit__` was interrupted by a signal handler's exception.
 
 No `try` can cover the first step of `__exit__`. But a `with` statement looks up `__exit__` before it calls `__enter__`,
-and keeps the result exactly as long as it runs. `guarded` therefore gives each statement its own callable. If Python
-frees this callable before it has returned, the block was interrupted, even if the program still has the lock or lease.
+and keeps the result exactly as long as it runs. `interrupt_safe_exit` therefore gives each statement its own callable.
+If Python frees this callable before it has returned, the block was interrupted, even if the program still has the lock
+or lease.
 
-Not guarded: `ExitStack`, and explicit calls of `__enter__`. A program can use them to keep a block open on purpose.
+Not covered: `ExitStack`, and explicit calls of `__enter__`. A program can use them to keep a block open on purpose.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The event loop of a blocking client, which can pause without a thread.
 
     thread 1 ──► pause ──► fork ─┬─ parent: go_on ──► thread 2 runs the same tasks on the same connections
-                                 └─ child: leave_to_parent
+                                 └─ child: after_fork_in_child
 
 No thread of the client exists during a fork. It could hold a lock of a C library, and Python warns of it from 3.12 on.
 """

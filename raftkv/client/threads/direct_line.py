@@ -4,9 +4,10 @@
                   └─ anything but a result ─► Engine.take_over ─► error, or further attempts
 
 Waking the event loop and being woken by it would cost more than the rest of the call. The thread cannot run the event
-loop itself, because a signal handler may raise an exception at any step. The line therefore has its own connection and
-session, which it discards after such an exception. It makes only the first attempt. The engine chooses the server, logs
-in, interprets failures, and repeats operations.
+loop itself, because a signal handler may raise an exception at any step. This path, the *line*, therefore has its own
+connection and its own session (`transport/session.py`), which it discards after such an exception. It makes only the
+first attempt. The engine (`transport/engine.py`) chooses the server, logs in, interprets failures, and repeats
+operations.
 """
 
 from __future__ import annotations
@@ -80,7 +81,8 @@ class DirectLine:
         try:
             if self._user.setdefault(None, operation) is not operation:
                 return None
-            # A move holds the connection, waits until the line is not busy, retires the connection, and ends the hold.
+            # To change servers, the engine sets `is_held`, waits until the line is not busy, retires the connection, and
+            # clears `is_held`.
             is_ready = not (connection.is_held or connection.retired) and self._prepare(operation, connection)
             response = self._perform(operation, connection, hand_over) if is_ready else None
             self._end_turn(operation, connection)  # Not in `finally`, where an interrupt would keep the turn forever.
@@ -173,7 +175,7 @@ class DirectLine:
     def _require_own_cluster(self, address: str, metadata: tuple[tuple[str, str], ...]) -> None:
         """The engine's connection might be older than the present owner of its address."""
         own = self._access.cluster
-        if self._access.needs_proof(address):
+        if self._access.needs_proof(address):  # No user has given this address, or its member is gone.
             status = IDENTIFY.parse(self._with_room().ask(IDENTIFY.path, b"", timeout_s=OPEN_S))
             if refusal := refusal_at_learned(status.header.cluster_id, own.id):
                 raise NotConnected(refusal)
@@ -183,6 +185,7 @@ class DirectLine:
                 raise NotConnected("it belongs to another cluster")
 
     def _with_room(self) -> Channel:
+        """Return the channel, or raise NotConnected if it cannot take another call."""
         if self._channel is None or not self._channel.is_open:
             raise NotConnected("the server accepts no further call")
         return self._channel
@@ -237,7 +240,9 @@ class DirectLine:
         _call_soon(connection, operation.end_left_attempt)
 
     def _exchange(self, operation: Operation[Any], connection: Connection) -> Answer | None:
-        """Return None if the server is silent for too long, or if the engine has left it."""
+        """Send an operation. Returns None if the server is silent for too long (`transport/silence.py`), or
+        if the engine has left it.
+        """
         channel, stream = self._channel, self._stream
         assert channel is not None and stream is not None, "the line is not open"  # noqa: PT018
         self._number += 1

@@ -1,4 +1,7 @@
-"""Ends threads before a fork and starts them again after it, because the child process inherits none."""
+"""Ends threads before a fork and starts them again after it, because the child process inherits none.
+
+To *park* an object is to end its thread until it is resumed.
+"""
 
 from __future__ import annotations
 
@@ -13,6 +16,7 @@ from typing import Any, Final, Protocol
 from raftkv.net.lookup import SILENT_S, lookup_threads
 
 GONE_S: Final = 2.0
+"""Longest wait for a thread to end before a fork."""
 UWSGI_ADVICE: Final = "in uWSGI's master process can make its workers hang; start uWSGI with --lazy-apps"
 
 

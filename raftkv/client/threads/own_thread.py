@@ -2,8 +2,8 @@
 
 Its log records are handled on another thread. A handler or filter might call the client, or wait for a thread that does.
 
-A handler can also block, for example on a full pipe. The records of an asyncio client and of a member's supervisor
-therefore take the same way, unless a custom handler or filter might depend on their thread.
+A handler can also block, for example on a full pipe. The records of an asyncio client, and of the thread that supervises
+`raftkv.member`, therefore take the same way, unless a custom handler or filter might depend on their thread.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ HANDLER_S: Final = 0.1
 RECORDS_MAX: Final = 1000
 """Further records are dropped while this many wait for a handler."""
 EXIT_S: Final = 1.0
+"""Longest wait for the handlers at the end of the program."""
 
 _records: Final = OrderedCalls()
 _this_thread: Final = threading.local()

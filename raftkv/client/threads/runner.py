@@ -1,12 +1,16 @@
 """Runs an event loop on a thread for a blocking client, from its first use until it is closed.
 
 A fork pauses the event loop between two callbacks (`client_loop`). The parent then continues with its calls, connections
-and session. Only the child starts anew. A client with nothing in progress ends its loop instead, until its next use.
+and session (`transport/session.py`). Only the child starts anew. A client with nothing in progress ends its loop
+instead, until its next use.
 
 uWSGI forks without calling Python's hooks. The child then notices its new process ID at its first use of the client.
 
 Finalizers and signal handlers can call the client on any thread, and in the middle of another call. Where waiting for
 the event loop would never end, `finish` does not wait, and all other calls raise an error.
+
+The `Engine` sends the requests (`transport/engine.py`). The *direct line* lets a calling thread send a lone request
+itself (`direct_line.py`). The runner's *users* are its background tasks (`LoopTask`).
 """
 
 from __future__ import annotations
@@ -93,6 +97,7 @@ class Runner:
         self._stop: asyncio.Event | None = None
         self._inbox: deque[Operation[Any]] = deque()
         self._told = False
+        """Whether the event loop was notified of the operations in `_inbox`."""
         self._closed = False
         self.dispatchers: Final = Dispatchers()
         self._users: set[LoopTask] = set()
@@ -103,7 +108,9 @@ class Runner:
         """The engine on whose event loop a call of `_start_due` is scheduled."""
         self._newest: LoopStart | None = None
         self._parked_by: int | None = None
+        """The thread that is forking; see `park`."""
         self._is_telling = False
+        """Whether a thread is in the middle of notifying the event loop."""
         _runners.add(self)
 
     @property

@@ -40,15 +40,18 @@ class Access:
 
     @property
     def all_endpoints(self) -> tuple[str, ...]:
-        """The given endpoints, and then those that the client has learned."""
+        """The given endpoints, and then those that the client has learned from the member list."""
         return self.endpoints + self.cluster.discovery.learned
 
     def needs_proof(self, address: str) -> bool:
+        """Return whether a server must name the client's cluster before it gets a password or a request, because its
+        address was learned or its member is gone (`raftkv.net.discovery`).
+        """
         return self.cluster.discovery.needs_proof(address)
 
     @property
     def names(self) -> list[str]:
-        """The host names that the client looks up. grpcio has its own resolver."""
+        """The host names that the client looks up: those whose addresses can change. grpcio has its own resolver."""
         hosts = (target_of(endpoint).host for endpoint in self.all_endpoints)
         return list(filter(can_move, hosts)) if self.channels is None else []
 
@@ -63,6 +66,7 @@ class Access:
             channel = await self.channels.connect(address)
         else:
             # The first answer decides the cluster, and a name might have moved to another one since its last lookup.
+            # So wait longer for the name server, before a remembered address is used.
             patience_s = None if self.cluster.id else SILENT_S
             channel = await Channel.connect(address, self.tls, rotation, patience_s)
         return channel if self.namespace is None else NamespacedChannel(channel, self.namespace)

@@ -1,7 +1,7 @@
 """The stream on which a connection sends its numbered batches. The server can answer them in any order.
 
     call ─► table of expected answers ◄── answers, as they arrive
-      └───► unsent, while the server has no room ═► server
+      └───► unsent, while flow control blocks ═► server
 
 For both client and server, a message on an open stream costs less than half as much time as a separate call. If a batch
 times out, its answer is ignored and the stream continues. When the stream ends, all waiting batches fail with the
@@ -9,6 +9,8 @@ reason, and those that were not sent count as not applied.
 
 No batch is sent before the server has accepted the stream. Acceptance proves that the server supports batches, so if
 the stream ends later, that is always a failure.
+
+A *batch* is raftkv's request with several operations (`transport/__init__.py`).
 """
 
 from __future__ import annotations
@@ -52,6 +54,7 @@ class BatchStream:
         self._timer_at = 0.0
         self._is_open = True
         self._is_taken = False
+        """Whether the server has accepted the stream."""
         self._is_retired = False
         call.listen(self._on_response, self._on_end, self._send)
 
@@ -180,7 +183,7 @@ class BatchStream:
 
 
 def numbered(number: int, batch: bytes, deadline: float) -> bytes:
-    """Return the message that carries an encoded batch."""
+    """Return the message that carries an encoded batch. `hold_ms` tells the server how long the client will wait."""
     hold_ms = min(max(1, round((deadline - time.monotonic()) * 1000)), _HOLD_MAX_MS)
     return store_pb2.NumberedRequest(number=number, hold_ms=hold_ms, batch=batch).SerializeToString()
 
@@ -197,7 +200,7 @@ def answer_in(landed: store_pb2.NumberedResponse, address: str) -> Answer:
 def failure_of_stream(end: End, *, is_taken: bool) -> Failure:
     """Return what the end of a stream means for its unanswered batches. `is_taken`: the server had accepted it."""
     failure = _ENDED if end.code is Code.OK else failure_of(end)
-    if is_taken and not end.declared:
+    if is_taken and not end.declared:  # No server has stated the outcome.
         # A proxy can end a running stream with a status that would refuse a unary call before it has any effect.
         return replace(failure, outcome=Outcome.UNKNOWN)
     return failure

@@ -18,7 +18,7 @@ from raftkv.pb import rpc_pb2
 STEP_S: Final = 1.0
 """Time limit for each connection and request."""
 HEALTH: Final = Kind(name="health", path=HEALTH_CHECK, parse=bytes, reads=True, otherwise=STATUS)
-"""Its time shows the distance of a member. A status also waits for the state machine."""
+"""Its response time shows the network distance of a member. A status request would also wait for the state machine."""
 
 
 @contextmanager
@@ -41,6 +41,7 @@ async def status_of(connection: Connection, cluster_id: int) -> rpc_pb2.StatusRe
         if is_connected:
             status: rpc_pb2.StatusResponse = await connection.call_unary(STATUS, b"", STEP_S)
             if status.header.cluster_id != cluster_id:
+                # Another cluster that runs beside the client's is a *neighbour*, and no restore of it.
                 connection.access.cluster.note_neighbour(connection.address, status.header.cluster_id)
             elif status.leader:
                 return status
@@ -48,7 +49,7 @@ async def status_of(connection: Connection, cluster_id: int) -> rpc_pb2.StatusRe
 
 
 async def open_batches(connection: Connection) -> None:
-    """Open the stream of batches. Raises CallFailed if there is none, as behind some proxies."""
+    """Open the stream of batches (`batch_stream.py`). Raises CallFailed if there is none, as behind some proxies."""
     await connection.call_batch(b"", STEP_S)
     connection.batches = True
 

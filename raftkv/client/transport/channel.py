@@ -42,12 +42,14 @@ ASK_AFTER_S: Final = 6.0
 closes a connection with too many.
 """
 SIGN_S: Final = 2.0
+"""Time for the server to send anything after a ping."""
 CLOSE_S: Final = 0.1
+"""Time for an orderly close, before the connection is aborted."""
 HEADERS_KEPT_MAX: Final = 100
 
 
 class Call(Stream):
-    """A `GrpcCall` on one HTTP/2 stream.
+    """A `GrpcCall` (`interface.py`) on one HTTP/2 stream. `taken` returns flow-control credit to the server.
 
     Attributes:
         end: how the call ended; None while it is open.
@@ -178,7 +180,7 @@ class Call(Stream):
 
 
 class Channel(asyncio.Protocol):
-    """A `GrpcChannel` on one HTTP/2 connection.
+    """A `GrpcChannel` (`interface.py`) on one HTTP/2 connection.
 
     Attributes:
         last_error: why the connection has ended.
@@ -211,7 +213,8 @@ class Channel(asyncio.Protocol):
 
         The first `rotation` addresses of a host name are tried last. A rotation follows a dial without an answer, so
         it also selects small packets: the route might have dropped the large ones of a TLS handshake.
-        `patience_s` is that of `lookup.known_addresses`.
+        The last argument is the time to wait for the name server before remembered addresses are used; see
+        `lookup.known_addresses`.
         """
         target = target_of(address)
         loop = asyncio.get_running_loop()

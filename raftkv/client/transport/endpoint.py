@@ -37,7 +37,9 @@ CONNECTS_PER_LIMIT: Final = 4
 REDIAL_S: Final = 1.0
 """Interval between the dials to a client's only endpoint. At 0.75 s, 150 clients with TLS overwhelmed a paused server."""
 REDIAL_SEVERAL_S: Final = 2.0
-"""The same for each of several endpoints. Workers must return from an outage within `REPORT_S` of each other."""
+"""The same for each of several endpoints. Queue workers must return from an outage within
+`scheduling.attempts.REPORT_S` of each other.
+"""
 JITTER: Final = 0.2
 
 _random: Final = random.SystemRandom()
@@ -49,7 +51,7 @@ class Endpoint:
 
     Attributes:
         is_only: whether the client has no other endpoint.
-        turn: held during an attempt.
+        turn: a lock that is held during an attempt, so that the pools take turns.
         refusal: why the last attempt failed; empty if it succeeded.
         rotation: which address of a host name is tried first. Each dial without an answer advances it, because the
             host of a hanging member still accepts connections.

@@ -6,6 +6,8 @@
 The program owns its channels, and grpcio connects and reconnects them. "Connected" therefore means that a health check
 has had an answer, and closing only cancels the client's calls. A blocking channel is never used on the event loop,
 because its interceptors may block.
+
+`interface.py` documents the methods of `GrpcChannel` and `GrpcCall`, such as `ask`, `has_room` and `keep`.
 """
 
 from __future__ import annotations
@@ -328,7 +330,7 @@ class _Worker:
 
         def job() -> None:
             if future.set_running_or_notify_cancel():
-                fill(future, function)
+                fill(future, function)  # Calls it, and stores its result or exception.
 
         if self._thread.ident is None:
             self._thread.start()
@@ -357,5 +359,6 @@ def _end_of(error: Any) -> End:
     trailers = dict(iter(error.trailing_metadata() or ()))
     # An error with trailers comes from a server, so the call was sent even if the text says otherwise.
     was_refused = code is Code.UNAVAILABLE and message.startswith(_NEVER_SENT) and not trailers
+    # raftkv's servers declare the outcome of a write, and give advice on the error, in trailers.
     declared, advice = trailers.get(OUTCOME_KEY.decode(), ""), trailers.get(ADVICE_KEY.decode(), "")
     return End(code, message, declared, was_refused, advice)

@@ -14,7 +14,7 @@ Metadata = Sequence[tuple[str, str]]
 
 HEALTH_CHECK: Final = "/grpc.health.v1.Health/Check"
 NO_SIGN_OF_LIFE: Final = frozenset({paths.LEASE_KEEP_ALIVE, paths.IDENTIFY, HEALTH_CHECK})
-"""Responses to these RPCs do not end a silence, because a member whose disk hangs still sends them."""
+"""Responses to these RPCs do not show that a server works, because a member whose disk hangs still sends them."""
 
 
 class GrpcCall(Protocol):
@@ -78,7 +78,7 @@ class GrpcChannel(Protocol):
         """Call a function when `is_open` becomes false, if the channel notices that. It replaces an earlier one."""
 
     def begin(self, path: str, *, metadata: Metadata = ()) -> GrpcCall:
-        """Begin a call. The channel must have room."""
+        """Begin a call. `has_room` must be true."""
 
     async def ask(
         self, path: str, message: bytes, timeout: float, *, metadata: Metadata = (), is_stream: bool = False

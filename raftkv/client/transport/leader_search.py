@@ -2,8 +2,8 @@
 
     enough writes ─► status of the current member ─► status of the others ─► compare distances ─► `Engine` moves
 
-Only writes in batches count. Reads gain little at the leader, and stay spread over the members. The search runs beside
-the calls, and its failures reach no caller.
+Only writes in batches (`batch_stream.py`) count. Reads gain little at the leader, and stay spread over the members. The
+search runs beside the calls, and its failures reach no caller. A member's *distance* is its response time.
 
 Among three voters, a follower could instead commit by itself, because it forms a quorum with the leader. That halves
 its writes' latency on long links, but makes gets ten times slower if the followers have slow disks.

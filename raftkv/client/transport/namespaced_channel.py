@@ -12,7 +12,7 @@ from raftkv.net.namespace import Namespace
 
 
 class NamespacedChannel:
-    """A `GrpcChannel` around another one."""
+    """A `GrpcChannel` around another one. `interface.py` documents the methods."""
 
     def __init__(self, channel: GrpcChannel, namespace: Namespace) -> None:
         self._channel = channel

@@ -7,6 +7,8 @@ shortest round trip does not depend on load. But it ends at a proxy, and grpcio 
 checks then show the distance, as the part of their time that is steady, and that the event loop does not explain.
 
 Calls and watches have a search each. It runs only while they are in use, and its failures reach no caller.
+
+The *distance* of a member is its network round trip. A *zone* is a group of hosts such as a data centre.
 """
 
 from __future__ import annotations

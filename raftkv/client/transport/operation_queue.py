@@ -2,6 +2,8 @@
 
 The queue is limited in number and size. If the queue is full, new callers wait in order of arrival, each of them until
 its own deadline. Renewals of leases overtake all other operations, which might wait for a backlog of the servers.
+
+A *batch* is one request with several operations. `operation.py` describes the attributes of an operation.
 """
 
 from __future__ import annotations
@@ -164,7 +166,7 @@ class InFlightCall:
         self.started = time.monotonic()
         self.earliest = min(deadlines)
         self.latest = max(deadlines)
-        self.is_stalled = False  # Whether this call has already caused a doubt.
+        self.is_stalled = False  # Whether this call has already made the pool look for another server.
         self.moved = False  # Whether repeatable operations of this call were queued again for another endpoint.
 
     def stalls_at(self, size: int = 0) -> float:

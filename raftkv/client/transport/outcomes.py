@@ -10,6 +10,8 @@ never will be, or its outcome is unknown.
     the server rejected it (InvalidArgument, NotFound, …)   NOT_APPLIED       NOT_APPLIED          raises
     any other code, or the server's own INTERNAL, …         UNKNOWN           UNKNOWN              raises
 
+A *session* lets the cluster recognize a repeated write, and apply it only once (`session.py`).
+
 "Repeated" means that the client sends the operation again until its deadline, to another endpoint if there is one. If
 the outcome of a session's write is unknown, the client sends the write again. Only an answer from the state machine
 then shows whether the write was applied. If a server rejects the second attempt before it reaches the state machine,
@@ -156,6 +158,7 @@ def failure_of(end: End) -> Failure:
     if code is Code.CANCELLED and message == "CANCELLED":
         # When gRPC's own servers close, they return CANCELLED without a text for calls that they have not started.
         code, message = Code.UNAVAILABLE, "the server closed the call"
+    # `declared` is the outcome that a server has stated in its trailers.
     is_by_proxy = code in _BY_PROXY and not end.declared and not message.startswith(_LASTING)
     return Failure(code, message, end.outcome, is_by_proxy=is_by_proxy, advice=end.advice)
 

@@ -1,7 +1,8 @@
 """Keeps the repetition of a write from overtaking the response to its first attempt.
 
-A large response takes long, so the client repeats the write at another member. A session stores no large response, so
-that member answers at once with an error. Only the member that received the first attempt has the real response.
+A large response takes long, so the client repeats the write at another member. The client's session (`session.py`)
+stores no large response, so that member answers at once with an error. Only the member that received the first attempt
+has the real response. `Operation.left_attempts` counts the earlier attempts that can still get one.
 """
 
 from __future__ import annotations

@@ -23,6 +23,7 @@ from raftkv.pb import paths, rpc_pb2
 log = logging.getLogger("raftkv.client")
 
 IDENTIFY: Final = Kind(name="identify", path=paths.IDENTIFY, parse=STATUS.parse, reads=True, otherwise=STATUS)
+"""raftkv's call that names a server's cluster."""
 LINEARIZABLE: Final = rpc_pb2.MemberListRequest(linearizable=True).SerializeToString()
 """A request for `MEMBERS`. It is a linearizable read that needs no right to a key."""
 ENDPOINTS_MAX: Final = 1000
@@ -37,12 +38,13 @@ class OwnCluster:
     """The cluster that has answered a client first, or the one that has replaced it. This outlasts forks.
 
     Attributes:
-        rule: judges the servers of other clusters.
+        rule: decides whether another cluster is refused, or followed as a restore.
         history: how far the client has seen the history of this cluster, and of those before it.
         discovery: the endpoints of its members that the client has learned.
         question: the call that asks a server for its cluster. Unlike `STATUS`, `IDENTIFY` waits for no login or disk.
             It is `MEMBERS` if the user may not read the status, which newer versions of etcd show only to root.
-        is_hidden: whether the only servers that answer are `HIDDEN`. They are used, so that callers see their errors.
+        is_hidden: whether the only servers that answer are `HIDDEN`: they reject the login, and so do not name their
+            cluster. They are used, so that callers see their errors.
     """
 
     def __init__(self) -> None:
@@ -66,9 +68,9 @@ class OwnCluster:
         return self.is_hidden if cluster_id == HIDDEN else cluster_id in (0, self.id)
 
     def kinship(self, origins: frozenset[int] | None) -> Kinship:
-        """Judge another cluster by `Connection.origins`.
+        """Return whether another cluster continues the data of this one, given the clusters that it was restored from.
 
-        A snapshot of etcd lacks its cluster's ID, so a client of etcd cannot judge any restored cluster.
+        A snapshot of etcd lacks its cluster's ID, so a client of etcd cannot tell this of any restored cluster.
         """
         if origins is None:
             return Kinship.UNKNOWN
@@ -78,6 +80,7 @@ class OwnCluster:
         return Kinship.UNKNOWN if origins and is_etcd else Kinship.UNRELATED
 
     def adopt(self, cluster_id: int, endpoints: Iterable[str]) -> None:
+        """Make a cluster the client's own: the first that answers, or a restore of it."""
         self.is_hidden = cluster_id == HIDDEN
         if self.is_hidden:
             return
@@ -89,7 +92,10 @@ class OwnCluster:
         _last_ids.update(dict.fromkeys(endpoints, cluster_id))
 
     def note_neighbour(self, address: str, cluster_id: int) -> None:
-        """Record that an endpoint has led to another cluster while this one had a leader, and warn once."""
+        """Record that an endpoint has led to another cluster while this one had a leader, and warn once.
+
+        Such a *neighbour* runs beside this cluster, so it is no restore of it.
+        """
         if cluster_id != HIDDEN:
             self.rule.neighbours.add(cluster_id)
         self.warn_of(address, cluster_id)

@@ -5,10 +5,10 @@
        └──it sends data, or no ──────┘          current ──broken──────┘
           other one answers
 
-A doubt only starts attempts to connect, one for each endpoint. The next endpoint is tried when the previous one has
-refused, or has had its `_head_start`. The doubted address comes last, because a load balancer can lead it to
-another member. `silence.py` decides when to doubt, and `endpoint.py` paces the attempts and their dials.
-`cluster_check.py` refuses the servers of other clusters.
+A *doubt* is the suspicion that the current server has failed. It only starts attempts to connect, one for each endpoint.
+The next endpoint is tried when the previous one has refused, or has had its `_head_start`. The doubted address comes
+last, because a load balancer can lead it to another member. `silence.py` decides when to doubt, and `endpoint.py` paces
+the attempts and their dials. `cluster_check.py` refuses the servers of other clusters.
 
 After a GOAWAY, a connection is *draining*: it takes no new calls, but its open streams are used until another connection
 has answered.
@@ -112,6 +112,7 @@ class Pool:
         self._doubted_at = -math.inf
         """Data that arrives later ends the doubt. Infinite if the server has rejected a call."""
         self._hold: asyncio.TimerHandle | None = None
+        """The timer until which new calls wait; see `HOLD_S`."""
         self._changed = asyncio.Event()
         self._open: set[Connection] = set()
         self._ending: set[asyncio.Task[Any]] = set()
@@ -456,8 +457,8 @@ class Pool:
 async def _head_start(attempts: Sequence[asyncio.Task[None]]) -> None:
     """Give these attempts time to end before another one begins.
 
-    After the loss of a zone, many clients connect at once. If each dialed all endpoints, the handshakes would delay each
-    other until leases expire. The wait therefore grows on a busy event loop.
+    After the loss of a data centre, many clients connect at once. If each dialed all endpoints, the handshakes would
+    delay each other until leases expire. The wait therefore grows on a busy event loop.
 
     A loop can also be busy with other work, which fewer dials would not reduce. So once the time is over, the wait takes
     only one step for each pool that is connecting.

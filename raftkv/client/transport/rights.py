@@ -18,6 +18,7 @@ ENDS_SHOWN: Final = 2
 """Of many keys, this many of the lowest and the highest are named. Any key outside the user's prefix shows at an end."""
 KEY_BYTES_SHOWN: Final = 200
 
+# raftkv's own requests for locks and job queues, by the name of their `Kind`. Each acts on the keys of one prefix.
 _QUEUE_REQUESTS: Final[dict[str, Any]] = {
     "lock": store_pb2.LockRequest,
     "claim": store_pb2.ClaimRequest,

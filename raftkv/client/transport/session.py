@@ -73,7 +73,7 @@ class Session:
                 self._next += 1
 
     def awaits_room(self, operation: Operation[Any]) -> bool:
-        """Record that the full session has refused a write. Returns whether settling earlier writes can still make room."""
+        """Record that the full session has refused a write. Returns whether earlier results can still free space."""
         if operation.session is not self or operation.sequence == self._refused_oldest:
             return False
         if operation.sequence == self.settled_below:

@@ -1,4 +1,6 @@
-"""Decides when a client doubts a server that does not answer. The engine, the direct line and watches share this rule.
+"""Decides when a client *doubts* a server that does not answer, and so looks for another one.
+
+The engine, watches and the *direct line* (a blocking call on its own thread; `threads/direct_line.py`) share this rule.
 
 A server is *silent* if calls have waited for `Limits.stall_s` and a round trip without any data. The waits of calls that
 gave up are added together, so the rule holds for any timeout.
@@ -18,7 +20,7 @@ SLOW_DECAY: Final = 0.8
 """Each faster response shortens the extended wait by this factor."""
 DOUBLINGS_MAX: Final = 3
 UPLOAD_BYTES_PER_S: Final = 100_000
-"""Requests get the time to travel at this rate, because a copy would share their link. With several endpoints, they get
+"""Requests get the time to travel at this rate, because a retry would share their link. With several endpoints, they get
 at most half of their timeout.
 """
 LARGE_BYTES: Final = 10_000

@@ -1,6 +1,10 @@
 """The state of some keys, followed by its changes.
 
 snapshot at revision N ─► watch after N ─► … history was compacted ─► new snapshot, returned as differences
+
+A *snapshot* is here a read of all followed keys. `finished` runs a coroutine that never suspends on the calling thread,
+and `settled` awaits a result only if it is awaitable (`threads/forwarding.py`). `countdown` returns a function for the
+time that is left.
 """
 
 from __future__ import annotations

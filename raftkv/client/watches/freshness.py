@@ -1,12 +1,13 @@
-"""Finds out when a mirror's values were last current, and whether the store has gone back.
+"""Finds out when the values of a mirror (`mirroring.py`) were last current, and whether the store has lost revisions.
 
     linearizable read, sent at time T ─► revision R ─► the watch reports all changes up to R ─► current at T
 
 This holds however slow the link is, and however far behind the watch's member is.
 
-A restored store has another history, and might already have passed the mirror's revision. Its watch then ends
-(`raftkv.net.timelines`), but etcd records no timelines. So whenever its watch has resumed, a mirror also compares its newest keys and its number of keys with those of the store at the same revision.
-A small mirror thus compares everything. A large one misses a history that differs only in older values.
+A restored store has another history, and might already have passed the mirror's revision. With raftkv, its watch then
+ends (`raftkv.net.timelines`), but etcd keeps no record of restores. So whenever its watch has resumed, a mirror also
+compares its newest keys and its number of keys with those of the store at the same revision. A small mirror thus
+compares everything. A large one misses a history that differs only in older values.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class _Sample:
 
 
 class Freshness:
-    """The checks of a mirror, from one read of all its keys until the store goes back.
+    """The checks of a mirror, from one read of all its keys until the store goes back, as after a restore.
 
     Args:
         engine: sends the reads.

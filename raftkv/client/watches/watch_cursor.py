@@ -152,7 +152,7 @@ class WatchCursor:
         is_created: whether a server has accepted the watch.
         is_interrupted: whether it has left that server, and none has accepted it again.
         resume_count: how often a server has accepted it again.
-        is_for_mirror: whether the watch belongs on the stream of mirrors.
+        is_for_mirror: whether the watch belongs on the separate stream of `kv.mirror`; see `watch_stream.Sharing`.
     """
 
     def __init__(
@@ -167,6 +167,7 @@ class WatchCursor:
         `history` is that of the client.
         """
         self._timeline = WatchTimeline(history or SeenHistory())
+        """Detects that a restore has lost revisions which this watch has seen; see `raftkv.net.timelines`."""
         self._request = request
         self._first = request.start_revision
         """First revision that the caller has requested. Events of earlier revisions are dropped."""

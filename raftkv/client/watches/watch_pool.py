@@ -1,9 +1,10 @@
 """The connection for all watches of a client. It is separate from the connection for other calls, so that watches can
 change endpoints without disturbing those calls.
 
-If a server sends nothing to its watches for a second, the client requests its status. If it stays silent, the pool looks
-for another connection, as for any call. The watches move only when that one has answered. They also leave a distant
-member for a near one (`near_search.py`).
+If a server sends nothing to its watches for a second, the client requests its status. If it stays silent, the pool
+*doubts* it: it looks for another connection, as for any call (`transport/pool.py`). The watches move only when that one
+has answered. They also leave a distant member for a near one (`near_search.py`). A *wait* is a long call, such as that
+for a lock or a job, and uses the same connection.
 
 A quiet watch whose position was compacted cannot continue elsewhere. Its stream therefore stays until the position has
 advanced, or its server is silent for `LIFE_S`.

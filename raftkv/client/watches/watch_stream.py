@@ -37,8 +37,8 @@ _PROGRESS_REQUEST: Final = rpc_pb2.WatchRequest(progress_request=rpc_pb2.WatchPr
 class Sharing(enum.Enum):
     """With which others a watch shares its stream.
 
-    Mirrors request progress regularly, and another watch could hold back the responses, for example one that begins at
-    a future revision.
+    Mirrors (`mirroring.py`) request progress regularly, and another watch could hold back the responses, for example
+    one that begins at a future revision.
     """
 
     WATCHES = enum.auto()
@@ -61,7 +61,7 @@ class Watcher(Protocol):
 
 
 class Subscription:
-    """One watch on one stream. A watch that moves to another stream gets a new place."""
+    """One watch on one stream. A watch that moves to another stream gets a new subscription."""
 
     __slots__ = ("_stream", "is_left", "is_pausing", "watch_id", "watcher")
 
@@ -123,6 +123,7 @@ class WatchStream:
         self._unanswered: deque[Subscription] = deque()
         """Watches whose create request has no response yet, in the order in which the server will respond."""
         self._places: dict[Subscription, None] = {}
+        """The subscriptions on this stream, as an ordered set."""
         self._by_id: dict[int, Subscription] = {}
         self._asking: set[Subscription] = set()
         """Watches that wait for the response to the last progress request."""

@@ -92,6 +92,7 @@ class WatchTask:
         self.has_begun = False
         self._made_at = made_at
         self._is_owed_progress = False
+        """Whether a progress request still has no response."""
         self._changed = asyncio.Event()
         """Wakes the callers when a batch or an error has arrived, or when a server has accepted the watch."""
         self._room = asyncio.Event()
@@ -212,6 +213,7 @@ class WatchTask:
             error = why if isinstance(why, RequestError) else failure_of(why).error_of(Outcome.NOT_APPLIED)
             is_final = isinstance(why, RequestError) or why.code in FINAL
             if is_final and not stream.connection.wants_another_login(error.message, stream.began):
+                # Add the missing permission to the text of a PermissionDenied.
                 name_right(Right("read", self.cursor.key, self.cursor.end), error, stream.connection.access)
                 raise error
             self.last_error = f"{stream.connection.address}: {error.message}"

@@ -1,4 +1,8 @@
-"""Watches for asyncio and for threads. When a watch object is garbage-collected, the watch ends."""
+"""Watches for asyncio and for threads. When a watch object is garbage-collected, the watch ends.
+
+A `Feed` is an iterator that waits for each item, and ends when it is closed (`closing.py`). The `Runner` owns the event
+loop of a blocking client, and an `Engine` sends the requests of one event loop.
+"""
 
 from __future__ import annotations
 
