@@ -18,6 +18,9 @@
 | `scheduling/` | leadership, semaphores, job queues, periodic jobs |
 | `threads/` | the thread that runs the event loop of a blocking client |
 
+The *engine* queues, batches and repeats requests. The *pool* chooses the endpoint. A *session* numbers the client's
+writes, so that the cluster recognizes a retry.
+
 `calls.py` converts arguments to requests, and responses to results. Every call returns or raises an error within its
 timeout, which is five seconds by default, even if no server responds.
 

@@ -1,4 +1,8 @@
-"""The asyncio client. Its docstrings also describe the blocking client, which needs no `await` or `async`."""
+"""The asyncio client. Its docstrings also describe the blocking client, which needs no `await` or `async`.
+
+The methods pass their requests to a `Sender` (`sending.py`). Objects with background tasks, such as leases and locks,
+get its `EngineProvider` (`coordination/loop_tasks.py`).
+"""
 
 from __future__ import annotations
 
@@ -921,6 +925,7 @@ class AsyncClient(AsyncAdministration, AsyncClosing):
 
 
 def _again(access: Access, timeout: float, limits: Limits) -> AsyncClient:
+    """Create the client that a pickle describes. Stored pickles contain the name of this function."""
     return AsyncClient(
         access.endpoints,
         timeout=timeout,

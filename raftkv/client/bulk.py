@@ -80,7 +80,7 @@ def _about(key: object) -> str:
 
 
 class Window:
-    """The chunks that were sent and have no response yet.
+    """The chunks in flight. To *settle* a chunk is to await its response.
 
     Attributes:
         stored: number of acknowledged rows.
@@ -127,7 +127,10 @@ async def store_chunks(
     lifetime: int | None,
     timeout: Duration | None,
 ) -> int:
-    """Send chunks, and return the number of their rows."""
+    """Send chunks, and return the number of their rows. `lifetime` is the TTL of the keys in seconds, if they have one.
+
+    Keys with a TTL share leases (`ttl_leases.py`).
+    """
     seconds, window = sender.seconds(timeout), Window()
     if progress is not None and isinstance(sender, BlockingSender):
         progress = for_thread(progress, "progress")

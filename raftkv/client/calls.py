@@ -1,4 +1,7 @@
-"""Creates requests from arguments, and results from responses. Pure functions."""
+"""Creates requests from arguments, and results from responses. Pure functions.
+
+An `Operation` combines an encoded request with the function that converts its response (`operation.py`).
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Counters, and other keys whose new value depends on the old one.
 
-The store adds by itself where it can (`increment_of`). etcd, older clusters and all other changes need compare-and-swap.
+raftkv has a command for increments (`increment_of`). etcd, older clusters and all other changes need compare-and-swap.
 One transaction then applies all waiting changes of a key by one client, so its threads do not conflict. Different
 clients can conflict. `backoff` then makes them pause, so that no client loses every time.
 """
@@ -84,6 +84,7 @@ class Increment:
         return Outcome.UNKNOWN if self.sent_until else Outcome.NOT_APPLIED
 
     def settle(self, result: _Result) -> None:
+        """Pass the result or the exception to the caller, unless it has one."""
         if self.counted.done():
             return
         if isinstance(result, Exception):
@@ -134,6 +135,7 @@ class Counters:
             timer.cancel()
 
     async def _count(self, place: CounterGroup) -> None:
+        """Apply the waiting changes of a group, one transaction at a time, until none is left."""
         together: list[Increment] = []
         try:
             while any(not increment.counted.done() for increment in self._waiting[place]):
@@ -230,7 +232,7 @@ def _request(key: bytes, known: KeyValue | None, new: KeyValue | None) -> rpc_pb
 
 
 def increment_of(**fields: Any) -> Operation[store_pb2.IncrementResponse]:
-    """Let the store add. `fields` are those of `IncrementRequest`."""
+    """Return raftkv's increment command. `fields` are those of `IncrementRequest`."""
     return Operation(INCREMENT, store_pb2.IncrementRequest(**fields).SerializeToString(), lambda response: response)
 
 

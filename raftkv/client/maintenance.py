@@ -1,4 +1,7 @@
-"""Alarms, defragmentation and snapshots."""
+"""Alarms, defragmentation and snapshots.
+
+`blocking` turns a coroutine method into a method of the blocking client (`threads/forwarding.py`).
+"""
 
 from __future__ import annotations
 
@@ -170,12 +173,12 @@ async def save_snapshot(access: Access, target: Target, timeout_s: float, *, all
 
 
 async def _is_foreign(connection: Connection, timeout_s: float) -> bool:
-    """Return whether one of several endpoints leads to another cluster than the client's, and set the `refusal`."""
+    """Return whether one of several endpoints leads to another cluster than the client's, and if so set `refusal`."""
     own = connection.access.cluster
     if own.id and len(connection.access.all_endpoints) > 1:
         with suppress(CallFailed):  # The request for the snapshot reports it.
             cluster_id, _ = await connection.identify(timeout_s)
-            if cluster_id not in (0, HIDDEN, own.id):
+            if cluster_id not in (0, HIDDEN, own.id):  # `HIDDEN`: the server rejects the login.
                 connection.refusal = refusal_of(cluster_id, own.id)
                 return True
     return False
@@ -183,6 +186,7 @@ async def _is_foreign(connection: Connection, timeout_s: float) -> bool:
 
 @asynccontextmanager
 async def _opened(target: Target) -> AsyncIterator[Writable]:
+    """Open the target. For a path, `written_whole` creates a file that appears only when it is complete."""
     if not isinstance(target, str | PathLike):
         yield target
         return

@@ -1,4 +1,8 @@
-"""An `Operation` carries one caller's request and result. `batch_request` encodes several as a batch."""
+"""An `Operation` carries one caller's request and result. `batch_request` encodes several as a batch.
+
+A *batch* is raftkv's request with several operations. A *session* numbers a client's writes, so that the cluster
+applies a repeated write only once (`transport/session.py`).
+"""
 
 from __future__ import annotations
 
@@ -51,7 +55,8 @@ TXN: Final = Kind(name="txn", is_batched=True, path=paths.TXN, parse=rpc_pb2.Txn
 # the client sends it as a separate call.
 TXN_READ: Final = Kind(name="txn", path=paths.TXN, parse=rpc_pb2.TxnResponse.FromString, reads=True)
 RANGE: Final = Kind(name="range", is_batched=True, path=paths.RANGE, parse=rpc_pb2.RangeResponse.FromString, reads=True)
-# These two exist only in batches, and only if `Engine.has_compound_commands`.
+# raftkv's *compound commands* do the work of several etcd calls. They exist only in batches, and only if
+# `Engine.has_compound_commands`.
 INCREMENT: Final = Kind(name="increment", is_batched=True, path="", parse=store_pb2.IncrementResponse.FromString)
 LOCK: Final = Kind(name="lock", is_batched=True, path="", parse=store_pb2.LockResponse.FromString)
 LONG_RANGE: Final = Kind(
@@ -155,7 +160,9 @@ class ThreadWaiter:
 
 
 class Numbering(Protocol):
-    """What an operation needs from its session (`transport/session.py`)."""
+    """The part of a session that an operation needs: `tag` is its encoded ID, and all writes with a number below
+    `settled_below` have their results.
+    """
 
     tag: bytes
 
@@ -172,14 +179,14 @@ class Operation(Generic[T]):
         request: the encoded request.
         convert: function that converts the response to the caller's result, and runs on the caller's thread.
         alone: never send the operation in a batch, because its response might be large or late.
-        lacked_room: whether a server has refused its batch as a whole, so that it now joins only small ones.
+        lacked_room: whether an overloaded server has refused its batch as a whole, so that it now joins only small ones.
         deadline: deadline by the clock `time.monotonic()`; set when the operation is submitted.
         waiter: receives the response; set when the operation is submitted.
         session: session that allows the client to repeat the write; set when the write is first sent, if the server has
             sessions.
         sequence: number of the write in its session.
         moves: how often the operation was sent to another server because a server did not respond.
-        left_attempts: how many of the attempts at those servers can still get a response.
+        left_attempts: how many attempts at the servers that the client has left can still get a response.
         was_sent: whether the operation was ever sent to a server.
         in_doubt: whether an earlier attempt to send the operation has an unknown outcome.
         last_error: why the last attempt to send the operation has failed; empty if no attempt has failed.

@@ -18,6 +18,7 @@ from raftkv.net.range_pages import PagePlan
 from raftkv.pb import rpc_pb2
 
 PAGE_FIRST: Final = 256
+"""Number of keys in the first page."""
 _PAGE_S: Final = 1.0  # Target duration of a request over a slow connection, which is shorter than any sensible timeout.
 
 

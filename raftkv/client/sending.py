@@ -7,6 +7,9 @@
 Both clients use the same coroutines. With a `BlockingSender`, the coroutine of a method never suspends, because each
 `await` blocks the thread until there is a result. The function `blocking` can therefore run the whole coroutine in the
 calling thread, without an event loop.
+
+The `Engine` queues, batches and repeats requests (`transport/engine.py`). The `Runner` owns the thread on which it runs
+for a blocking client (`threads/runner.py`).
 """
 
 from __future__ import annotations
@@ -59,7 +62,7 @@ class SendingClient(Protocol):
 
 
 class Requester(Protocol):
-    """Sends single requests: a `Sender`, or a node that executes them itself for its metrics and its page."""
+    """Sends single requests: a `Sender`, or a node that executes them itself for its metrics and its web page."""
 
     def send(self, operation: Operation[T], timeout: float | None) -> Coroutine[Any, Any, T]: ...
 
@@ -71,6 +74,7 @@ class Sender:
         timeout: seconds for calls without a timeout of their own.
         home: runs background tasks on the client's event loop.
         expiry: creates the leases of keys with a TTL.
+        evictable: the same for keys that a full store may evict (`raftkv.pb.evictable`).
         counters: combines concurrent changes of the same key.
         schedules: periodic jobs of this client, by name.
         dispatchers: the objects that take jobs for this client, by the name of their queue.
@@ -170,7 +174,7 @@ class Sender:
         return None if item is None else int(item.value)
 
     def can_add(self, *numbers: int) -> bool:
-        """Return whether the store itself can apply an increment with these numbers as its amount and bounds."""
+        """Return whether raftkv's increment command can be used with these numbers as its amount and bounds."""
         return self.has_compound_commands() and max(map(abs, numbers)) < 2**63
 
     async def change(
@@ -186,6 +190,7 @@ class Sender:
         )
 
     def has_compound_commands(self) -> bool:
+        """Return whether the server is known to accept raftkv's own commands for increments and locks."""
         raise NotImplementedError
 
     def caller(self) -> Caller:

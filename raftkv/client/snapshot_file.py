@@ -17,6 +17,7 @@ from raftkv.pb import rpc_pb2
 from raftkv.system.disk import RANDOM_PART, claim, locked_if_free, temporary_name
 
 BLOCK_BYTES: Final = 512
+"""As in etcd, a snapshot is a multiple of this size, followed by its digest."""
 DIGEST_BYTES: Final = hashlib.sha256().digest_size
 
 
@@ -85,7 +86,7 @@ def written_whole(path: Path) -> Iterator[BinaryIO]:
     _remove_abandoned_parts(path)
     while True:
         with temporary_name(path.parent, f"{path.name}.", ".part") as part, open(part, "xb", opener=_private) as file:
-            if not claim(file.fileno(), part):
+            if not claim(file.fileno(), part):  # Locks the file, unless another process has taken it for abandoned.
                 continue
             yield file
             file.flush()

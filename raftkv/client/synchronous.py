@@ -1,4 +1,8 @@
-"""The blocking client. Most methods run the coroutines of `AsyncClient`, and have their docstrings."""
+"""The blocking client. Most methods run the coroutines of `AsyncClient`, and have their docstrings.
+
+`threads/forwarding.py` has the wrappers: `blocking` and `finished` run a coroutine on the calling thread, and
+`converted` wraps the result of a plain method. The `Runner` owns the client's event loop and its thread.
+"""
 
 from __future__ import annotations
 
@@ -381,6 +385,7 @@ class Client(Closing):
 
 
 def _again(access: Access, timeout: float, limits: Limits) -> Client:
+    """Create the client that a pickle describes. Stored pickles contain the name of this function."""
     return Client(
         access.endpoints,
         timeout=timeout,

@@ -3,7 +3,10 @@
     read at one revision ─► decide ─► write, if nothing that was read has changed ─► otherwise again
 
 After a conflict, the transactions of one client that use the same keys run one after the other. If n callers changed
-the same keys at the same time, they would need about n² / 2 attempts.
+the same keys at the same time, they would need about n² / 2 attempts. A transaction *has its turn* while it holds the
+client's mutex for this (`Sender.contention`).
+
+`settled` awaits a result only if it is awaitable (`threads/forwarding.py`).
 """
 
 from __future__ import annotations
@@ -119,7 +122,9 @@ class _Transaction:
         self._sender = sender
         self._end = time.monotonic() + seconds
         self._turn = 0
+        """The number with which this transaction holds the mutex; 0 if it does not."""
         self._has_lost = False
+        """Whether it has had a conflict with another client."""
 
     @property
     def left_s(self) -> float:
@@ -288,7 +293,7 @@ async def _commit_with_counters(sender: Sender, builder: TxnBuilder, timeout: Du
                 change.least is None or numbers[place] >= change.least for place, change in changes.items()
             )
             attempt = TxnBuilder().when(*(unchanged(key, item) for key, item in known.items()))
-            attempt.request.usesReserve = wanted.usesReserve
+            attempt.request.usesReserve = wanted.usesReserve  # Whether a full store still accepts it.
             if is_allowed:
                 attempt.request.compare.extend(wanted.compare)
                 attempt.request.success.extend(wanted.success)
@@ -319,6 +324,7 @@ async def _commit_with_counters(sender: Sender, builder: TxnBuilder, timeout: Du
 
 
 def _counted(done: TxnResult, numbers: dict[int, int]) -> TxnResult:
+    """Replace the responses of the counters' puts by their new values, which are given by position."""
     responses = list(done.responses)
     for place, number in numbers.items():
         responses[place] = IncrementResult(done.revision, number)

@@ -319,6 +319,7 @@ class TxnBuilder:
 
 
 def _placed(operation: TxnOperation, branch: str, place: int) -> list[ExpiringPut]:
+    """Return the puts with a TTL of an operation, with their paths from the transaction that it is added to."""
     return [ExpiringPut(put.ttl, ((branch, place), *put.path)) for put in operation.expiring]
 
 

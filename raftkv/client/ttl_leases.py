@@ -34,7 +34,7 @@ EARLY: Final = 0.01
 KEYS_MAX: Final = 1000
 """Maximum number of keys on one lease, because servers delete all of them in one step when it expires."""
 KEYS_SPARE: Final = KEYS_MAX // 2
-"""The next lease is requested when the current one has room for only this many keys, so that no write waits."""
+"""The next lease is requested when the current one can take only this many more keys, so that no write waits."""
 GRANT_S: Final = 5.0
 """Time limit for the request of the next lease."""
 
@@ -55,7 +55,10 @@ class SharedLease:
 
 
 class ExpiryLeases:
-    """The shared leases of one client. Except for `at_hand` and `forget`, use it only on the client's event loop."""
+    """The shared leases of one client. Except for `take_cached` and `forget`, use it only on the client's event loop.
+
+    With `is_evictable`, a full store may delete the keys of these leases early (`raftkv.pb.evictable`).
+    """
 
     def __init__(self, home: EngineProvider, *, is_evictable: bool = False) -> None:
         self._home = home

@@ -1,4 +1,8 @@
-"""The base class of blocking locks and elections, which use their asyncio counterparts on the client's event loop."""
+"""The base class of blocking locks and elections, which use their asyncio counterparts on the client's event loop.
+
+The `Runner` owns that loop (`threads/runner.py`). Its `finish` methods run cleanup that an interrupt must not cancel.
+With `is_quiet`, a failed release raises no error, because another exception is ending the block.
+"""
 
 from __future__ import annotations
 
@@ -56,8 +60,8 @@ class Contender(Generic[Inner]):
         wait: float | None,
         directly: Callable[[], T] | None = None,
     ) -> T:
-        """Run a coroutine that waits in the queue for `wait` seconds, unless `directly` succeeds on this thread. An
-        interrupted thread leaves the queue before it raises.
+        """Run the coroutine from `standing`, which waits in the queue for `wait` seconds, unless `directly` succeeds on
+        this thread. An interrupted thread leaves the queue before it raises.
         """
         tasks: list[asyncio.Task[Any] | None] = [None]
         caller = threading.current_thread()
@@ -76,6 +80,7 @@ class Contender(Generic[Inner]):
             raise
 
     def _guarded_block(self) -> Block:
+        """Return a new `Block`, which is ended even if a signal interrupts it (`threads/blocks.py`)."""
         block = Block(weakref.ref(threading.current_thread()))
         if_interrupted(self, lambda: self._runner.run_if_open(lambda _: self._inner.abandon(block)))
         return block

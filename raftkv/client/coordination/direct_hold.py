@@ -7,6 +7,8 @@
 
 A signal handler can interrupt the thread at any step, so the two share no mutex. Each step belongs to the side that
 claims it first, with one atomic `dict.setdefault`.
+
+The lease is *presumed*: the client chooses its ID, and one request grants it and adds the key (`AsyncLease.presume`).
 """
 
 from __future__ import annotations
@@ -25,8 +27,8 @@ from raftkv.errors import RequestError
 
 
 class DirectHold:
-    """One use of a lock by the thread `caller`, with a new lease. It stands in for the lease among the client's tasks,
-    and calls `move_to_loop` when those are due.
+    """One use of a lock by the thread `caller`, with a new lease. It is a `loop_tasks.LoopTask` in place of the
+    lease, and calls `move_to_loop` when the runner starts it, after `threads.runner.DEFER_S`.
     """
 
     def __init__(

@@ -1,5 +1,8 @@
 """Elections for asyncio and for threads. The first candidate in a queue of keys leads, and publishes a value in its
 key.
+
+`on_loop` makes a blocking method that runs a coroutine method on the client's event loop (`threads/forwarding.py`). A
+`Feed` is an iterator that waits for each item, and ends when it is closed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""A queue of keys in the store, in which contenders wait for the first place. See `raftkv.pb.key_queue_requests`."""
+"""A queue of keys in the store, in which contenders wait for the first place. See `raftkv.pb.key_queue_requests`.
+
+A *contender* holds or waits for a lock, or is a candidate in an election. Its *signature* names its process
+(`signatures.py`). A *reader* wants a shared lock, and a *writer* an exclusive one. With raftkv, a contender waits in
+one long call to a node, `WaitForTurn`; with etcd, it watches the key before its own.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +48,9 @@ NODE_WAITS_MAX: Final = 3
 LONG_WAIT_S: Final = 1.0
 """After a shorter wait, the time at which an owner has entered the queue stands for the time at which it became one."""
 COPY_DISTANCE_MIN: Final = 10_000_000
-"""`raftkv migrate` creates each key much later than this many revisions. No contender misses as many within its TTL."""
+"""A key that `raftkv migrate` has copied has a create revision far more than this above the original's. No contender
+misses as many revisions within its TTL.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,8 +137,9 @@ class KeyQueue:
         return calls.txn(requests.change(entry.key, entry.revision, put, lease=entry.lease))
 
     def entering(self, lease: AsyncLease, value: bytes) -> Operation[tuple[QueueEntry | None, int]]:
-        """Return one request that grants a presumed lease, adds its key, and finds out whether it is an owner. Its result
-        is the entry (None if the key existed), and the lease's TTL. Needs `Engine.has_compound_commands`.
+        """Return raftkv's compound command that adds a key, and finds out whether it is an owner. It also grants a
+        *presumed* lease, which has only an ID so far. Its result is the entry (None if the key existed), and the lease's
+        TTL. Needs `Engine.has_compound_commands`.
         """
         lease_id, ttl = (lease.id, lease.ttl) if lease.is_presumed else (index(lease), 0)
 
@@ -166,7 +174,7 @@ class KeyQueue:
                 return entry, value
         lease_id = index(lease)
         request = requests.enter(self.prefix, lease_id, self._stored(value))
-        request.usesReserve = True
+        request.usesReserve = True  # A full store accepts it, too.
         key = request.compare[0].key
         while True:
             done = await lease.unanswered.send(lambda: calls.txn(request), self._timeout)
@@ -188,7 +196,7 @@ class KeyQueue:
         """Return the entry that an earlier `enter` has created, even if it got no response; None if there is none."""
         if not entering.done():
             await asyncio.wait((entering,))
-        timeout = await lease.unanswered.settle(timeout)
+        timeout = await lease.unanswered.settle(timeout)  # Waits until no earlier request can still add the key.
         if not entering.cancelled():  # If the event loop has ended, the call was cancelled.
             if isinstance(entering.exception(), OtherMode):
                 return None
@@ -213,7 +221,7 @@ class KeyQueue:
             raise LeaseLost(f"the key {entry.key!r} is gone: another client might be the owner now")
 
     async def is_first(self, entry: QueueEntry) -> bool:
-        """Return whether no contender is ahead of this one. Unlike `wait_until_owner`, this does not check that its key exists."""
+        """Return whether no contender is ahead of this one. This does not check that its own key exists."""
         _, before = await self._last_before(entry, timeout=self._timeout)
         return before is None
 
@@ -225,7 +233,7 @@ class KeyQueue:
 
     async def _wait_until_first(self, entry: QueueEntry) -> QueueEntry | None:
         owner = None
-        if self._home.usable().has_batches:
+        if self._home.usable().has_batches:  # The server is raftkv.
             owner = None if entry.was_full else await self._among_oldest(entry)
             owner = owner or await self._wait_at_node(entry)
         return owner or await self._watch_until_first(entry)

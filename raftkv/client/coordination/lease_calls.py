@@ -39,7 +39,7 @@ def grant(lease_id: int, ttl: int, *, counts_stops: bool = False) -> Operation[i
     """Grant a lease. The result is the lease's TTL in seconds, which might be longer than requested.
 
     With `counts_stops`, the TTL also runs while the store is stopped. etcd ignores this.
-    A full store still grants the lease, because workers need leases to empty it.
+    A full store still grants the lease (`usesReserve`), because the workers of job queues need leases to empty it.
     """
     request = rpc_pb2.LeaseGrantRequest(ID=lease_id, TTL=ttl, countsStops=counts_stops, usesReserve=True)
     return Operation(GRANT, request.SerializeToString(), lambda response: int(response.TTL))

@@ -2,6 +2,8 @@
 
 The client chooses the ID of a lease. If the response to a grant is lost, it can therefore repeat the request without
 creating a second lease.
+
+A lease is a `LoopTask` of its client; `loop_tasks.py` defines that, and the `EngineProvider`.
 """
 
 from __future__ import annotations
@@ -124,11 +126,14 @@ class AsyncLease:
         self._timeout = timeout
         self._on_lost = None if on_lost is None else for_event_loop(on_lost)
         self._given: LeaseValidity | None = None
+        """None until the lease is granted or presumed."""
         self._starting: dict[int, asyncio.Lock] = {}
         """Held during the request for the lease, so that all callers of `start` in a process get the same lease."""
         self._keeper: asyncio.Task[None] | asyncio.TimerHandle | None = None
+        """The task that renews the lease, or the timer that starts it."""
         self._mutexes: weakref.WeakValueDictionary[bytes, LocalMutex] | None = None
         self.unanswered = UnansweredWrites(home)
+        """Writes without a response that might still attach a key. `settle` waits until they no longer can."""
         self.only_user: weakref.ref[Any] | None = None
         """If this is set, the renewals end when that object is garbage-collected."""
         self.lost = AsyncLost(lambda: self.validity)
@@ -417,6 +422,7 @@ class AsyncLease:
         self._home.discard(self)
 
     def _revocable_s(self) -> float:
+        """Return for how much longer a failed revocation is repeated."""
         if self._goes_with_client and not self.is_presumed:
             # This never runs out. Leases do not age while the store is down, so the key would block its queue later.
             return LATE_S

@@ -1,4 +1,8 @@
-"""Leases for threads. Each lease object uses an `AsyncLease` on the client's event loop."""
+"""Leases for threads. Each lease object uses an `AsyncLease` on the client's event loop.
+
+The `Runner` owns that loop (`threads/runner.py`). Its `finish` methods run cleanup that an interrupt must not cancel,
+and `on_loop` makes a blocking method that runs a coroutine method there.
+"""
 
 from __future__ import annotations
 
@@ -24,6 +28,7 @@ from raftkv.client.threads.runner import Runner
 from raftkv.durations import Duration
 
 _GRAIN_S: Final = 0.001
+"""Shortest sleep between two checks of the lease."""
 
 
 class LeaseLostEvent(LossEvent):
@@ -87,8 +92,8 @@ class Lease:
         )
         self.lost = LeaseLostEvent(lambda: self._inner.validity)
         self._timeout = timeout
-        # A signal can interrupt `with kv.lease(…)` before its block is guarded. Until the program has seen the ID, no
-        # key depends on the lease, so it can end with this object.
+        # A signal can interrupt `with kv.lease(…)` before `__enter__` has registered its cleanup. Until the program has
+        # seen the ID, no key depends on the lease, so it can end with this object.
         self._inner.only_user = weakref.ref(self)
         try:
             runner.run(lambda _: self._inner.start(), timeout)

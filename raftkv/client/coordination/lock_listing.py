@@ -1,4 +1,8 @@
-"""Finds and describes locks, semaphores and elections, and frees their holders, for `raftkv locks` and the live page."""
+"""Lists locks, semaphores and elections, and releases them by force, for `raftkv locks` and a node's web page.
+
+Holders and waiters are the *contenders* of a lock; the helpers here also call them its members. A *reader* holds or
+waits for a shared lock. The search skips the leases whose keys a full store may evict (`EVICTABLE_LEASES`).
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ VALUE_BYTES_MAX: Final = 1000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberInfo:
-    """A holder or a waiter. Without a signature (`signatures.py`), it has no process and no times.
+    """A holder or a waiter. It has a process and times only if its key stores them, as a *signature* (`signatures.py`).
 
     Attributes:
         process: host name and process ID.

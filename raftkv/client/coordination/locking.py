@@ -1,4 +1,9 @@
-"""Locks for asyncio and for threads. Callers wait in a queue of keys, and the first caller in it holds the lock."""
+"""Locks for asyncio and for threads. Callers wait in a queue of keys, and the first caller in it holds the lock.
+
+`contender.py` has the common base of locks and elections, and explains `is_quiet`. A blocking lock that is free is
+taken *directly*: on the calling thread, without the event loop (`direct_hold.py`). `finished` runs a coroutine that
+never suspends on the calling thread (`threads/forwarding.py`).
+"""
 
 from __future__ import annotations
 

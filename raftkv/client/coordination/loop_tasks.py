@@ -1,7 +1,8 @@
 """How leases, locks and elections send requests and run tasks on the client's event loop.
 
 The tasks restart when the client changes to another event loop, and cleanup continues if its caller is cancelled. The
-`EngineProvider` is `AsyncHome` for the asyncio client, and `threads.runner.Runner` for the blocking one.
+`Engine` sends the requests of one event loop (`transport/engine.py`). Its provider is `AsyncEngineProvider` for the
+asyncio client, and `threads.runner.Runner` for the blocking one.
 """
 
 from __future__ import annotations
@@ -40,7 +41,8 @@ background.
 class LoopTask(Protocol):
     """A background task of a client. `use` starts it on each new event loop of an asyncio client.
 
-    A forked child calls `leave_to_parent`, and runs the task too if that returns True.
+    `on_client_close` can return a last request to send. A forked child calls `after_fork_in_child`, and runs the task
+    too if that returns True.
     """
 
     def use(self, engine: Engine) -> None: ...
@@ -49,7 +51,10 @@ class LoopTask(Protocol):
 
 
 class EngineProvider(Protocol):
-    """Provides the client's current `Engine`, which is replaced in a forked child or on another event loop."""
+    """Provides the client's current `Engine`, which is replaced in a forked child or on another event loop.
+
+    `add` and `discard` register the background tasks that use it, its *users*.
+    """
 
     namespace: bytes
     """The prefix of the client's keys; empty without a namespace."""

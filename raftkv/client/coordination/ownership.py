@@ -1,4 +1,8 @@
-"""The ownership of a lock or an election: the first place in its queue, with a valid lease and an existing key."""
+"""The ownership of a lock or an election: the first place in its queue, with a valid lease and an existing key.
+
+An `Ownership` is a `LoopTask` of its client (`loop_tasks.py`). After a while, the owner *signs*: it stores its process
+and the time for `raftkv locks` (`signatures.py`).
+"""
 
 from __future__ import annotations
 
@@ -133,7 +137,7 @@ class Ownership:
     async def _watch(self, engine: Engine) -> None:
         try:
             while (copy := await self._queue.deleted(self.entry)) is not None:
-                self.entry = copy
+                self.entry = copy  # `raftkv migrate` has copied the key.
         except RequestError:
             return  # The user has no permission to watch the key, or the client is closed.
         self._watching = None

@@ -1,4 +1,5 @@
-"""The queue of a lock as a *reader* sees it: a caller of `lock(name, shared=True)`, whose signature has a mark.
+"""The queue of a lock as a *reader* sees it: a caller of `lock(name, shared=True)`. Its key's value says so
+(`signatures.py`). Any other contender is a *writer*.
 
     NAME/4754   create revision 17   shared   holds
     NAME/4757                   21   shared   holds
@@ -26,7 +27,7 @@ from raftkv.pb import key_queue_requests as requests
 from raftkv.pb import rpc_pb2, store_pb2
 
 SHORT_KEYS_MAX: Final = 32
-"""One read returns this many earlier keys with their values. A longer queue is listed."""
+"""One read returns this many earlier keys with their values. A longer queue is read in pages."""
 
 
 class ReaderQueue(KeyQueue):
@@ -38,6 +39,7 @@ class ReaderQueue(KeyQueue):
         return sign(since, is_shared=True)
 
     def _standing(self, done: store_pb2.LockResponse) -> tuple[bool, bool]:
+        """Return whether the response shows that the reader holds the lock, and whether it shows that it must wait."""
         if done.HasField("is_behind_writer"):
             return not done.is_behind_writer, done.is_behind_writer
         return done.key_count == 1, False

@@ -34,7 +34,7 @@ REJECTED_S: Final = 1.0
 
 
 class Presence:
-    """The `LoopTask` that keeps the key of one block present."""
+    """The background task (`loop_tasks.LoopTask`) that keeps the key of one `with` block present."""
 
     def __init__(self, home: EngineProvider, key: Key, value: Value, ttl: Duration, timeout: float) -> None:
         self.timeout = timeout

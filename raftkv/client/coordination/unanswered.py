@@ -1,7 +1,8 @@
 """Keeps a late request for a lock from undoing its release.
 
 A member that hangs can execute a request long after its timeout. Before the client cleans up, it therefore sends such a
-request again, with the same number in the same session. Once this copy is answered, the original has no effect.
+request again, with the same sequence number in the same session (`transport/session.py`). The cluster applies each
+number only once. Once this copy is answered, the original therefore has no effect.
 """
 
 from __future__ import annotations

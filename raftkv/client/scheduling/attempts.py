@@ -44,10 +44,10 @@ BUSY_PAUSE_MAX_S: Final = 2.0
 OUTAGE_PAUSE_MAX_S: Final = 0.5
 REPORT_S: Final = 3.0
 """A long outage ends the leases of all processes. A process that has lost its own waits this long before it repeats
-the work of others, who might only be about to report it as done.
+the work of others, which might only be about to record it as done.
 """
 _PASSING: Final = {TOO_MANY_REQUESTS: "a busy node", NO_SPACE: "space"}
-"""Refusals that end by themselves, and what a worker then waits for."""
+"""Temporary refusals, and what a worker then waits for."""
 _ORDERLY_STATUSES: Final = (None, 0, 128 + signal.SIGINT, 128 + signal.SIGTERM)
 
 

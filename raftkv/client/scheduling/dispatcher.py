@@ -7,6 +7,12 @@
 
 All workers of a client for the same queue share a `Dispatcher`, so they never compete for a job. It searches with etcd,
 and while the oldest free job has lost its worker, because such a job might have to wait.
+
+A job is *free* if no worker has a claim on it (`claims.py`). A *bid* requests the claim of one job that the client has
+found, and an *order* lets raftkv choose (`job_orders.py`). A worker can claim jobs *ahead*, before the program asks for
+them. A job that might have killed its last worker runs *alone*, without another job of this client (`worker.py`).
+*Foreign* keys lie among the jobs but are none (`job_store.py`). To *promote* is to move delayed jobs to the waiting
+ones.
 """
 
 from __future__ import annotations
@@ -37,9 +43,9 @@ from raftkv.errors import Cancelled, DeadlineExceeded, Outcome, PermissionDenied
 from raftkv.state.replicated_limits import AHEAD_SHARE, CLAIMED_BYTES, CLAIMS_MAX
 
 RECHECK_S: Final = 0.01
-"""Time after which a call without full patience first checks whether a job is still waiting."""
+"""Time after which a call whose `WaitMode` is not `FULL` first checks whether a job is still waiting."""
 CONFIRMED_MAX: Final = 16
-"""Number of claims that one read confirms. Few workers begin more jobs within `TRUST_S`."""
+"""Number of claims that one read confirms. Few workers begin more jobs within `worker.TRUST_S`."""
 
 
 class Patience(Enum):
@@ -57,7 +63,7 @@ class _Call:
     """A call that waits for a job.
 
     Attributes:
-        ticket: None for a call that takes no job, and ends when one is free.
+        ticket: see `LivenessToken`. None for a call that takes no job, and ends when one is free.
         is_loop: whether the call is a step of `for job in queue`, which `stop` ends.
         is_overdue: whether the call ends as soon as the claims in flight are answered.
     """
@@ -83,7 +89,9 @@ class Dispatcher:
         self.waits_to_be_alone = False
         """Whether the next job must run alone. The client's other queues then begin only such jobs."""
         self.idle_turns = WeakValueDictionary[tuple[bytes, ...], asyncio.Lock]()
-        """For `QueueOrder`, by the names of the queues that begin with this one."""
+        """The locks with which the idle calls of a `QueueOrder` take turns, by the names of its queues, of which this
+        one is the first.
+        """
         self._search = JobSearch(self._requests)
         self._orders = JobOrders(self._requests)
         self.held = HeldJobs(self._requests, self._orders, self._on_tick)
@@ -208,7 +216,7 @@ class Dispatcher:
         return bool(response.revision)
 
     async def settle(self, sender: Sender) -> None:
-        """Call `HeldJobs.settle` from an interrupted thread or task."""
+        """Wait briefly for the results of the orders in flight. An interrupted thread or task calls this."""
         with contextlib.suppress(RequestError):  # The client is closed.
             await sender.run(lambda _: self.held.settle())
 
@@ -240,7 +248,7 @@ class Dispatcher:
             self._dismiss(call)
 
     async def _hold_back(self) -> None:
-        """Pause, because the client may not begin the next job yet. Calls without patience end instead."""
+        """Pause, because the client may not begin the next job yet. Calls with `WaitMode.NONE` end instead."""
         self._deliver()
         for call in self._waiting():
             if call.patience is Patience.NONE:
@@ -329,11 +337,11 @@ class Dispatcher:
         """Take the next step towards claims or bids, in the way that the store and the oldest job allow."""
         search, orders = self._search, self._orders
         if not await orders.ask():
-            if search.has_claims:  # The loss of a lease reveals an outage, after which others get `REPORT_S`.
+            if search.has_claims:  # A lost lease reveals an outage; see `attempts.REPORT_S`.
                 await _renew_leases(call.worker for call in self._waiting() if call.is_loop)
             if await search.wait(len(self._seats())):
                 await self._prepare_bids()
-        elif orders.is_held_up:
+        elif orders.is_held_up:  # The store leaves the oldest free job to the client's search.
             if await search.has_free_job(len(self._seats())):
                 await self._prepare_bids()
             orders.is_held_up = search.has_abandoned_next()

@@ -3,6 +3,9 @@
 If more than a page of jobs is due, one client should move them, because all would choose the same ones. Each client
 remembers the job that it expects to be first. If it finds another one, a rival is at work, and the client pauses unless
 no job is free. So the client that has moved the last page goes on, and the others take over when it stops.
+
+A *rival* is another client that moves jobs. `job_store.py` defines a job's KEY, and `DUE_PAGE`, the number of jobs in a
+page.
 """
 
 from __future__ import annotations
@@ -111,7 +114,7 @@ class DueJobs:
 
     async def _move_together(self, jobs: Sequence[_Found]) -> list[int]:
         request = self._store.promote(jobs)
-        request.usesReserve = True
+        request.usesReserve = True  # A full store accepts it, too.
         data = request.SerializeToString()
         is_moved = await self._requests.send(lambda: Operation(TXN, data, lambda response: response.succeeded))
         return _sizes(jobs) if is_moved else []

@@ -11,11 +11,14 @@ The writes of "begun" and "done" are applied only if this process still leads th
 recorded as done, no process runs the job for this period again. If the leader dies during a run, the next leader finds
 the state "begun" and can repeat the run. A leader whose run exceeds its time limit resigns, with the same effect.
 
-A leader with other times than its predecessor begins with the next of its own periods, as in a new schedule.
+A leader with other *times* (its period or cron expression) than its predecessor begins with the next of its own
+periods, as in a new schedule.
 
 `PeriodicJob` works with the blocking and with the asynchronous client. The function `settled` awaits the results of an
 asynchronous client, and returns the results of a blocking client unchanged. The job therefore runs as a task of an
-asynchronous client, or on a thread with a blocking client.
+asynchronous client, or on a thread with a blocking client, where `finished` runs the coroutines without an event loop.
+
+In this module, `term` is the lock with which this process leads the schedule. It is no Raft term.
 """
 
 from __future__ import annotations
@@ -372,7 +375,7 @@ class PeriodicJob:
                 await settled(lease.revoke())
 
     async def _register(self, own: registry.Registration, term: Any = None) -> None:
-        """Settle the name of the schedule, and register this process. With `term`, it replaces any other process."""
+        """Decide the schedule's name, and register this process. With `term`, it replaces any other process."""
         if not self._may_register:
             return
         sender = self._client.sender
@@ -395,7 +398,7 @@ class PeriodicJob:
             )
 
     async def _wait_for_report(self, end: float) -> None:
-        """Wait until the last run is done, but not beyond the time `end`; see `REPORT_S`."""
+        """After an outage, give the previous leader until the time `end` to record its run as done; see `REPORT_S`."""
         while time.monotonic() < end and not self.is_closed():
             item = await self._client.sender.send(calls.get(self.name), None)
             if item is None or RunState.parse(item.value).is_done:
@@ -471,6 +474,7 @@ class PeriodicJob:
             await settled(term.lost.wait(pause_s))
 
     async def _call_accompanied(self, state: RunState, term: Any, revision: int) -> TakenRun:
+        """Call the job, while a `RunInProgress` monitors it. An orderly stop, such as Ctrl-C, uses no attempt."""
         refund = self._refund(state, revision) if self._repeats else None
         period_s = self._periods.after(state.at) - state.at
         progress = RunInProgress(self._client.sender, self.id_of(state), period_s, refund)

@@ -1,7 +1,13 @@
 """Looks after the claims that one client has in a queue, or might have.
 
-A job that runs for long gets a guard. A job returns to the queue if it does not begin in time, or if the program can no
-longer end it. Threads only add entries and set flags, and the event loop polls them, so a short job never wakes it.
+A job that runs for long gets a *guard*, a task that watches its claim and its time limit. A job returns to the queue if
+it does not begin in time, or if the program can no longer end it. Threads only add entries and set flags, and the event
+loop polls them, so a short job never wakes it.
+
+`claims.py` defines claims and *bids*, the requests for single claims. An *order* lets raftkv choose the jobs
+(`job_orders.py`). A job that might have killed its last worker runs *alone*, without another job of this client
+(`worker.py`). A *foreign* key lies among the jobs but is none (`job_store.py`). `usesReserve` lets a full store accept
+a request, within the space that it has set aside for emptying queues.
 """
 
 from __future__ import annotations
@@ -37,11 +43,12 @@ GUARD_AFTER_S: Final = 0.3
 
 
 class HeldJobs:
-    """A `LoopTask` while it has bids, orders or claims. It calls `on_tick` before each check.
+    """A background task of the client (`LoopTask`) while it has bids, orders or claims. It calls `on_tick` before each
+    check.
 
     Attributes:
         bids: those whose result is unknown. They are sent again until it is known.
-        orders: those whose result is unknown, each with the task that clears the doubt.
+        orders: those whose result is unknown, each with the task that finds and returns its claims.
     """
 
     def __init__(self, requests: QueueRequests, ordering: JobOrders, on_tick: Callable[[], None]) -> None:
@@ -128,6 +135,7 @@ class HeldJobs:
             self._tending = engine.spawn(self._tend(engine))
 
     async def _tend(self, engine: Engine) -> None:
+        """Check the orders and claims at intervals, until none is left."""
         with contextlib.suppress(Cancelled):
             while self.bids or self.orders or self._claims:
                 await asyncio.sleep(TICK_S if self._is_urgent() else GUARD_AFTER_S)
@@ -158,6 +166,7 @@ class HeldJobs:
             self._claims[claim] = engine.spawn(self._see_through(claim, work))
 
     async def _see_through(self, subject: Claim | Order, work: Callable[[], Awaitable[None]]) -> None:
+        """Run `work`, log its failure, and then drop the claim or order."""
         try:
             await work()
         except Cancelled:

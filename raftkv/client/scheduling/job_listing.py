@@ -1,4 +1,8 @@
-"""Reads the jobs of a queue with their states, for programs and for `raftkv queue`."""
+"""Reads the jobs of a queue with their states, for programs and for `raftkv queue`.
+
+`job_store.py` has the layout of a queue. It defines an *area* (one of its prefixes), a job's KEY, its *notes* (its
+history), the *claim* of a worker, and *foreign* keys, which lie in an area but are no jobs.
+"""
 
 from __future__ import annotations
 

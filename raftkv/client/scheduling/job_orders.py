@@ -2,8 +2,12 @@
 
     wait at a node ─► woken ─► order ─► job ─► one request finishes it and orders the next ─► … ─► none is free: wait
 
-An *order* is one command `claim`, which the client's session applies at most once. If its response is lost for good, the
-worker's lease might have claims that it knows nothing of. They are found by the order's token, and returned.
+An *order* is one command `claim`, which is applied at most once (`transport/session.py`). If its response is lost for
+good, the order is *in doubt*: the worker's lease might have claims that the client does not know. They are found by the
+order's token, and returned.
+
+`claims.py` defines claims and bids. A job is *free* if it has no claim, and is claimed *ahead* if the program has not
+asked for it yet. `job_store.py` defines a job's *notes* (its history), and *foreign* keys, which are no jobs.
 """
 
 from __future__ import annotations
@@ -39,7 +43,7 @@ WAIT_S: Final = 30.0
 ASK_AGAIN_S: Final = 30.0
 """Interval at which a store without the command is asked again, because raftkv might have replaced it."""
 POLL_S: Final = 1.0
-"""Interval of reads while a node lets this worker not wait."""
+"""Interval of reads while a node refuses to let this worker wait."""
 OUTAGE_S: Final = 1.0
 """A store that takes this long to answer after a failure has had an outage, which might have ended leases."""
 DOUBT_S: Final = 1200.0
@@ -73,7 +77,8 @@ class JobOrders:
 
     Attributes:
         is_offered: whether the store is known to hand out jobs.
-        free_count, due_ns, is_held_up: as in the last `ClaimResponse`.
+        free_count, due_ns, is_held_up: as in the last `ClaimResponse`: how many jobs are free, when the next delayed one
+            is due, and whether the store leaves the oldest free one to the client's search.
         outage_ended_at: when the store last answered after an outage.
     """
 
@@ -214,7 +219,7 @@ class JobOrders:
         return bool(ours)
 
     async def _repeat(self, claim: Claim) -> None:
-        """Do after the claim of a job with notes what a search does before: give it up, or sign its last attempt."""
+        """For a job with notes, do what a search does before the claim: give it up, or record its last worker."""
         job, rules = claim.job, claim.bid.rules
         if job.is_foreign:
             return

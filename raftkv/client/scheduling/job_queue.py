@@ -1,4 +1,9 @@
-"""Job queues: each job is done by one worker, and returns to the queue if the worker dies."""
+"""Job queues: each job is done by one worker, and returns to the queue if the worker dies.
+
+`job_store.py` has the layout of a queue, and defines a job's KEY and an *area* (one of the queue's prefixes). A `Taker`
+takes jobs for one worker, and `delivered` creates the object that the program gets. `finished` runs a coroutine that
+never suspends on the calling thread, and `settled` awaits a result only if it is awaitable (`threads/forwarding.py`).
+"""
 
 # ruff: noqa: A002 - the argument `id` has the name of the attribute `job.id`
 
@@ -106,6 +111,7 @@ class Jobs:
             request = store.add(key, to_bytes(value, "value"), due_ns)
             is_added, revision = await _add(sender, store, request, sender.seconds(timeout))
         area = store.ids if job_id != key else store.delayed if due_ns else store.jobs
+        # With this record, `wait` can tell a finished job from one that a restore has lost.
         sighting = Sighting(area + job_id, revision, sender.access.cluster.history.timeline)
         sender.seen_jobs.note(store.name, job_id.decode(), sighting)
         return is_added

@@ -1,4 +1,8 @@
-"""Several job queues that one worker serves in order, for threads and for asyncio."""
+"""Several job queues that one worker serves in order, for threads and for asyncio.
+
+A `Taker` takes the jobs of one queue, `Taken` is a job that has begun (`taking.py`), and `delivered` creates the object
+that the program gets. `finished` runs a coroutine that never suspends on the calling thread (`threads/forwarding.py`).
+"""
 
 from __future__ import annotations
 

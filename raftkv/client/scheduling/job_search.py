@@ -7,6 +7,9 @@ takes new jobs from the events without another read.
 Workers that all choose the oldest jobs would lose them to each other. After such a loss, a worker chooses a random part
 of the page, and an idle worker waits a moment before it claims a new job. The worker that won the last job does not
 wait, so its claim usually arrives in that moment, and the others send nothing.
+
+A job is *free* if no worker has a claim on it. *Rivals* are the workers of other clients. `job_store.py` defines a
+job's KEY, its *notes*, and *foreign* keys, which lie among the jobs but are none.
 """
 
 from __future__ import annotations
@@ -70,6 +73,7 @@ class JobSearch:
         self._due_ns = 0
         """Time at which the next delayed job might be due."""
         self._hesitation_s = 0.0
+        """For how long this client waits before it claims a new job."""
 
     async def wait(self, wanted: int) -> bool:
         """Return True when a job is free, or False when `has_claims` becomes true. The caller could take `wanted` jobs."""

@@ -13,6 +13,9 @@ A KEY begins with a time in 16 hexadecimal digits, so jobs are sorted by age. `T
 and `TIME=ID` contains an ID of the user's choice. A job that is delayed again gets the KEY `TIME=ID` with its new due
 time, and keeps its ID.
 
+Each of these prefixes is an *area*. A job is *free* if it is below `jobs/` and has no claim. `usesReserve` lets a full
+store accept a request.
+
 The program might have keys of its own in these areas. A key is *foreign* if no KEY follows the area, unless it is a
 failed job with notes. Foreign keys are neither run, listed nor counted.
 
@@ -60,7 +63,7 @@ class Notes:
     Attributes:
         earlier: number to add to the claims that the job's key has counted. Moving a job resets the version of its key,
             and a claim that was returned unused is no attempt.
-        excused: number of attempts that ended with an orderly stop.
+        excused: number of attempts that ended with an orderly stop, such as Ctrl-C.
         version: version of the job's key when a worker last ended an attempt. A free job with a higher version has lost
             its worker.
         has_died: whether a worker has died in the last attempt that failed.
@@ -94,7 +97,7 @@ class Notes:
 _DEFAULTS: Final = {field.name: field.default for field in fields(Notes)}
 NO_NOTES: Final = Notes()
 STOP_WORDS: Final = (b'"has_died":', b'"begun_by":')
-"""A free job with one of these in its notes has lost a worker."""
+"""A free job with one of these in its notes has lost a worker, so the store does not hand it out."""
 
 
 @dataclass(slots=True)

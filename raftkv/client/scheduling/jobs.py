@@ -1,4 +1,9 @@
-"""The jobs that a worker gets from a queue, for threads and for asyncio."""
+"""The jobs that a worker gets from a queue, for threads and for asyncio.
+
+A job's state is in its `Claim` (`claims.py`). An *orderly stop* is Ctrl-C, a cancellation, or an exit without an error
+status. `finished` runs a coroutine that never suspends on the calling thread, and `settled` awaits a result only if it
+is awaitable (`threads/forwarding.py`).
+"""
 
 from __future__ import annotations
 
@@ -41,7 +46,7 @@ if TYPE_CHECKING:
 
 DONE_ATTEMPT_S: Final = 300.0
 """Time limit of one request that finishes a job. It is long, because within one request, raftkv's servers recognize a
-repetition and return its first response. They keep a session for twice this time.
+repetition and return its first response. They keep these responses for twice this time (`transport/session.py`).
 """
 TOO_MANY_WRITES: Final = (
     "done() got {count} writes, and needs up to 8 more operations; allowed: 120 writes with the default --max-txn-ops "

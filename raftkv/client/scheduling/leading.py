@@ -1,4 +1,8 @@
-"""Context managers that run a block of code while this process is the leader."""
+"""Context managers that run a block of code while this process is the leader.
+
+`finished` runs a coroutine that never suspends on the calling thread, and `settled` awaits a result only if it is
+awaitable (`threads/forwarding.py`).
+"""
 
 from __future__ import annotations
 

@@ -5,7 +5,9 @@
            └── one has a free job ◄── wait in all of them, without claiming
 
 Only one queue claims at a time, so jobs that arrive together are not all taken. Only the first queue claims in advance,
-because such a job begins without a look at the others.
+because such a job begins without a check of the others. A job is *free* if no worker has claimed it.
+
+`Taker.on_loop()` returns a queue's `Dispatcher`, which claims its jobs on the event loop (`taking.py`).
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ class QueueOrder(JobSource):
             taker.worker.claims_ahead = False
         self._loop: asyncio.AbstractEventLoop | None = None
         self._stoppable: set[asyncio.Timeout] = set()
-        """The time limits of the loops that are outside of a dispatcher."""
+        """The time limits of the `for` loops that wait outside of a dispatcher, so that `stop` can end them."""
 
     def stop(self) -> None:
         for taker in self._takers:
@@ -89,7 +91,7 @@ class QueueOrder(JobSource):
             turn.release()
 
     async def _take_waiting(self, likely: int | None, ticket: Ticket, end: float | None, is_loop: bool) -> Taken | None:
-        """Take a job, unless none is waiting. The queue at the place `likely` is tried without a read."""
+        """Take a job, unless none is waiting. The queue at the position `likely` is tried without a read."""
         while True:
             async with self._limited(end, is_loop):
                 place = await self._first_waiting(likely)
@@ -103,12 +105,12 @@ class QueueOrder(JobSource):
                 return Taken(taker, claim, ticket)
 
     async def _first_waiting(self, likely: int | None) -> int | None:
-        """Return the place of the first queue before `likely` that has a waiting job; otherwise `likely`."""
+        """Return the position of the first queue before `likely` that has a waiting job; otherwise `likely`."""
         found = await asyncio.gather(*(taker.on_loop().has_waiting() for taker in self._takers[:likely]))
         return found.index(True) if any(found) else likely
 
     async def _first_free(self, is_loop: bool) -> int:
-        """Wait until a queue has a free job, and return its place."""
+        """Wait until a queue has a free job, and return its position."""
         waits = [asyncio.create_task(one.on_loop().until_free(one.worker, is_loop=is_loop)) for one in self._takers]
         try:
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)

@@ -1,4 +1,7 @@
-"""Finds all job queues and namespaces of a store. Neither are registered, so this reads the keys, without values."""
+"""Finds all job queues and namespaces of a store. Neither are registered, so this reads the keys, without values.
+
+`job_store.py` has the layout of a queue, and defines its *areas* (prefixes), a job's KEY, and claims.
+"""
 
 from __future__ import annotations
 

@@ -89,7 +89,7 @@ class RunInProgress:
         await self._sender.run(add)
 
     async def end(self, *, is_interrupted: bool) -> None:
-        """Call this method after the job. `is_interrupted` is True after an orderly stop."""
+        """Call this method after the job. `is_interrupted` is True after an orderly stop, such as Ctrl-C."""
 
         async def discard(_: Engine) -> None:
             self._sender.home.discard(self)

@@ -10,7 +10,10 @@ JOBS_MAX: Final = 4096
 
 
 class Sighting(NamedTuple):
-    """A key of an unfinished job has existed at a revision of a timeline (`raftkv.net.timelines`); 0: unknown."""
+    """A key of an unfinished job has existed at a revision.
+
+    `timeline` identifies the store's history since its last restore (`raftkv.net.timelines`); 0: unknown.
+    """
 
     key: bytes
     revision: int

@@ -87,7 +87,8 @@ class Semaphore(Slots[Lock]):
 class SlotQueue(KeyQueue):
     """The queue of a semaphore, whose first `slots` contenders are owners.
 
-    A contender that cannot wait at a node watches the whole queue, because any earlier contender might leave first.
+    A contender is a caller with a key in the queue (`coordination/key_queue.py`). If the server has no call that waits
+    for a slot, as with etcd, it watches the whole queue, because any earlier contender might leave first.
     """
 
     def __init__(self, home: EngineProvider, name: Key, slots: int, *, timeout: float) -> None:
@@ -95,6 +96,7 @@ class SlotQueue(KeyQueue):
         self._slots = slots
 
     def _signature(self, since: float) -> bytes:
+        """Return the value of a contender's key, which names its process and the number of slots."""
         return sign(since, self._slots)
 
     async def is_full(self) -> bool:

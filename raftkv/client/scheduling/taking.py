@@ -1,4 +1,7 @@
-"""Takes jobs from one queue, on the thread or task of the program. The `Dispatcher` does the rest on the event loop."""
+"""Takes jobs from one queue, on the thread or task of the program. The `Dispatcher` does the rest on the event loop.
+
+`claims.py` defines the `Claim` of a job, and the `LivenessToken`.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ from raftkv.durations import Duration
 from raftkv.errors import TOO_MANY_REQUESTS, DeadlineExceeded, Outcome, ResourceExhausted, Unserved
 
 LAST_LOOK_S: Final = 1.0
-"""Time limit of the read that ends a wait in vain. Only its response shows that there is no outage."""
+"""Time limit of the read that follows a wait without a result. Only its response shows that there is no outage."""
 
 
 class Taken(NamedTuple):
@@ -118,7 +121,7 @@ def last_look_s(sender: Sender, wait_s: float | None) -> float:
 
 @contextmanager
 def reading_of(store: JobStore) -> Iterator[None]:
-    """Raise `Unserved` if a read times out or finds the node busy. The program can tell this from a wait in vain."""
+    """Raise `Unserved` if a read times out or finds the node busy. The program can tell this from an empty queue."""
     try:
         yield
     except (DeadlineExceeded, ResourceExhausted) as error:

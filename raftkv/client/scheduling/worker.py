@@ -7,6 +7,8 @@ has shown this within `TRUST_S`.
 
 After an outage has ended their own leases, workers wait three seconds before they take over a job, so that its worker
 can record it as done.
+
+`claims.py` defines claims, bids and the `LivenessToken`, and `job_store.py` a job's notes. *Ahead* means in advance.
 """
 
 from __future__ import annotations
@@ -29,6 +31,7 @@ from raftkv.client.sending import Sender, take_error
 from raftkv.system.shield import shielded
 
 AHEAD_MAX: Final = 32
+"""Maximum number of jobs that a worker claims in advance."""
 AHEAD_S: Final = 1.0
 """A worker claims as many jobs in advance as it has finished within this time."""
 AHEAD_WORK_S: Final = 0.01
@@ -89,7 +92,7 @@ class Worker:
         self._ordered_ahead_max = int(budget_s / max(work_s, budget_s / AHEAD_MAX))
 
     def ordered_ahead(self) -> int:
-        """Like `wanted_ahead`, for a store that hands out jobs."""
+        """Like `wanted_ahead`, for a store that hands out jobs (`job_orders.py`)."""
         return min(self._ordered_ahead_max, self.wanted_ahead())
 
     def is_looping(self) -> bool:
@@ -111,6 +114,7 @@ class Worker:
         return not self.is_stopped and self.claims_ahead and self.rules.attempts > ALONE_ATTEMPTS
 
     def awaits_report(self, job: StoredJob, outage_ended_at: float) -> bool:
+        """Return whether not to take a job yet, because its worker might still record it as done."""
         return job.notes.has_died and time.monotonic() < max(self._repeats_from, outage_ended_at + REPORT_S)
 
     def valid_lease(self) -> AsyncLease | None:
@@ -156,4 +160,5 @@ def bid_for(
 
 
 def runs_alone(job: StoredJob, rules: AttemptRules) -> bool:
+    """Return whether the client must run no other job beside this one; see `ALONE_ATTEMPTS`."""
     return job.notes.has_died and rules.is_used_up(job.attempts_used + ALONE_ATTEMPTS)
