@@ -22,10 +22,10 @@ A read at revision R returns a key's last version at or below R. A value is stor
 in which it is sent to clients, so a range response only concatenates stored values. All versions of a frequently
 written key are in a separate tree in LMDB, so the last of a million versions is found as quickly as the last of three.
 
-Besides the index, only some counters, a round of compaction, and the structures of `derived` use memory:
-`free_jobs`, and the caches of `key_blocks`, `sparse_ranges`, `creation_order` and `writer_candidates`.
-LMDB's write transaction stays open between commits, and reads use it. Reads therefore see all applied changes, even
-uncommitted ones.
+Long work runs in *slices*: bounded parts, between which other requests run. Besides the index, only some counters, a
+round of compaction, and the structures of `derived` use memory: `free_jobs`, and the caches of `key_blocks`,
+`sparse_ranges`, `creation_order` and `writer_candidates`. LMDB's write transaction stays open between commits, and
+reads use it. Reads therefore see all applied changes, even uncommitted ones.
 
     schema          encoding of records          validate        etcd's checks of a request, without state
     environment     LMDB: maps and transactions  commands        put, delete range, txn, compaction
@@ -36,8 +36,8 @@ uncommitted ones.
     value_ranks     sort keys for values that do not fit into memory
     creation_order  keys by create revision, for the queues behind locks
     writer_candidates  the possible writers of shared locks
-    derived         keeps the caches and the free jobs current
-    free_jobs       the free jobs of queues      sorted_keys     a large sorted set
+    derived         keeps the caches and `free_jobs` current
+    free_jobs       unclaimed jobs of queues     sorted_keys     a large sorted set
     compaction      removal and packing          hashing         HashKV
     history         changes for watches          bulk_deletions  key ranges of large deletions
     lmdb_file       reads LMDB's file itself     checking        checks a whole state before it is opened
@@ -61,8 +61,8 @@ uncommitted ones.
     start_cache     a file that shortens starts  cache_renewal   replaces that file
     checker         checks an open file in a child process
     values_in_commit, lease_changes  serve reads and writes during a commit
-    evictable       finds evictable keys         expiries        wall-clock times at which TTLs end
-    gaps            revisions skipped by jumps   steps           the type of long operations
+    evictable       keys that may be evicted     expiries        wall-clock times at which TTLs end
+    gaps            revisions a restore skips    steps           the type of long operations
 
 LMDB has no checksums, so this package adds them. Each index entry has the checksum of its value, which every read
 checks. The store's counters also contain the sum of the hashes of all index entries. Before LMDB opens a file, the

@@ -2,6 +2,8 @@
 
 A deletion of a million keys is one revision with a million records, which take seconds to read. All deleted keys lie
 between a first and a last key, and only watches of keys in this range can be affected.
+
+A *write* is all changes of one command. The *reader of new changes* is the `history.ChangeReader` that feeds watches.
 """
 
 from __future__ import annotations

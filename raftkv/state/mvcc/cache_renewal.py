@@ -1,4 +1,7 @@
-"""Decides whether the `start_cache` is outdated, and replaces it. `server.background.start_cache` sets the pace."""
+"""Decides whether the `start_cache`, a file with a copy of the index that shortens a start, must be written again.
+
+A *renewal* writes a draft of the new file, and renames it. `raftkv.server.background.start_cache` decides when.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ CHANGED_SHARE: Final = 1 / 16
 REMOVED_SHARE: Final = 1 / 4
 """The cache saves little once the removed records are this share of the others, as when a full store halves its history."""
 REMOVAL_WEIGHT: Final = 2_000
-"""The removal of one record can change a whole group of pages, which has about this many."""
+"""The removal of one record can change a whole group of pages (`page_groups`), which has about this many records."""
 
 
 class Need(Enum):

@@ -3,6 +3,8 @@
 A search first walks over the keys of its ranges, and notes the next version of each that has one. It then merges the
 versions of these keys into the order of the history. Both happen in steps, between which the store can change: later
 versions are beyond `through`, and the caller must stop if its position is compacted.
+
+*Long* keys exceed LMDB's limit, and have a separate index under their digests (`long_keys`). All others are *short*.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ LONG_KEY_COST: Final = 3
 KeyRange = tuple[bytes, bytes | None]
 """The first key and the exclusive end; None for no end."""
 Record = tuple[bytes, bytes]
-"""The packed revision of a change, and its stored value."""
+"""The revision of a change, packed as `schema.REVISION`, and its stored value."""
 
 _start_of = itemgetter(0)
 
@@ -48,7 +50,7 @@ class ChangeSearch:
         self._unwalked: list[tuple[bytes, bytes | None, bool]] = []
         """The ranges that the walk has not finished, once for short keys and once (True) for long ones."""
         self._next_versions: list[tuple[bytes, bytes, bool]] = []
-        """Heap with the next version of each changed key, the key's place in the index, and whether it is long."""
+        """Heap with the next version of each changed key, the key or its digest, and whether it is long."""
         self._is_given_up = False
 
     @property
@@ -73,7 +75,7 @@ class ChangeSearch:
     # --- the walk -----------------------------------------------------------------------------------------------------
 
     def walk(self, store: Store, position: bytes, *, keys_max: int) -> bool:
-        """Look at about `keys_max` more keys. Returns whether `records` can find the changes from `position` on."""
+        """Read about `keys_max` more keys. Returns whether `records` can find the changes from `position` on."""
         if self._is_given_up:
             return False
         store.begin()

@@ -1,10 +1,11 @@
 """Checks a commit of an open data file in a child process, so that no request waits for Python's interpreter lock.
 
     member:  pins the commit ──► its meta page, and for a new cache a copy of the index ──► child
-             ◄── a last line: sound, damaged, or the reason of a failure ──
+             ◄── a last line: sound (intact), damaged, or the reason of a failure ──
 
-The child reads every page, and decodes the groups that the `start_cache` lacks. It asks for a low priority, and ends
-with the member. The store never waits for it: if a map must grow or be closed, the check is aborted.
+The child reads every page, and decodes the groups of pages (`page_groups`) that the `start_cache` lacks. It asks for a
+low priority, and ends with the member. The store never waits for it: if a memory map must grow or be closed, the check
+is aborted.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ _DAMAGED: Final = "damaged: "
 
 
 class Draft(NamedTuple):
-    """The empty `DRAFT_FILE`, and the index to copy into it."""
+    """The empty `DRAFT_FILE`, which will become the new `start_cache`, and the index to copy into it."""
 
     file: BinaryIO
     memory: MemoryIndex
@@ -107,7 +108,7 @@ class FileCheck:
             with lmdb_errors("copy the index"):
                 index.env.copyfd(channel.fileno(), compact=True, txn=self._reader.index_txn)
         except CorruptionError as error:
-            raise StorageError(str(error)) from error  # This says nothing about the data file.
+            raise StorageError(str(error)) from error  # This proves nothing about the data file.
 
 
 @contextmanager

@@ -4,8 +4,8 @@ The module `lmdb_file` checks the structure of the file, so that a lookup finds 
 content of the records:
 
 - Each record in the database `meta` has a checksum.
-- The index entries are computed from the values. Their hashes must add up to the sum that the file contains, so no value
-  is missing, changed or duplicated.
+- The index entries are computed from the values. Their hashes must add up to the *set hash*, a sum that the file
+  contains, so no value is missing, changed or duplicated.
 - An old file (`upgrade`) contains its index, which must have that sum, and the checksums of the stored values.
 - The hashes of all leases, with their deadlines and keys, must add up to another sum in the file.
 
@@ -49,7 +49,9 @@ _DATABASES = (
     {b"revisions": 0, b"index": DUPLICATES, b"meta": 0} | dict.fromkeys(_LEASES, 0) | {b"lease_keys": DUPLICATES}
 )
 _LONG_KEYS = {b"long_index": DUPLICATES, b"long_order": 0, b"long_lease_keys": DUPLICATES}
-"""The databases for long keys. They are created together, so a data file has all three or none."""
+"""The databases for keys that are too long for LMDB (`long_keys`). They are created together, so a data file has all
+three or none.
+"""
 _OLD_COUNTERS_BYTES = {32: "checksums", 44: "leases"}
 """Old file formats, by the size of their record of counters, with the feature that they lack."""
 _unpack_checksum = VERSION_CHECKSUM.unpack
@@ -60,7 +62,7 @@ Found = Callable[[PageFile, list[Pair], list[Pair]], object]
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """The set hash of a sound file's index, and the groups of its values, if they were asked for and it has any."""
+    """The set hash of an intact file's index, and its groups of pages (`page_groups`), if requested."""
 
     set_hash: int = 0
     groups: Groups = field(default_factory=dict)

@@ -1,4 +1,8 @@
-"""Evaluates the comparisons of a txn. For a missing key, the numbers are 0, and a comparison of the value fails."""
+"""Evaluates the comparisons of a txn. For a missing key, the numbers are 0, and a comparison of the value fails.
+
+`packed` is the index entry of a key, encoded as `schema.VERSION`. A `WorkLimit` counts the keys and bytes that are
+read, and tells when to yield, so that other requests can run.
+"""
 
 from __future__ import annotations
 

@@ -2,16 +2,16 @@
 
     [locks/a/, locks/a0)  ──►  17 locks/a/4754, 21 locks/a/4757, 22 locks/a/475a
 
-Each member of the queue behind a lock asks for the last key that was created before its own
-(`raftkv.pb.key_queue_requests`). If each request read the whole queue, n members would need n² steps.
+Each contender in the queue of a lock asks for the last key that was created before its own
+(`raftkv.pb.key_queue_requests`). If each request read the whole queue, n contenders would need n² steps.
 
 The first such search in a long range caches the keys of this range, and later writes keep the cache current. Like
 `key_blocks`, it is computed from the index, never stored, and emptied when the state is loaded again. It can differ
-between nodes, and the responses that sessions store rely on it. A range must therefore have the same response with and
-without it, also after the earlier changes of its txn.
+between nodes, and the responses that client sessions store for retries (`machine.sessions`) rely on it. A range must
+therefore have the same response with and without it, also after the earlier changes of its txn.
 
-A free lock needs only the number of *children* of its prefix: the keys below it without a further slash. This number is
-cached for short queues, too.
+Acquiring a lock without a holder needs only the number of *children* of its prefix: the keys below it without a further
+slash. This number is cached for short queues, too.
 """
 
 from __future__ import annotations
@@ -267,7 +267,7 @@ class CreationOrders:
                 del self._prefixes[len(start)]
 
     def _drop_abandoned(self) -> None:
-        """Remove the entries of reads that have ended early, because every write looks at all entries."""
+        """Remove the entries of reads that have ended early, because every write checks all entries."""
         self._incomplete = {one: known for one, known in self._incomplete.items() if known() is not None}
 
     def _make_room(self) -> None:

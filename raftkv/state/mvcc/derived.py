@@ -18,14 +18,15 @@ from raftkv.state.mvcc.writer_candidates import WriterCandidates
 
 
 class DerivedStructures:
-    """Four caches, which reads fill, and the free jobs. Reads must already see each change that is reported.
+    """Four caches, which reads fill, and the list of unclaimed jobs. Reads must already see each change that is
+    reported.
 
     Attributes:
         blocks: the number of keys in ranges, and responses to range requests.
         creation_orders: the keys in the order of their creation, for ranges that were searched by create revision.
         sparse_ranges: the existing keys between many deleted ones.
         writer_candidates: the keys that might make the readers of a shared lock wait.
-        free_jobs: the jobs that a worker can claim. Unlike the caches, it is always complete.
+        free_jobs: the jobs of job queues that a worker can claim. Unlike the caches, it is always complete.
     """
 
     def __init__(self, deletions: DeferredDeletions) -> None:
@@ -47,7 +48,8 @@ class DerivedStructures:
         self.writer_candidates.clear()
         self.free_jobs.load()
 
-    # A batch of puts can leave out the calls of `put` that would change nothing. These answers hold until the next read.
+    # A batch of puts can leave out the calls of `put` that would change nothing. The next two methods return whether
+    # such calls are needed. Their results stay valid until the next read.
 
     def follows_overwrites(self) -> bool:
         return bool(self.blocks.starts or self.writer_candidates.queues)
@@ -60,7 +62,7 @@ class DerivedStructures:
         )
 
     def put(self, key: bytes, revision: int, is_new: bool) -> None:
-        """Follow a put. `is_new` says that it has created the key."""
+        """Update the structures after a put. `is_new` means that it has created the key."""
         if self.blocks.starts:
             self.blocks.change(key, int(is_new), revision)
         if self.writer_candidates.queues:
@@ -74,7 +76,7 @@ class DerivedStructures:
             self.free_jobs.change(key)
 
     def delete(self, key: bytes, revision: int) -> None:
-        """Follow the deletion of one key."""
+        """Update the structures after the deletion of one key."""
         if self.blocks.starts:
             self.blocks.change(key, -1, revision)
         self.creation_orders.change(key, 0)
@@ -84,7 +86,7 @@ class DerivedStructures:
             self.free_jobs.change(key)
 
     def delete_all(self, keys: Sequence[bytes], revision: int, *, is_range: bool) -> None:
-        """Follow the deletion of keys, given in ascending order. With `is_range`, no key between them exists any more."""
+        """Like `delete`, for keys in ascending order. With `is_range`, no key between them exists any more."""
         start = 0
         while self.blocks.starts and start < len(keys):
             border = self.blocks.next_border(keys[start], None)

@@ -1,8 +1,8 @@
 """Limits the time for which the event loop waits for pages of the data file that are not in the kernel's cache.
 
 Nothing tells in advance whether a page is cached. So the loop may begin any short read or log entry, and its time counts as a wait
-if the thread had a major page fault meanwhile. A busy host causes none. While the allowance is used up, the apply thread
-does all work: requests then wait for the disk, but heartbeats do not.
+if the thread had a major page fault meanwhile. A busy host causes none. While the allowed time is used up, the state
+machine's own thread (the *apply thread*) does all work: requests then wait for the disk, but heartbeats do not.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ WAIT_S: Final = 0.01
 WAIT_SHARE: Final = 0.1
 """In the long run, the loop may wait for this share of the time."""
 PAUSE_MAX_S: Final = 60.0
-"""After a single very long wait, the loop takes small work again after this time."""
+"""After a single very long wait, the loop uses the store again after this time."""
 SAMPLE_S: Final = 0.001
 """Page faults are counted once in this much work, because that takes a system call."""
 
@@ -30,11 +30,11 @@ def major_faults() -> int:
 
 
 class DiskWaits:
-    """The allowance of the event loop. Only the thread that has the state may use it."""
+    """The time that the event loop may still wait. Only the thread that is using the store may call the methods."""
 
     def __init__(self) -> None:
         self._clock: Callable[[], float] | None = None
-        """Set while the event loop has the state."""
+        """Set while the event loop uses the store."""
         self._counted_at = 0.0
         self._worked_s = 0.0
         """Time of the loop's work since `_faults` was read."""
@@ -42,7 +42,7 @@ class DiskWaits:
         self._allowed_at = -math.inf
 
     def begin(self, clock: Callable[[], float]) -> bool:
-        """Return whether the event loop may use the state now. If so, `end` must follow."""
+        """Return whether the event loop may use the store now. If so, `end` must follow."""
         now = clock()
         if now < self._allowed_at:
             return False

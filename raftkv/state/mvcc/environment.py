@@ -7,8 +7,8 @@ This module follows LMDB's rules:
   `grow` enlarges the map, it therefore waits until all readers are closed.
 - A write transaction must end on the thread that began it, which holds LMDB's mutex. py-lmdb's manual also forbids any
   other use by a second thread. raftkv assumes that this is safe between the beginning and the end, one thread at a
-  time: the event loop does small work in the apply thread's transaction. py-lmdb 1.6.2 and 3.0.0 were tried. A read
-  transaction can move between threads (`MDB_NOTLS`).
+  time: the event loop applies cheap commands (`machine.small_work`) in the transaction of the state machine's thread.
+  py-lmdb 1.6.2 and 3.0.0 were tried. A read transaction can move between threads (`MDB_NOTLS`).
 - If a process is killed, its slot in LMDB's reader table stays occupied, and LMDB can never reuse the pages that this
   reader saw. Each commit therefore removes dead processes from the reader table.
 - A page that is allocated and freed in one transaction is never written. If the last page of a file was never written,
@@ -55,7 +55,9 @@ DATA_FILE = "data.mdb"
 LOCK_FILE = "lock.mdb"
 GROWTH_FACTOR = 2
 ROOM_SHARE_MIN = 1 / 8
-"""If less of the map's spare room is left, slow copies are aborted, so that it can grow before it is full."""
+"""If less of the map's unused space is left, slow copies (see `copied`) are aborted, so that it can grow before it is
+full.
+"""
 VIEWS_MAX = 64
 """Maximum number of open read transactions of other threads, for example to write snapshots."""
 VERSIONS_PER_PAGE_MIN = 36
@@ -129,7 +131,7 @@ class Environment:
     def __init__(self, path: Path, *, map_bytes: int, without_keys: bool = False) -> None:
         """Open or create the environment at `path`, an existing directory. An existing file is checked and indexed
         (`indexing`), and converted if it is old (`upgrade`). `without_keys` skips the check and the index, for a file
-        that is known to be sound. No key may then be read or written.
+        that is known to be intact. No key may then be read or written.
 
         `map_bytes` is the minimum size of LMDB's memory map; the map is larger if the data file is larger. A large map
         needs address space, but no memory.
@@ -192,7 +194,7 @@ class Environment:
 
     @property
     def long_keys(self) -> LongKeyDatabases | None:
-        """None if the store has no databases for long keys yet."""
+        """None if the store has no databases yet for keys that are too long for LMDB (`long_keys`)."""
         return None if self._long_keys is None else self.index.long_keys(self._long_keys)
 
     def create_long_keys(self, txn: lmdb.Transaction[bytes]) -> None:
@@ -356,7 +358,7 @@ class Environment:
             self._grow_index()
 
     def grow_if_half_full(self) -> bool:
-        """Enlarge the maps that have used half of their spare room, unless a read transaction is open. Never waits."""
+        """Enlarge the maps that have used half of their `spare_bytes`, unless a reader is open. Never waits."""
         with self._readers_changed:
             spare = spare_bytes(self.map_bytes)
             is_half_full = GROWTH_FACTOR * self.room_bytes <= spare
@@ -391,7 +393,7 @@ class Environment:
     # --- the kernel's cache -------------------------------------------------------------------------------------------
 
     def reading(self, records: int) -> ReadAhead:
-        """Return a context manager for a slice of a read that has about this many records left."""
+        """Return a context manager for the next part of a read that has about this many records left."""
         if records < LONG_READ_RECORDS or not self._fits_into_cache():
             return NO_READ_AHEAD
         if self._read_ahead is None:

@@ -1,4 +1,8 @@
-"""Finds evictable keys and leases, in slices. Values are stored in the order of their writes, so this needs no index."""
+"""Finds the keys and leases that a full store may delete (*evict*), a bounded slice at a time.
+
+The ID of its lease marks a key as evictable (`raftkv.pb.evictable`). Values are stored in the order of their writes, so
+finding the oldest needs no index.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +44,9 @@ def oldest_keys(store: Store, position: bytes) -> tuple[list[Written], bytes]:
 
 
 def unused_leases(store: Store, ids: range) -> tuple[list[int], range]:
-    """Read a slice of the leases with these IDs. Returns the endless ones without keys, and the remaining IDs."""
+    """Read a slice of the leases with these IDs. Returns those that never expire and have no keys, and the remaining
+    IDs.
+    """
     leases = store.leases
     read = list(islice(leases.ids_in(ids), SLICE_LEASES))
     endless = (lease.id for lease in map(leases.get, read) if lease is not None and lease.ttl_s >= ENDLESS_S)

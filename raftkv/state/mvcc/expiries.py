@@ -88,6 +88,7 @@ class Expiries:
 
     @property
     def has_pending(self) -> bool:
+        """Whether a lease is waiting for the next reading of the clock to get its expiry time."""
         self._load()
         return self._has_pending
 

@@ -1,13 +1,14 @@
-"""Finds the first free jobs of a queue, without reading those that are finished or taken.
+"""Finds the first unclaimed jobs of a job queue, without reading those that are finished or taken.
 
-A job is *free* if its key exists and has no claim. Free jobs that are neighbours in the index form a *run*. Only the
-first key of each run is kept in memory, so a backlog of any length needs one key:
+A worker *claims* the job `NAME/jobs/KEY` by creating `NAME/taken/KEY` (`raftkv.pb.job_keys`). A job is *free* if its
+key exists and has no claim. Free jobs that are neighbours in the index form a *run*. Only the first key of each run is
+kept in memory, so a backlog of any length needs one key:
 
     NAME/jobs/   finished finished │ free │ taken finished │ free free free free free
                                      ▲                       ▲
 
-An *area* is the prefix `NAME/jobs/` or `NAME/jobs.due/`; the keys of the latter have no claims. Any key with such a
-part counts, and it is in several areas if the name of one queue contains that of another.
+An *area* is the prefix `NAME/jobs/` or `NAME/jobs.due/`; the latter lists delayed jobs, which have no claims. Any key
+with such a part counts, and it is in several areas if the name of one queue contains that of another.
 
 The runs are computed whenever the state is loaded, and follow every write. Members can divide the same free jobs into
 different runs, but a search has the same result on all of them.
@@ -65,7 +66,7 @@ class FreeJobs:
         self._starts: defaultdict[int, SortedKeys] = defaultdict(SortedKeys)
         """The first keys of the runs, by the length of their area."""
         self._long_jobs = SortedKeys()
-        """Long keys have an index of their own, and form no runs. All that exist are listed, even with a claim."""
+        """Keys that are too long for LMDB (`long_keys`) form no runs. All that exist are listed, even with a claim."""
         self._heads: dict[bytes, list[bytes]] = {}
         """Cache of the first free short keys of some areas, because consecutive claims count mostly the same jobs."""
         self._changed: dict[bytes, bytes] = {}

@@ -82,7 +82,7 @@ def resolve_hash_revision(store: Store, revision: int) -> int:
 
 
 def hash_now(store: Store, revision: int) -> StateHash:
-    """Hash the current state, including uncommitted changes, on the apply thread. Takes about 2 µs per record."""
+    """Hash the current state, including uncommitted changes, on the store's thread. Takes about 2 µs per record."""
     revision = resolve_hash_revision(store, revision)
     store.write_deferred()
     number = hash_view(store.txn, store.index_txn, _databases_of(store), revision, store.compact_revision)

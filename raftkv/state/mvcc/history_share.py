@@ -1,7 +1,7 @@
 """Estimates the share of old versions in the stored data from a sample, without reading the whole database.
 
-The sample is drawn from the pages. Revisions would not do: after a compaction, most of them have no record, and one
-deletion can have more records than all other revisions.
+The sample is drawn from the pages. Random revisions would be a poor sample: after a compaction, most of them have no
+record, and one deletion can have more records than all other revisions.
 
 Source: Knuth, "Estimating the efficiency of backtrack programs": a random path counts as often as there were choices.
 """

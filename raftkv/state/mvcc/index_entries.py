@@ -1,4 +1,8 @@
-"""Reads neighbouring keys of the index with their latest versions, which can be tombstones."""
+"""Reads neighbouring keys of the index with their latest versions, which can be tombstones.
+
+*Long* keys exceed LMDB's limit, and have a separate index (`long_keys`); all others are *short*. Versions are encoded
+as `schema.VERSION`. The tombstones of a large deletion might not be in the index yet (`deferred_deletions`).
+"""
 
 from __future__ import annotations
 
@@ -87,7 +91,7 @@ def _short_keys(store: Store, start: bytes, end: bytes | None, keys: int) -> tup
     inside = every_key if end is None else takewhile(end.__gt__, every_key)
     found = list(islice(inside, keys))
     is_whole = len(found) < keys
-    # `looked_at` also counts the first key after the range, because this key was read, too.
+    # The number of keys read includes the first key after the range.
     return found, len(found) + (is_whole and bool(cursor.key()))
 
 

@@ -2,7 +2,7 @@
 
 With the cache, every page in use is still read before LMDB opens the file. The result is exactly the right index:
 
-1. The cached index has the entries of all records in unchanged groups of pages.
+1. The cached index has the entries of all records in unchanged groups of pages (`page_groups`).
 2. The records of all other groups are decoded, and their entries are added. The index now lacks no entry.
 3. Entries whose values are not in the file are removed. The index still lacks no entry.
 4. If it then has as many entries as the file has values, it has no wrong one.
@@ -74,7 +74,8 @@ def _from_values(path: Path, directory: Path, data_bytes: int) -> MemoryIndex | 
 def _from_cache(path: Path, cache: StartCache, data_bytes: int, opened: lmdb.Environment | None) -> MemoryIndex:
     if cache.index.size_bytes > index_bytes_max(memory_limit_bytes()):
         raise UnusableCacheError("memory is short, and a new index is smaller")
-    # The order of the long keys has no checksum, so their databases are always built from the values.
+    # The order of the keys that are too long for LMDB (`long_keys`) has no checksum, so their databases are always
+    # built from the values.
     unchanged = Checksums(path, {at: one for at, one in cache.groups.items() if not one.has_long_keys}).unchanged()
     if sum(one.records for one in unchanged.values()) < UNCHANGED_SHARE_MIN * cache.index.entries:
         raise UnusableCacheError("most pages of the database have changed")

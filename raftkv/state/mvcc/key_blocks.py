@@ -7,13 +7,13 @@ A read that scans keys stores their number in blocks, and every write updates th
 and searches the index only between the blocks. It skips blocks whose keys are all deleted. If a block is read
 repeatedly, its serialized keys and values are cached, too, until one of them is written.
 
-Short ranges leave no blocks. Longer ones leave their borders, but join the small blocks next to them. The number of
-blocks therefore depends on the number of keys, and not on the number of earlier reads. Cached responses are split and
-joined with their blocks, so overlapping ranges share them.
+Ranges with few keys (`short_ranges`) create no blocks. Longer ones leave their borders, but join the small blocks next
+to them. The number of blocks therefore depends on the number of keys, and not on the number of earlier reads. Cached
+responses are split and joined with their blocks, so overlapping ranges share them.
 
 Blocks are computed from the index, never stored, and deleted when the state is loaded again. They differ between
-members, and each builds the responses that sessions store from its own. A range must therefore have the same response
-with any blocks, also after the earlier changes of its txn.
+members, and each builds the responses that client sessions store for retries (`machine.sessions`) from its own. A range
+must therefore have the same response with any blocks, also after the earlier changes of its txn.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Reads a large value from the disk in a few requests, instead of one for each page.
 
 The map has no read-ahead (`environment`), so a megabyte that is not cached takes 256 reads, one after the other. At 1 ms
-each, that is an election timeout. Advice for exactly the pages of the value avoids this, and displaces no other page.
+each, that is an election timeout. Calling madvise for exactly the pages of the value avoids this, and displaces no
+other page.
 
 py-lmdb touches all pages of a value before it returns its size or its address. Both are therefore taken from the memory
 of the cursor object, which has LMDB's `MDB_val` of the key and of the value. Only memory within that object is read, and
@@ -32,7 +33,7 @@ GetValue = Callable[[bytes], bytes | None]
 
 
 class LargeValues:
-    """Makes functions that read values. `key` is any key that exists in the main database of `env`."""
+    """Creates functions that read values. `key` is any key that exists in the main database of `env`."""
 
     def __init__(self, env: lmdb.Environment, key: bytes) -> None:
         with env.begin() as txn, txn.cursor() as cursor:

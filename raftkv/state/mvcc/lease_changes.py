@@ -18,8 +18,8 @@ class LeaseChanges:
     Attributes:
         leases: the changed leases by ID; None for one that has ended.
         keys: for each lease ID, the keys that were attached (True) or detached (False).
-        room: negative if some changes might be missing.
-        is_in_use: whether to record changes even without room, because the rest of their entry can read them.
+        room: the number of further changes that can be recorded; negative if some might be missing.
+        is_in_use: whether to record changes beyond that number, because the rest of their log entry can read them.
     """
 
     def __init__(self) -> None:

@@ -280,7 +280,7 @@ class PageFile:
     # --- pages --------------------------------------------------------------------------------------------------------
 
     def in_order(self, places: list[_T], page_of: Callable[[_T], int]) -> Iterator[_T]:
-        """Sort places by their pages and yield them, after asking the kernel to fetch these and the following ones."""
+        """Sort locations in the file by page and yield them, while the kernel is asked to fetch the following pages."""
         places.sort(key=page_of)
         blocks = array("Q", (page_of(place) * self._page_bytes // _BLOCK_BYTES for place in places))
         ahead = iter(dict.fromkeys(blocks))
@@ -388,7 +388,7 @@ class Walk:
         self._flags = flags
         self._branches = self._leaves = self._overflow = self._entries = 0
         self.large: list[bytes] = []
-        """The places of the large values that the leaves refer to, as `_LARGE` and the key."""
+        """The locations of the large values that the leaves refer to, as `_LARGE` and the key."""
 
     def records(self) -> Iterator[list[Pair]]:
         file, tree = self._file, self.tree

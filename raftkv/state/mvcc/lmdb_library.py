@@ -1,4 +1,4 @@
-"""What raftkv needs of the library py-lmdb, and the translation of its errors."""
+"""The options and requirements for the library py-lmdb, and the translation of its errors."""
 
 from __future__ import annotations
 

@@ -9,7 +9,8 @@ share a path in this tree, and LMDB keeps the branches of each path in sorted or
 never have the same digest.
 
 The databases for long keys are created with the first put of a long key. The store refuses long keys until the cluster
-version allows them. Programs without support for long keys therefore never have to open a state with such databases.
+version (`raftkv.version`) allows them. Programs without support for long keys therefore never have to open a state with
+such databases.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ class VersionIndex:
         """Start value of the entries' checksums, which is different for each database."""
 
     def free_own_page(self, place: bytes) -> None:
-        """Enter a key again if it has one version left. LMDB gives a key with some dozen versions a page of its own,
+        """Insert a key again if it has one version left. LMDB gives a key with some dozen versions a page of its own,
         and never takes it back.
         """
         if self.seek(place) and self.cursor.count() == 1:

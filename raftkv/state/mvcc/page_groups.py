@@ -28,8 +28,8 @@ class Group:
 
     Attributes:
         pages: the numbers of its pages, beginning with the branch page.
-        set_hash: that of the index entries of its records.
-        digest: covers the checksums of the pages, and the limits of the keys. Empty until `Checksums.sealed`.
+        set_hash: the sum of the checksums of its records' index entries (`schema.COUNTERS`).
+        digest: covers the checksums of the pages, and the limits of the keys. Empty until `Checksums.sealed` adds it.
     """
 
     pages: array[int]
@@ -43,7 +43,7 @@ class Group:
 Groups = Mapping[int, Group]
 """Groups by the number of their branch page."""
 Decode = Callable[[list[Pair]], tuple[int, bool]]
-"""Checks records. Returns the set hash of their index entries, and whether one of them has a long key."""
+"""Checks records. Returns the set hash of their index entries, and whether one of them has a key in `long_keys`."""
 
 
 def has_groups(tree: Tree) -> bool:
@@ -51,7 +51,7 @@ def has_groups(tree: Tree) -> bool:
 
 
 class Checksums:
-    """The checksums of a data file's pages. They are computed before the check, so damage is never sealed as sound."""
+    """The checksums of a data file's pages. They are computed before the check, so they never hide damage."""
 
     def __init__(self, path: Path, known: Groups, *, meta: Meta | None = None, of_all_pages: bool = False) -> None:
         """Read the pages of those `known` groups whose branch page is still in the tree, or all pages.

@@ -1,7 +1,8 @@
-"""Keeps what the estimate of small work has read (`machine.small_work`), so that the execution need not read it again.
+"""Caches the values and ranges that were read to estimate a log entry's cost, so that applying it need not read them.
 
-A value never changes within its version. A range is valid until one of its keys changes, which `Store.made` shows.
-Both last only until the next entries are applied, so the limit of small work bounds their memory.
+`machine.small_work` makes that estimate, to decide whether the event loop may apply the entry. A value never changes
+within its version. A range is valid until one of its keys changes, which `Store.made`, the list of the latest changes,
+shows. Both last only until the next entries are applied, so the limit on that cost bounds their memory.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ class PriorReads:
     """The methods get the current `Store.made`.
 
     Attributes:
-        values: small stored values, by packed version.
+        values: small stored values, by index entry (`schema.VERSION`).
     """
 
     __slots__ = ("_ranges", "values")

@@ -1,4 +1,4 @@
-"""What the options of a range request mean for the keys that were found, in short and long ranges alike."""
+"""Interprets the options of a range request (sorting, filters, `keys_only`), for `reading` and `short_ranges`."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ RANK_OF_VERSION: Final[dict[int, Callable[[bytes], bytes]]] = {
 }
 """The part of a packed `VERSION` to sort by, for each target. Big-endian numbers sort like their bytes."""
 OLDEST_KEYS_MAX: Final = 500
-"""A search by creation returns at most this many keys, because it takes one step."""
+"""A request that `is_search_by_creation` returns at most this many keys, because it runs without a pause."""
 
 _unpack_version = VERSION.unpack
 

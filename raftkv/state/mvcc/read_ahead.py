@@ -1,4 +1,4 @@
-"""Lets the kernel read ahead in LMDB's map, for the duration of one slice of a long read.
+"""Lets the kernel read ahead in LMDB's map, while a part of a long read runs.
 
 The map normally has the advice `MADV_RANDOM` (`environment`), so each page that is not cached is a request of its own to
 the disk. That suits writes and gets, but would make a listing or a watch of old history several times slower.

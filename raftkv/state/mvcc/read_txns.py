@@ -1,4 +1,7 @@
-"""Answers txns that only read, long ones in slices between other work, all at the revision at which they began."""
+"""Answers txns that only read, long ones in slices between other work, all at the revision at which they began.
+
+A *slice* is a bounded number of keys. A revision is *pinned* while it is read, so that compaction keeps its records.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Range requests with all of etcd's options. A range that is not short (`short_ranges`) is read in slices.
+"""Range requests with all of etcd's options. A range that is not short (`short_ranges`) is read in bounded slices.
 
 Stored values are serialized KeyValues, and protobuf merges concatenated messages, so a response is joined from stored
 bytes, without a message object per key. The header has only the revision; the server appends another one with the
@@ -7,6 +7,9 @@ cluster, the member and the term.
 Two peculiarities of etcd 3.4 are kept: `count` in the response is the number of keys in the range before filters and
 limit are applied. If a request names a field to sort by, but no sort order, the limit is applied in key order, and only
 the remaining keys are sorted.
+
+In this module, `present` is the revision for the response's header, and `packed` an index entry (`schema.VERSION`).
+*Blocks* are cached counts and responses of key ranges (`key_blocks`).
 """
 
 from __future__ import annotations
@@ -62,7 +65,7 @@ COUNTED_KEYS: Final = 500
 SORTED_KEY_BYTES: Final = 280
 """Memory of the objects with which a key is sorted, besides its bytes and those of its value."""
 WEIGHED_BYTES_MIN: Final = 2 << 10
-"""Values that are smaller on average take about as long to weigh as to read."""
+"""Values that are smaller on average take about as long to measure as to read."""
 
 _rank_of = itemgetter(0)
 
@@ -154,7 +157,7 @@ def read_range_slices(
 
 
 def weigh_range(store: Store, request: RangeRequest, revision: int) -> Iterator[int]:
-    """Yield growing sizes that a range needs at least for its response or its sorting, without reading its values.
+    """Yield growing lower bounds of the memory for a range's response or its sorting, without reading its values.
 
     The store may change between two of them. There are none for a range that keeps only some of its values, and
     they end early among small values.
@@ -197,8 +200,8 @@ def _short_pieces(
     if looked is None:
         return parts
     looked(whole)
-    # All members must count the same work. So the first piece is that of `_range_pieces`: its size counts even if the
-    # keys have exceeded the limit.
+    # All members must count the same work (`work_limit`). So the first piece is that of `_range_pieces`: its size
+    # counts even if the keys have exceeded the limit.
     return (b"", *parts) if is_sorted(request) else parts
 
 
@@ -291,7 +294,7 @@ def _plain_pieces(
         count += found
         slice_end, known_block, block_count = next_start or border, None, len(blocks)
         if piece.is_current:
-            # A slice of long keys is full with fewer of them. The next read skips deleted keys if they are many.
+            # A slice of `long_keys` is full with fewer of them. The next read skips deleted keys if they are many.
             is_full = next_start is not None and 2 * found > piece.looked_at
             entries = max(piece.looked_at, slice_keys) if is_full else found
             known_block = blocks.learn(start, slice_end, found, revision, entries)

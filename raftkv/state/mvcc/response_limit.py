@@ -4,6 +4,9 @@
 
 The limit is shared with the commands of other clients. The reserve lets a small response succeed whatever they have
 asked for. It decides nothing that is stored, so its numbers can be tuned, and its ranges use the caches.
+
+An *answer* is a response. The response to a write in a client session is stored by all members, in case the client
+retries (`machine.sessions`).
 """
 
 from __future__ import annotations
@@ -46,6 +49,7 @@ class ResponseLimit:
         self._uses_reserve = self.is_spent = False
 
     def is_break_due(self) -> bool:
+        """Return whether the command should yield, so that other requests can run."""
         return self._uses_reserve or self._limit.is_break_due()
 
     def has_room(self, size: int) -> bool:

@@ -34,7 +34,7 @@ VERSION_COUNT = slice(24, 32)
 TOMBSTONE = bytes(8)
 """The field `version` of a tombstone."""
 FEW_VERSIONS = (16).to_bytes(8, "big")
-"""Up to this field `version`, a key has had no page of its own in the index."""
+"""Up to this field `version`, a key has too few versions for LMDB to give it a page of its own in the index."""
 VERSION_LEASE = slice(32, 40)
 """Position of the lease's ID in a packed `VERSION`."""
 NO_LEASE = bytes(8)
@@ -43,12 +43,14 @@ VERSION_CHECKSUM = struct.Struct(">40xI")
 
 COUNTERS = struct.Struct(">qqQQQQQ")
 """The counters that the store keeps in the database: the current revision, the compact revision, the position that
-compaction has reached (revision and number of the change), a hash of all index entries, the replicated clock, and a
-hash of all leases. Each of the two hashes is a set hash: the sum of the checksums of all entries, modulo 2**64. A set
-hash is updated with every change of an entry, and shows whether an entry is missing, changed or duplicated.
+compaction has reached (revision and number of the change), a hash of all index entries, the replicated clock
+(`raftkv.state.lease`), and a hash of all leases. Each of the two hashes is a set hash: the sum of the checksums of all
+entries, modulo 2**64. A set hash is updated with every change of an entry, and shows whether an entry is missing,
+changed or duplicated.
 """
 COUNTERS_KEY = b"mvcc"
 GAPS_KEY = b"mvcc-gaps"
+"""The revisions that were skipped after a restore (`gaps`)."""
 SWEPT_KEY = b"mvcc-swept"
 """The `REVISION` at which the last round of compaction ended. A file without this record needs an `upgrade`."""
 

@@ -1,4 +1,4 @@
-"""Finds the keys in a range, one slice at a time, and for each key the version that is visible at a revision.
+"""Finds the keys in a range, a bounded slice at a time, and for each key the version that is visible at a revision.
 
 The `select_` functions skip deleted keys (`sparse_ranges`). Where their slices end differs between members, but the
 existing keys and their versions do not. `with_deleted` turns the skipping off, for limits that count deleted keys.
@@ -20,7 +20,9 @@ from raftkv.state.replicated_limits import LONG_KEY_COST
 
 SLICE_KEYS: Final = 1000
 FEW_KEYS: Final = 32
-"""Fewer deleted keys are not worth a sparse range, and fewer existing ones are not worth leaving out of one."""
+"""Fewer deleted keys are not worth an entry in `sparse_ranges`, and fewer existing ones are not worth leaving out of
+one.
+"""
 DELETED_FACTOR: Final = 5
 """A small slice grows by this factor after one without an existing key, which shortens the first scan."""
 
@@ -76,6 +78,7 @@ class Slice(NamedTuple):
 
 
 Looked = Callable[[Slice], object] | None
+"""Called with each slice that was read, so that the caller can count the work."""
 
 
 def select_slices(
@@ -106,8 +109,8 @@ def select_slices(
     while start is not None:
         if with_deleted:
             store.begin()
-            # In clusters with an old version, the size of the slices affects which log entries exceed the work limit,
-            # so all members must use the same size.
+            # In clusters with an old version (`machine.rules`), the size of the slices affects which log entries exceed
+            # the work limit, so all members must use the same size.
             names, versions, count, start = walk(store, start, end, slice_keys, LONG_KEY_COST if looked is None else 1)
             piece = _visible(store, names, versions, revision, count)
         else:
@@ -147,7 +150,7 @@ def select_slice(store: Store, start: bytes, end: bytes | None, revision: int, k
 def select_whole(
     store: Store, start: bytes, end: bytes | None, revision: int, keys: int, with_deleted: bool = False
 ) -> Slice | None:
-    """Like `select_slice`, but return None unless the slice is the whole range, and has no long keys."""
+    """Like `select_slice`, but return None unless the slice is the whole range, and has no `long_keys`."""
     store.begin()
     sparse, border = (None, end) if with_deleted else store.derived.sparse_ranges.at(start, end)
     if sparse is None and border == end:
@@ -204,7 +207,7 @@ def _listed(store: Store, sparse: SparseRange, start: bytes, end: bytes, revisio
     next_start = names[-1] + b"\0" if len(names) == keys else None
     versions = look_up(store, names)
     existing, current, deleted, tombstones = _separate(names, versions)
-    if deleted and revision >= sparse.last_retired:  # Otherwise, some of them are retired already.
+    if deleted and revision >= sparse.last_retired:  # Otherwise, some of them were removed from the list already.
         store.derived.sparse_ranges.retire(sparse, deleted, tombstones)
     elif len(existing) >= FEW_KEYS and sparse.checked_at != store.compactor.swept_revision:
         # After a compaction or many new keys, a walk can be faster again.

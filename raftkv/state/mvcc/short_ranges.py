@@ -1,8 +1,9 @@
 """Reads a range with any options in one step, unless it turns out to be long.
 
 A range is short if it has few keys, or if the blocks of earlier reads (`key_blocks`) leave few keys to read.
-Such a read needs no pin, and adds no blocks. Like a get, it may therefore run on the event loop, during a commit, and
-between two steps of a write. Whether a range is short can differ between members, but its response cannot.
+Such a read ends before compaction can remove its records, and adds no blocks. Like a get, it may therefore run on the
+event loop, during a commit, and between two steps of a write. Whether a range is short can differ between members, but
+its response cannot.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from raftkv.state.mvcc.validate import FROM_KEY
 SHORT_KEYS: Final = 128
 """A short range has fewer keys than this in the index, including the deleted ones that it cannot skip."""
 SHORT_QUEUE_KEYS: Final = 64
-"""The same for a search by creation. A longer queue of a lock must get into the cache of `creation_order`."""
+"""The same if `is_search_by_creation`. A longer queue of a lock must get into the cache of `creation_order`."""
 SHORT_BYTES: Final = 64 << 10
 """A short range reads no further value after this size."""
 SHORT_BLOCKS: Final = 512
@@ -67,7 +68,7 @@ def select_short(store: Store, request: RangeRequest, revision: int, keys: int =
 def short_response(
     store: Store, request: RangeRequest, whole: Slice, present: int, read_values: ReadValues
 ) -> tuple[bytes, bytes] | None:
-    """Return the serialized keys of the response, and its other fields; None if the values are too large or too cold."""
+    """Return the response's serialized keys and its other fields; None if the values are too large or slow to read."""
     count = len(whole.keys)
     if request.count_only or not count:
         return b"", summary(present, count)
@@ -149,7 +150,7 @@ def _keys(found: list[Found]) -> list[bytes] | None:
 
 
 def values_together(store: Store, found: list[Found]) -> list[bytes] | None:
-    """The `ReadValues` for the apply thread, which may wait for the disk."""
+    """The `ReadValues` for the state machine's own thread, which may wait for the disk."""
     if not found:
         return []
     with store.environment.reading(len(found)):

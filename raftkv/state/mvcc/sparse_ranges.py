@@ -3,9 +3,9 @@
     index     a  b  c  ·  ·  ·  ·  h  ·  ·  ·  ·  ·  n  ·  ·  q  r  s          · is a deleted key
     sparse            [d ──────────────────────────────────── q): h, n
 
-A read that walks over many deleted keys adds each slice at once, so reads that run side by side share one scan. A write
-only adds the keys that it creates. The next read *retires* the listed keys that were deleted. The latest retired keys
-are kept for reads at a slightly older revision, such as those that were waiting for their turn.
+A read that walks over many deleted keys adds each part of its walk at once, so reads that run side by side share one
+scan. A write only adds the keys that it creates. The next read *retires* the listed keys that were deleted. The latest
+retired keys are kept for reads at a slightly older revision, such as those that were queued.
 
 Invariant: a key that exists in a sparse range at any revision from `since` on is listed, or was retired with a later
 revision. Versions always come from the index, so a needless key in the list costs only time.
@@ -50,7 +50,8 @@ class SparseRange:
         since: reads at an older revision must walk the index.
         retired: deleted keys, each preceded by the revision of its deletion.
         last_retired: the highest of these revisions.
-        checked_at: the swept revision at which a read has last checked that the range is still sparse.
+        checked_at: the progress of compaction (`Compactor.swept_revision`) when a read last checked that the range is
+            still sparse.
     """
 
     start: bytes

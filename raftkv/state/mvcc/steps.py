@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 Steps = Generator[Any, None, T]
-"""A generator of this type only yields to allow a break, so the yielded values have no meaning."""
+"""A generator of this type only yields so that other work can run in between, so the yielded values have no meaning."""
 
 
 def result_of(steps: Generator[object, None, T]) -> T:

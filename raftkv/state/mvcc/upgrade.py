@@ -1,7 +1,8 @@
-"""Converts a data file of an earlier format when it is opened. All other code that writes knows only today's format.
+"""Converts a data file of an earlier format when it is opened. All other code writes only the current format.
 
-Up to cluster version 7, the file contained its index, and the set hash also covered the database `long_order`. Such a
-file lacks the record `SWEPT_KEY`. The databases of that index stay, empty, because `checking` requires them.
+Up to cluster version 7 (`raftkv.version`), the file contained its index, and the set hash (`schema.COUNTERS`) also
+covered the database `long_order`. Such a file lacks the record `SWEPT_KEY`. The databases of that index stay, empty,
+because `checking` requires them.
 """
 
 from __future__ import annotations

@@ -139,6 +139,7 @@ def check_queue(prefix: bytes) -> None:
 
 
 def _check_claim(claim: store_pb2.ClaimRequest) -> None:
+    """Check a worker's request to take (*claim*) jobs from a queue. `ClaimRequest` in store.proto has the fields."""
     check_queue(claim.prefix)
     if not claim.lease or claim.count + claim.ahead > CLAIMS_MAX:
         raise InvalidArgument(f"raftkv: a claim needs the ID of a lease, and takes at most {CLAIMS_MAX} jobs")

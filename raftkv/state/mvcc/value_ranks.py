@@ -1,4 +1,4 @@
-"""Lets a write sort more values than fit into memory. Every member must apply it, so the memory budget cannot refuse it.
+"""Lets a write sort more values than fit into memory. Every member must apply it, so none can refuse it.
 
 Beyond a part of the memory limit, only the start and a digest of each value are kept. Values with the same start are
 read again when they are compared. This changes only the time, and never the order.
@@ -61,7 +61,7 @@ class ValueOnDisk:
 
 
 class ValueRanks:
-    """Decides what one sort keeps of each value. `load` returns the value of a packed version."""
+    """Decides what one sort keeps of each value. `load` returns the value of an index entry (`schema.VERSION`)."""
 
     def __init__(self, load: Callable[[bytes], bytes]) -> None:
         self._load = load

@@ -1,4 +1,4 @@
-"""The database `revisions` while a commit has its transaction, so that single keys can still be read and written.
+"""Replaces the database `revisions` during a commit, so that single keys can still be read and written.
 
 earlier commits        the commit in progress      changes since it began
 a read transaction     a copy in memory            only in memory, until the next transaction begins
@@ -15,7 +15,7 @@ class ValuesInCommit:
     """Stands in for a cursor. It has only the methods that single keys need, so any other use fails at once.
 
     Args:
-        committing: the values in the transaction of the commit, by packed revision.
+        committing: the values in the transaction of the commit, by revision (`schema.REVISION`).
     """
 
     def __init__(self, environment: Environment, committing: Mapping[bytes, bytes]) -> None:

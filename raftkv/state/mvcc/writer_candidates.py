@@ -1,10 +1,10 @@
-"""Caches, for each shared lock in use, the keys that might belong to writers (`raftkv.pb.key_queue_requests`).
+"""Caches, for each read-write lock in use, the keys that might belong to writers (`raftkv.pb.key_queue_requests`).
 
     locks/a/  ──►  locks/a/475a (a writer), locks/a/475d (not read yet)
 
-Each put below a cached prefix adds its key. The next reader that enters the queue reads the added keys, and removes those
-that are no writers. Each value is therefore read once, however many readers follow. Like `creation_order`, the cache
-is never stored, and differs between nodes.
+Each put below a cached prefix adds its key. The next reader that enters the lock's queue reads the added keys, and
+removes those that are no writers. Each value is therefore read once, however many readers follow. Like
+`creation_order`, the cache is never stored, and differs between nodes.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class WriterCandidates:
         return candidates
 
     def put(self, key: bytes) -> None:
-        """Follow a put. An overwrite counts, too, because it can remove a mark or attach a lease."""
+        """Record a put. An overwrite counts, too: it can attach a lease, or remove a reader's mark from the value."""
         self._unread_changes += 1
         if self._unread_changes >= UNREAD_CHANGES_MAX:
             self.clear()
@@ -68,7 +68,7 @@ class WriterCandidates:
             self._key_count -= 1
 
     def delete_all(self, keys: Sequence[bytes]) -> None:
-        """Follow a deletion. The keys of a large one stay until they are read, so that it takes no longer."""
+        """Record a deletion. The keys of a large one stay until they are read, so that it takes no longer."""
         if len(keys) <= DELETIONS_MAX:
             for key in keys:
                 self.remove(key)
@@ -79,5 +79,5 @@ class WriterCandidates:
 
 
 def _queue_of(key: bytes) -> bytes:
-    """Return the prefix of the only queue in which a key can be a member; empty if there is none."""
+    """Return the prefix of the only queue in which a key can be a contender; empty if there is none."""
     return key[: key.rfind(b"/", -LEASE_NAME_BYTES_MAX - 1) + 1]

@@ -1,4 +1,9 @@
-"""The progress of compaction, the reads that hold it back, and the slices of its rounds."""
+"""The progress of compaction, the reads that delay it, and the bounded slices in which it runs.
+
+A *round* has three parts: the *walk* collects the written keys, the *pruning* removes their old versions from the
+index, and the *sweep* deletes the values. A *scan* of the index can replace the first two. The package's docstring has
+details.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +59,7 @@ class HistoryReader(Protocol):
 
 
 class Compactor:
-    """Removes the compacted records of a store. Other threads may only read its progress, and end a pin.
+    """Removes the compacted records of a store. Other threads may only read its progress, and leave `pinned`.
 
     Invariant: up to `swept_through`, each key has at most one record below the compact revision, and this record is no
     tombstone.

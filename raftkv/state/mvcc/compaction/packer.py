@@ -1,10 +1,10 @@
-"""Decides when the pages that the sweep has thinned out are packed (`pages`).
+"""Decides when the values on half-empty pages are *packed*: written again onto fewer pages (`pages`).
 
 Values lie in the order of their revisions. Without packing, one lasting value among short-lived ones would keep a page.
 
-A *pass* searches the revisions from which the sweep has deleted values. It begins after their commit, and only when
-enough of them are gone to pay for the search. To free a page, the values of up to `1 / gain_min` pages are copied, so
-the `Effort` rises as the store fills up.
+A *pass* searches the revisions from which compaction (its *sweep*) has deleted values. It begins after their commit,
+and only when enough of them are gone to pay for the search. To free a page, the values of up to `1 / gain_min` pages
+are copied, so the `PackingLevel` (`effort`) rises as the store fills up.
 """
 
 from __future__ import annotations
@@ -33,7 +33,9 @@ PASS_SHARE: Final = 1 / 2
 RECORDS_PER_PAGE_MAX: Final = 4
 """With the highest effort, a page counts as at most this many records, because the deleted ones might be the largest."""
 LEAVES_BEFORE: Final = 16
-"""A pass begins this much earlier, to fill the room at the end of the last one. That counts if compactions are small."""
+"""A pass begins this much earlier, to fill the unused space at the end of the last one. That counts if compactions are
+small.
+"""
 COPIES_PER_WORK: Final = 4
 PAGES_PER_WORK: Final = 2
 """Copying so many records, or searching so many pages, counts as one record of compaction."""
@@ -158,7 +160,9 @@ class Packer:
         return True
 
     def _search(self, work: _Pass) -> tuple[list[Run], bytes] | None:
-        """Return the runs for one slice, and the position after them; None at the end of the pass."""
+        """Return the runs of neighbouring pages to pack in one call, and the position after them; None at the end of
+        the pass.
+        """
         try:
             with PageFile(self._store.environment.path / DATA_FILE) as file:
                 ahead = leaves_from(file, work.position, before=work.leaves_before)

@@ -19,7 +19,7 @@ from raftkv.state.mvcc.lmdb_file import PageFile, Pair, leaf_bytes, leaf_room_by
 
 RUN_RECORDS_MAX: Final = 500
 RUN_PAGES_MAX: Final = 64
-"""A run ends at either limit. Writing it then takes about 2 ms. With shorter runs, more room is lost at their ends."""
+"""A run ends at either limit. Writing it then takes about 2 ms. With shorter runs, more space is lost at their ends."""
 PLACEHOLDER_SHARE: Final = 0.4
 """Two placeholders fit on a page, but not three. One keeps its page from being merged."""
 
@@ -63,7 +63,7 @@ def leaves_from(file: PageFile, position: bytes, *, before: int = 0) -> Iterator
 
 
 def sparse_runs(file: PageFile, leaves: Sequence[Leaf], gain_min: float) -> Iterator[Run]:
-    """Yield the runs among these leaves of which packing frees `gain_min`. The headers rule most others out."""
+    """Yield the runs among these leaves of which packing frees the share `gain_min`. Headers rule most others out."""
     shares = [file.free_bytes(leaf.number) / file.meta.page_bytes for leaf in leaves]
     start = 0
     while start < len(leaves):
@@ -76,7 +76,7 @@ def sparse_runs(file: PageFile, leaves: Sequence[Leaf], gain_min: float) -> Iter
 
 
 def _candidates(free_shares: Sequence[float], gain_min: float) -> int:
-    """Return how many of the first leaves have enough room together to be worth reading."""
+    """Return how many of the first leaves have enough unused space together to be worth reading."""
     if free_shares[0] < gain_min:
         return 0
     sums = enumerate(accumulate(free_shares), start=1)
@@ -96,7 +96,7 @@ def _best_run(file: PageFile, leaves: Sequence[Leaf], gain_min: float) -> Run | 
             room -= size
         pages += 1 + large_pages
         records += len(sizes)
-        # The room on the last page is lost, so a run that fills it is preferred to a slightly longer one.
+        # The unused space on the last page is lost, so a run that fills it is preferred to a slightly longer one.
         gain = count - packed + 4 * (1 - room / page_room)
         if count - packed >= gain_min * pages and gain > best_gain:
             best, best_gain = Run(leaves[0].low, leaf.high, leaves=count, pages=pages, records=records), gain

@@ -1,6 +1,7 @@
 """The work that remains of a round of compaction: keys to prune and values to delete, each in ascending order.
 
-Both are sorted in small parts, because a sort blocks all threads.
+The package's docstring explains the parts of a round: the walk, the pruning, the sweep, and the scan. Keys and values
+are sorted in small parts, because a sort blocks all threads.
 """
 
 from __future__ import annotations

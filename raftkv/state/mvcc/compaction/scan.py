@@ -2,6 +2,9 @@
 
 Reading an entry in the order of the index costs an eighth of finding a key by its value. Above all, the scan reads no
 values, which might have to come from the disk.
+
+This *scan* replaces the *walk*, which finds the keys by reading the values. The *sweep* then deletes the obsolete
+values.
 """
 
 from __future__ import annotations
@@ -73,7 +76,9 @@ def _changes_of(cursor: lmdb.Cursor[bytes], main: int) -> int:
 
 
 def plan_scan(store: Store, work: Round, start: bytes, last: int) -> None:
-    """Give a new round a scan for the records from `start` to `last`, unless a walk is faster, or keys are long."""
+    """Give a new round a scan for the records from `start` to `last`, unless a walk is faster, or there are
+    `long_keys`.
+    """
     long = store.long_keys
     if (long is not None and long.index.cursor.first()) or (due := extent_from(store, start, last)) is None:
         return
