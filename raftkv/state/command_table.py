@@ -2,6 +2,8 @@
 
 No column has a default, because a wrong one would fail silently: a command could be applied twice, ignore the quota, or
 be missing in the audit log. CONTRIBUTING.md lists the steps for a new command.
+
+proto/raftkv/pb/store.proto describes the commands that etcd lacks, such as `claim` and `jump`.
 """
 
 from __future__ import annotations
@@ -21,16 +23,16 @@ class ClientCommand:
     """A command that clients can send in a batch. The functions take its request, such as a PutRequest."""
 
     is_applied_once: bool
-    """Whether a repetition in a client session gets the first response, instead of being applied again."""
+    """Whether a client's retry gets the first response (`machine.sessions`), instead of being applied again."""
     changes_data: bool
-    """Whether it can change keys or users, and so counts as a write when members compare their histories."""
+    """Whether it can change keys or users, and so counts as a write when members compare logs (`raftkv.lineage`)."""
     adds_data: Callable[[Any], bool]
     """Whether a full store refuses it."""
     weight: Callable[[Any], int]
-    """The time to apply it, in plain puts."""
+    """The time to apply it, as a multiple of that of a put without options."""
     audited_method: str
     audited_fields: Callable[[Any], dict[str, Any]]
-    """What the audit log shows besides fields such as `key` and `lease`. `keys` lists the keys that it can change."""
+    """The audit log's fields besides `key`, `lease` and the like. `keys` lists the keys that the command can change."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

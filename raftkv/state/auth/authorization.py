@@ -3,6 +3,9 @@
 The rules are etcd's, including fixes from versions after 3.4. `prev_kv` needs read permission. A put with a lease needs
 write permission for all keys of the lease. A txn needs the permissions for both branches, including nested txns.
 
+raftkv adds the commands `increment`, `lock` and `claim`. With a claim, a worker takes jobs from a queue
+(`raftkv.pb.job_keys`). proto/raftkv/pb/store.proto describes all commands.
+
 Source: etcd 3.7 server/etcdserver/txn and apply_auth.go; its security advisories.
 """
 
@@ -85,7 +88,7 @@ def check_increment(rights: Rights, request: store_pb2.IncrementRequest, lease_i
 
 
 def check_lock(rights: Rights, request: store_pb2.LockRequest, lease_is_in: LeaseIsIn) -> None:
-    """A lock needs the permissions to read its queue, and to put its key with its lease."""
+    """A lock needs the permissions to read the keys below its prefix, and to put its key with its lease."""
     check_range(rights, request.prefix, end_of(request.prefix))
     check_put(rights, rpc_pb2.PutRequest(key=key_of(request.prefix, request.lease), lease=request.lease), lease_is_in)
 

@@ -24,6 +24,8 @@ class Caller(NamedTuple):
 
 
 NOBODY: Final = Caller()
+"""The caller of a request without a login."""
 STRANGER: Final = Caller("?", -1)
 """The caller of a request with an invalid token."""
 THE_NODE: Final = Caller(is_node=True)
+"""The caller of a request that the member makes itself."""

@@ -1,8 +1,8 @@
 """Stores login tokens by their digest, with the time of their last use.
 
 Tokens are replicated, so every member accepts them, and they survive the node that created them. Members regularly
-report which tokens were used, and tokens that are not used expire by the replicated clock. Members store only a digest
-of each token, and only the user who logged in has the token itself.
+report which tokens were used, and tokens that are not used expire by the replicated clock (`raftkv.state.lease`).
+Members store only a digest of each token, and only the user who logged in has the token itself.
 """
 
 from __future__ import annotations

@@ -19,14 +19,16 @@ deadline, then ID), and all keys of a lease are deleted in one revision.
 - A deposed leader cannot end a lease: nodes ignore an advance that was created in an earlier term than its log entry.
 - A leader's own clock can be up to half a second ahead of the replicated clock. Each deadline is therefore half a
   second later than the TTL requires. If no log entry can be committed, the replicated clock stops, too.
-- During a backlog, the clock in the log runs ahead of the applied one (`raftkv.node.lease_clock`).
-- While there are no leases, the leader advances the clock only for sessions and tokens.
+- While many committed entries wait to be applied, the clock in the log runs ahead of the applied one
+  (`raftkv.node.lease_clock`).
+- While there are no leases, the leader advances the clock only to expire client sessions (`machine.sessions`) and login
+  tokens.
 
 The TTL of a key must also run while the store is stopped. A lease that is granted with `countsStops` therefore gets an
 *expiry time*, in addition to its deadline. While there are such leases, each advance also contains the store's time
-(`raftkv.node.store_time`), which counts stops. The leader makes an advance directly after such a grant, and the TTL runs
-from there. The lease ends at its deadline or its expiry time, whichever comes first. A renewal removes the expiry time.
-A new leader makes its first advance at once, and linearizable reads wait for it.
+(`raftkv.node.store_time`), which includes the time while it was stopped. The leader makes an advance directly after
+such a grant, and the TTL runs from there. The lease ends at its deadline or its expiry time, whichever comes first. A
+renewal removes the expiry time. A new leader makes its first advance at once, and linearizable reads wait for it.
 
     validate   limits of TTLs                     clock     when the leader advances the replicated clock
     commands   grant, renew, revoke, advance      reading   time to live, list of leases

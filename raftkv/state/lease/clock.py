@@ -5,10 +5,11 @@
     replicated   ───┴───────────────────────┬──────────────────────┬────────────►
     leader's     ───/───────/───────/───────/───────/  at most LEAD_MAX_MS ahead
 
-A new leader first applies all entries of earlier terms. Its own clock then starts from the replicated clock, and adds
-the time that the host's monotonic clock measures. No time is counted twice, and time without a leader is not counted,
-so leases might outlive their TTL, but never end early. The leader's clock is at most `LEAD_MAX_MS` ahead. If no log
-entry can be committed, the replicated clock stops, too, because no lease can be renewed then.
+The *replicated clock* is a time in the replicated state, by which leases expire. An *advance* is a log entry that sets
+it. A new leader first applies all entries of earlier terms. Its own clock then starts from the replicated clock, and
+adds the time that the host's monotonic clock measures. No time is counted twice, and time without a leader is not
+counted, so leases might outlive their TTL, but never end early. The leader's clock is at most `LEAD_MAX_MS` ahead. If
+no log entry can be committed, the replicated clock stops, too, because no lease can be renewed then.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ ADVANCE_EVERY_MS = 250
 advance to the next election is not counted.
 """
 COARSE_EVERY_MS = 60_000
-"""Interval between advances while there are sessions or tokens, but no leases. Sessions and tokens usually live for
-minutes. If tokens have a short TTL, a shorter interval is used.
+"""Interval between advances while there are client sessions (`machine.sessions`) or login tokens, but no leases.
+Sessions and tokens usually live for minutes. If tokens have a short TTL, a shorter interval is used.
 """
 
 
@@ -49,7 +50,9 @@ class ClockView:
     coarse_every_ms: int = COARSE_EVERY_MS
     """Maximum interval between two advances of the replicated clock while there are no leases."""
     next_expiry_ms: int | None = None
-    """Wall-clock time at which the next lease of keys with a TTL ends; None if there is no such lease."""
+    """Wall-clock time at which the next lease ends whose TTL also runs while the store is stopped (the lease of *keys
+    with a TTL*); None if there is no such lease.
+    """
     wall_ms: int = 0
     """The last wall-clock time in the log, while there is such a lease."""
     awaits_wall_clock: bool = False

@@ -1,6 +1,8 @@
 """Applies commands of the log that grant, renew and revoke leases, and advance the replicated clock.
 
-They use the replicated clock (see `raftkv.state.lease`), not the host's, so the result is the same on every node.
+They use the replicated clock (see `raftkv.state.lease`), not the host's, so the result is the same on every node. An
+*advance* is the command that sets this clock. A lease that `countsStops` also gets an *expiry time* by the wall clock,
+so that its TTL runs while the store is stopped.
 
 Source: etcd 3.4 server/lease/lessor.go for the responses.
 """
@@ -65,7 +67,7 @@ def renew(store: Store, request: rpc_pb2.LeaseKeepAliveRequest) -> rpc_pb2.Lease
     """Renew a lease, so that its full TTL starts again. If the lease does not exist, the response has a TTL of 0."""
     leases = store.leases
     ttl_s = leases.ttl_of(request.ID)
-    # A lease that a jump has ended keeps its deadline, because its holder needs time to stop.
+    # A lease that `end_renewals` has ended after a restore keeps its deadline, because its holder needs time to stop.
     if ttl_s is not None and not (ttl_s == 0 and store.gaps.all):
         leases.renew(Lease(request.ID, ttl_s, _deadline_ms(leases.clock_ms, ttl_s)))
         store.mark_dirty()
@@ -135,7 +137,8 @@ def end_renewals(store: Store) -> None:
     """Give every lease its full TTL once more, and then a TTL of 0, so that its next renewal reports it as lost.
 
     A restore can revive a lock that was released later. If its former holder could renew the lease, the lock would
-    never be free. The leases of keys with a TTL keep their expiry time, and nobody renews the endless ones of caches.
+    never be free. The leases of keys with a TTL keep their expiry time, and no client renews the leases of cached keys
+    that never expire (`ENDLESS_S`).
     """
     store.begin()
     leases = store.leases

@@ -15,7 +15,8 @@ NO_SUCH_LEASE_TTL = -1
 
 
 class LeaseReads:
-    """Reads leases on the apply thread, so that responses reflect all applied entries. Headers get only `revision`.
+    """Reads leases on the state machine's thread, so that responses reflect all applied entries. Headers get only
+    `revision`.
 
     Args:
         check: raises PermissionDenied if a caller may not read the keys of the given leases.
@@ -41,7 +42,8 @@ class LeaseReads:
                 header=header,
                 ID=lease.id,
                 TTL=remaining_s,
-                # `end_renewals` stores a TTL of 0, which clients would take for a lease that does not exist.
+                # After a restore, `commands.end_renewals` stores a TTL of 0, which clients would take for a lease that
+                # does not exist.
                 grantedTTL=lease.ttl_s or max(remaining_s, 1),
                 keys=leases.keys(lease.id) if request.keys else (),
                 countsStops=request.kind and leases.expiries.get(lease.id) is not None,
@@ -59,7 +61,7 @@ class LeaseReads:
 
 
 def _remaining_s(lease: Lease, leases: Leases) -> int:
-    """Return the seconds for which the lease certainly exists. Its deadline might be a little later."""
+    """Return the seconds for which the lease certainly exists. Its deadline has a margin of `LEAD_MAX_MS`."""
     left_ms = lease.deadline_ms - leases.clock_ms
     if (expiry_ms := leases.expiries.get(lease.id)) is not None:
         left_ms = min(left_ms, expiry_ms - leases.expiries.clock.now_ms)

@@ -25,7 +25,7 @@ set. Nodes with the same applied index have the same state, which they check wit
     answers        applies one command                 unflushed    entries since the last LMDB commit
     sessions       deduplication of clients' writes    config       Bootstrap, StoreLimits
     users          users, roles, tokens                read_authorizer   checks permissions of reads
-    snapshot       sealed files, and installing one    members      the member table
+    snapshot       files with a checksum (seal)        members      the member table
     export         a sealed file for a client          alarms       alarms of members
     rules          how entries of earlier cluster versions are applied
     restoring      a new cluster from a saved snapshot
@@ -34,9 +34,9 @@ set. Nodes with the same applied index have the same state, which they check wit
     compound       increments, and txns with a lease
     settings       settings that all members share     successors   new IDs of members that have lost their data
     promised_votes  IDs of learners that were requested as voters
-    small_work     what the event loop may apply       write_cost   estimates the time of a write
-    slow_writes    logs writes that took long          backlog      results of renewals that wait
-    job_claims     hands out free jobs                 jumps        raises the revision after a restore
+    small_work     entries the event loop may apply    write_cost   estimates the time of a write
+    slow_writes    logs writes that took long          backlog      early results of lease renewals
+    job_claims     hands out jobs of queues            jumps        raises the revision after a restore
     replay         applies entries outside a node      skipping     entries that no member can apply
     etcd_snapshot  converts a snapshot of etcd         bbolt_file   reads etcd's database file
 

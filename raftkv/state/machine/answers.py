@@ -1,4 +1,8 @@
-"""Applies one command of a batch, and returns its response."""
+"""Applies one command of a batch, and returns its response.
+
+Besides etcd's requests, there are the commands of `compound` (counters and locks), `job_claims` (job queues), and
+`raftkv.state.lease.commands`.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +57,7 @@ class AppliedBatch:
     sequence: int
     answers: Sequence[Answer]
     cpu_s: Sequence[float] = field(default=(), compare=False)
-    """The CPU time of each command; 0 for small work and plain puts. Empty if the batch has only plain puts."""
+    """The CPU time of each command; 0 for those that are not timed (`slow_writes`). Empty for `plain_puts`."""
 
 
 def apply_command(

@@ -1,4 +1,4 @@
-"""The rule that tells the result of a committed renewal before the entries in front of it are applied.
+"""Predicts the result of a committed lease renewal before the unapplied entries in front of it (the *backlog*) run.
 
     applied state │ costly txn │ put │ revoke B │ costly txn │ renew A, B │
                   └──────────────── the backlog ──────────────────────────┘     A: certain, B: uncertain
@@ -7,12 +7,13 @@ Applying an entry can take seconds, but reading it is fast, and shows which leas
 if no entry of the backlog might
 
 - end or grant its lease,
-- move the replicated clock to the lease's deadline, which the certain renewals of the backlog put off,
+- move the replicated clock (`raftkv.state.lease`) to the lease's deadline, which the certain renewals of the backlog
+  put off,
 - change the permissions of its caller, or attach another user's key to the lease.
 
-A certain renewal has the same result now as in its turn, except for the revision in its header. The rule assumes that
-every command of the backlog might succeed or fail, so it also holds while one of them is half applied. It changes no
-state, and every member still applies every renewal.
+A certain renewal has the same result now as when it is applied, except for the revision in its header. The rule assumes
+that every command of the backlog might succeed or fail, so it also holds while one of them is half applied. It changes
+no state, and every member still applies every renewal.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ HARMLESS: Final = frozenset(
 
 
 class _Renewed(NamedTuple):
-    """A renewal in the backlog. `clock_ms` is the time of the last advance before it."""
+    """A renewal in the backlog. `clock_ms` is the time of the last advance of the clock before it."""
 
     entry_index: int
     clock_ms: int
@@ -70,11 +71,11 @@ class _Renewed(NamedTuple):
 
 
 class Backlog:
-    """What the committed entries up to `index` might do to leases, as far as they are not applied.
+    """The possible effects on leases of the committed, unapplied entries up to `index`.
 
     Args:
         applied_index: see `applied`. `add` continues with the next entry.
-        wanted: the (origin, incarnation) of the batches whose renewals are asked for.
+        wanted: the proposer of the batches whose renewals are asked for, as (origin, incarnation); see `origins`.
     """
 
     def __init__(self, applied_index: int, wanted: tuple[int, int]) -> None:
@@ -157,7 +158,8 @@ class Backlog:
             renewals.append(renewed)
 
     def _add_advance(self, advance: store_pb2.ClockAdvance, entry_term: int) -> None:
-        # The state machine ignores the advance of a deposed leader, and a coarse one while any lease exists.
+        # The state machine ignores the advance of a deposed leader, and a `coarse` one, made while there were no
+        # leases, if any lease exists.
         if advance.term == entry_term and not advance.coarse:
             self._clock_ms = max(self._clock_ms, advance.now_ms)
 
@@ -224,7 +226,7 @@ class Backlog:
 
 
 class _Marks(Generic[T]):
-    """A set whose items remember the last entry that has added them."""
+    """A set that stores with each item the last entry that has added it."""
 
     def __init__(self) -> None:
         self._indexes: OrderedDict[T, int] = OrderedDict()

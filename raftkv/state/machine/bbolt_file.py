@@ -109,7 +109,7 @@ class BboltFile:
         return None
 
     def _elements(self, root: _Span) -> Iterator[tuple[int, bytes, _Span]]:
-        """Yield the flags, the key and the place of the value of each record in a tree."""
+        """Yield the flags, the key and the location of the value of each record in a tree."""
         previous = b""
         for leaf, table in self._leaves(root):
             for number, (flags, position, key_bytes, value_bytes) in enumerate(_LEAF.iter_unpack(table)):

@@ -1,17 +1,17 @@
 """Decides when compacted records are removed from disk: requests have priority, but removal is faster than writing.
 
 For each new record, compaction checks more than one old record (`RECORDS_PER_RECORD`), and removes it if no read needs
-it. Between two jobs (log entries or reads), the apply thread removes a slice of old records, which takes about 1 ms, so
-a job usually waits for one slice at most. While idle, the thread removes more, with pauses that leave most of the
-processor to other threads.
+it. Between two jobs (log entries or reads), the state machine's thread (the *apply thread*) removes a slice of old
+records, which takes about 1 ms, so a job usually waits for one slice at most. While idle, the thread removes more, with
+pauses that leave most of the processor to other threads.
 
 The disk therefore does not fill up under permanent load. The removal is at most `OWED_SLICES_MAX` slices behind its
 schedule, plus the slices that the latest job has made due. A million compacted records are therefore gone before a
 million new ones are written. A fixed share of the thread's time would not always be enough, because the cost of puts
 and removals depends on the host and the data.
 
-While the thread is *busy* with many writes, a small round may wait for further compactions, because a large one changes
-fewer pages for each record.
+While the thread is *busy* with many writes, a small round of removal (`mvcc.compaction`) may wait for further
+compactions, because a large one changes fewer pages for each record.
 
 The schedule counts records and never measures time, so the same jobs always lead to the same schedule.
 """

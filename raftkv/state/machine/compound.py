@@ -1,4 +1,9 @@
-"""Commands that do the work of several requests of etcd's API. Watches and the history show ordinary puts and deletions."""
+"""Commands that do the work of several requests of etcd's API. Watches see ordinary puts and deletions.
+
+A lock is a *queue* of keys, one for each contender. In a read-write lock, each is a *reader* or a *writer*
+(`raftkv.pb.key_queue_requests`). The value of a counter is a number between a `head` and a `tail` (`IncrementRequest`
+in store.proto).
+"""
 
 from __future__ import annotations
 
@@ -92,7 +97,7 @@ def lock(store: Store, request: store_pb2.LockRequest) -> store_pb2.LockResponse
 
 
 def queue_length(store: Store, request: store_pb2.LockRequest, created: int) -> int:
-    """Return `LockResponse.key_count`. It depends on this node's caches, so no session may store it."""
+    """Return `LockResponse.key_count`. It depends on this node's caches, so `sessions` must not store it."""
     prefix, orders = request.prefix, store.derived.creation_orders
     if not created or _created_on(store, key_of(prefix, request.lease), request.lease) != created:
         return 0  # The response to a repeated request can name a key that was deleted since.
@@ -132,7 +137,7 @@ def is_behind_writer(store: Store, request: store_pb2.LockRequest, created: int)
 
 
 def _candidates(store: Store, prefix: bytes) -> Candidates | None:
-    """Return the possible writers of a queue; None if it is long, and no search by creation has cached its keys."""
+    """Return the possible writers of a queue; None if it is long, and `mvcc.creation_order` has not cached its keys."""
     cache = store.derived.writer_candidates
     if (candidates := cache.find(prefix)) is not None:
         return candidates

@@ -20,7 +20,9 @@ class Bootstrap:
     members: list[rpc_pb2.Member]
     membership: Membership
     removed: frozenset[int] = frozenset()
+    """The IDs of removed members."""
     branches: tuple[store_pb2.Branch, ...] = ()
+    """The points at which restores have begun a new history (`raftkv.net.timelines`)."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -40,6 +42,8 @@ class StoreLimits:
     they must be applied again if LMDB loses its transaction.
     """
     compact_records: int = 100
-    """Records per slice of compaction, which takes about 1 ms. A request might have to wait that long."""
+    """Records that compaction removes at a time, which takes about 1 ms. A request might have to wait that long."""
     cache_records_min: int = 200_000
-    """A store with this many records, whose start takes over a second, gets a cache and is checked by a child process."""
+    """A store with this many records, whose start takes over a second, gets a cache (`mvcc.start_cache`) and is checked
+    by a child process (`mvcc.checker`).
+    """

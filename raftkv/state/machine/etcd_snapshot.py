@@ -77,7 +77,8 @@ def convert_etcd_snapshot(path: Path, state: Path, *, progress: Callable[[str], 
 
 def _first_records(identity: int) -> records.Records:
     """Return the state machine's records for a converted state, which treat all its data as the result of log entry 1.
-    No log contains this entry, so members that join later get a snapshot.
+    No log contains this entry, so members that join later get a snapshot. `identity` serves as the ID of the cluster,
+    and as the mark of the first term (`raftkv.lineage`).
     """
     membership = Membership(voters=frozenset({identity}))
     first = records.first(Bootstrap(cluster_id=identity, members=[], membership=membership))

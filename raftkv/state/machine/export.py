@@ -5,7 +5,8 @@
     └─────────────────────────────────┴───────┴─────────────────────────────────────┴───────────────────────────────┘
     0                                          a multiple of 512 up to here ───────►                       32 bytes more
 
-etcdctl accepts a download whose length is a multiple of 512 plus 32 bytes. etcd's own files end with the same digest.
+A snapshot is *sealed* by a trailer with its checksum. etcdctl accepts a download whose length is a multiple of 512 plus
+32 bytes. etcd's own files end with the same digest.
 """
 
 from __future__ import annotations

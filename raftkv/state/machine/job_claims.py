@@ -1,7 +1,9 @@
-"""Hands out the oldest free jobs of a queue, with the same writes as a worker's own transaction.
+"""Hands out the oldest unclaimed (*free*) jobs of a job queue, with the same writes as a worker's own transaction.
 
-The store knows nothing of attempts, pauses or IDs. It stops at a job whose last attempt was not ended by its worker,
-because only a client can decide whether and when such a job may begin again.
+A worker *claims* the job `NAME/jobs/KEY` by creating `NAME/taken/KEY` on its lease. The *notes* of a job record its
+earlier attempts (`raftkv.client.scheduling.job_store`). `ClaimRequest` in store.proto describes the fields, such as
+`ahead`. The store does not interpret attempts, pauses or IDs. It stops at a job whose last attempt was not ended by its
+worker, because only a client can decide whether and when such a job may begin again.
 """
 
 from __future__ import annotations

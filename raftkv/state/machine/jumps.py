@@ -1,7 +1,8 @@
-"""The *jump*: one log entry that protects the clients of a history that is gone.
+"""The *jump*: one log entry that raises the revision after a restore, to protect the clients of the lost history.
 
-After `snapshot restore`, `backup restore`, `--force-new-cluster`, `migrate` and an only voter's start from a copy, clients
-might know revisions, fencing tokens and locks that the store lacks. The jump does two things:
+After `snapshot restore`, `backup restore`, `--force-new-cluster`, `migrate` and the start of a cluster's only voter
+from copied files, clients might know revisions, fencing tokens and locks that the store lacks. The jump does two
+things:
 
 - The revision jumps past all that any earlier history can have reached. The skipped revisions count as compacted
   (`raftkv.state.mvcc.gaps`), so a client that has seen one reads its keys again. The history before them stays.
@@ -42,7 +43,7 @@ WRONG_CLOCK: Final = "the new revision comes from the clock, which is wrong"
 
 @dataclass(frozen=True, kw_only=True)
 class Fencing:
-    """What an operator has chosen for a jump. The default protects all clients.
+    """The operator's options for a jump. The default protects all clients.
 
     Attributes:
         keeps_revision, keeps_leases: leave out a protection. That is safe only if no write is lost.
@@ -94,10 +95,10 @@ def revision_by_clock(wall_ms: int) -> int:
 
 
 def term_by_clock(wall_ms: int) -> int:
-    """Return the lowest term of a new timeline: the seconds since 2025; 0 if the time cannot be right.
+    """Return the lowest term after a restore: the seconds since 2025; 0 if the time cannot be right.
 
-    Patroni rejects every member of a cluster whose term has fallen. The cluster's ID stays the same after a force, and
-    when several members are restored from the same snapshot again.
+    Patroni rejects every member of a cluster whose term has fallen. The cluster's ID stays the same after
+    `--force-new-cluster`, and when several members are restored from the same snapshot again.
     """
     return (wall_ms - EPOCH_MS) // 1000 if revision_by_clock(wall_ms) else 0
 
@@ -114,8 +115,8 @@ def apply_jump(store: Store, jump: store_pb2.Jump) -> None:
 
 
 def _lead_of(store: Store, jump: store_pb2.Jump) -> int:
-    """Return how far the new revision must be ahead of the clock. That is 0 unless a clock was wrong, the cluster has
-    written faster than the clock, or an operator has asked for more.
+    """Return the *lead*: how far the new revision must be above `revision_by_clock`. That is 0 unless a clock was
+    wrong, the cluster has written faster than the clock, or an operator has asked for more.
 
     The lead is inherited and rounded, so that it is the same for the snapshots of one cluster. Their restores then
     still rise with the clock, in any order.

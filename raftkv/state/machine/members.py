@@ -30,7 +30,7 @@ from raftkv.raft.types import Entry, EntryKind, Membership, NodeId
 from raftkv.version import LEARNERS_MAX
 
 BRANCHES_MAX = 16
-"""A client of an older timeline counts all that it has seen as gone."""
+"""Number of `branches` that are kept. A client from before the oldest one treats all that it has seen as lost."""
 SOURCES_MAX = 16
 
 
@@ -41,13 +41,17 @@ class MemberTable:
     members: tuple[rpc_pb2.Member, ...] = ()
     removed: frozenset[NodeId] = frozenset()
     tie_breaker: store_pb2.TieBreaker | None = None
-    """The cluster's tie-breaker; None if none was ever set. An empty address means that it was removed."""
+    """A record outside the cluster that lets half of the voters continue (`raftkv.raft.tie_breaker`); None if none was
+    ever set. An empty address means that it was removed.
+    """
     branches: tuple[store_pb2.Branch, ...] = ()
-    """See `raftkv.net.timelines`. They are here so that a joining member has them before it has caught up."""
+    """The points at which a restore has begun a new history, or *timeline* (`raftkv.net.timelines`). They are here so
+    that a joining member has them before it has caught up.
+    """
     pending_jump: store_pb2.Jump | None = None
-    """See `raftkv.state.machine.jumps`."""
+    """The revision bump (*jump*) that the first leader after a restore must commit (`raftkv.state.machine.jumps`)."""
     sources: tuple[int, ...] = ()
-    """The IDs of the last clusters that were migrated into this one, so that their clients may follow."""
+    """The IDs of the last clusters that were migrated into this one, so that their clients accept this one."""
 
     def member(self, node: NodeId) -> rpc_pb2.Member | None:
         return next((member for member in self.members if node == member.ID), None)

@@ -2,9 +2,9 @@
 
 A node proposes a batch again if the leader changed and the first proposal might be lost, so the log can contain it
 twice. Each batch has the ID of the proposing member (`origin`), a number that increases with each start of this member
-(`incarnation`), and a sequence number. It also has a floor: the member will never again propose a batch with a lower
-sequence number. For each member, the state machine therefore stores only the floor and the applied sequence numbers
-above it.
+(`incarnation`), and a sequence number. It also has a floor (`settled_below`): the member will never again propose a
+batch with a lower sequence number. For each member, the state machine therefore stores only the floor and the applied
+sequence numbers above it.
 
 These records are part of the replicated state and of snapshots, and are never deleted.
 """

@@ -36,12 +36,13 @@ Batch = store_pb2.CommandBatch | store_pb2.BatchRequest
 
 @dataclass(slots=True)
 class SessionPuts:
-    """The puts of a batch that belong to one client session.
+    """The puts of a batch that belong to one client session, which deduplicates retries (`sessions`).
 
     Attributes:
         positions: position of each put in the batch.
         sequences: sequence number of each put in the session.
-        settled_below: the highest `Command.settled_below` of these puts.
+        settled_below: the highest `Command.settled_below` of these puts. The client retries no write with a lower
+            number.
     """
 
     positions: list[int] = field(default_factory=list)

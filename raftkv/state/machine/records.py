@@ -10,9 +10,9 @@
     "members"         MemberTable
     "alarms"          active alarms (`alarms`)
     "settings"        cluster settings (`settings`), if any were set
-    "origin/" + id    OriginRecord
+    "origin/" + id    OriginRecord, which deduplicates the proposals of a member (`origins`)
     "sessions"        number of sessions that were ever opened
-    "session/" + id   SessionRecord
+    "session/" + id   SessionRecord, which deduplicates the writes of a client (`sessions`)
     "auth", "auth/"…  users, roles and tokens (`users`)
     "expiry/"…        not written here, but by `raftkv.state.mvcc.expiries`
 
@@ -99,7 +99,9 @@ class Records:
     """The entries that were treated as empty."""
 
     def clock_view(self, leases: Leases) -> ClockView:
-        """Return the replicated clock, and whether leases, sessions or tokens need it to advance."""
+        """Return the replicated clock (`raftkv.state.lease`), and whether leases, sessions or tokens need it to
+        advance.
+        """
         is_counted = len(self.sessions) + len(self.tokens) > 0
         at = (self.applied.index, self.applied.term, leases.clock_ms, leases.next_deadline_ms)
         expiries = leases.expiries

@@ -18,7 +18,7 @@ def replay_entries(machine: StateMachine, entries: Sequence[Entry], *, last_revi
     state must not be continued with the same log.
 
     Raises:
-        EntryError: an entry needs a newer version of raftkv, or has met a bug.
+        EntryError: an entry needs a newer version of raftkv, or has triggered a bug.
         CorruptionError, DiskFullError, StorageError
     """
     machine.stop_at(last_revision)

@@ -69,7 +69,7 @@ def snapshot_status(
 
 
 def copy_state(path: Path, state: Path, *, skip_hash_check: bool, progress: Callable[[str], object] = str) -> bool:
-    """Copy the database in `path`, a saved snapshot or a data file, to the empty directory `state`.
+    """Copy the database in `path`, a snapshot (*sealed* by a trailer) or a data file, to the empty directory `state`.
 
     Returns whether the file was a snapshot. The data file of a member might lack the latest writes, which are only in
     its log.
@@ -104,7 +104,9 @@ def make_new_cluster(
 ) -> tuple[int, UserTable]:
     """Turn the state in a directory into the state of a new cluster, and sync it. Returns its ID and its users.
 
-    Its first leader completes `jump`. `is_checked` saves the check of a state that a state machine has just closed.
+    Its first leader completes `jump`, the revision bump after a restore (`jumps`). A `Branch` records where the new
+    history (*timeline*) leaves the old one (`raftkv.net.timelines`). `is_checked` saves the check of a state that a
+    state machine has just closed.
 
     Raises:
         CorruptionError, DataDirError, DiskFullError, StorageError

@@ -1,7 +1,8 @@
-"""The rules for log entries of earlier cluster versions. No other code that applies an entry asks for the version.
+"""The rules for log entries of earlier cluster versions (`raftkv.version`).
 
-A log cannot be converted, as a data file is (`raftkv.state.mvcc.upgrade`): members have applied different parts of it, and
-one that lags receives old entries later. Each entry therefore keeps the result that it had when it was written.
+No other code that applies an entry reads the version. A log cannot be converted, as a data file is
+(`raftkv.state.mvcc.upgrade`): members have applied different parts of it, and one that lags receives old entries later.
+Each entry therefore keeps the result that it had when it was written.
 
 Two fields appear only in old entries, so they need no version: `Branch.bump` (`apply_bump`), and `grantedAtMs` of a lease
 (`raftkv.state.lease.commands`).
@@ -24,7 +25,8 @@ from raftkv.state.mvcc.work_limit import WorkLimit, compares_too_much
 class WorkLimitBefore11(WorkLimit):
     """The rules for cluster versions below 11. Deleted keys count until they are compacted.
 
-    At a limit, the result can depend on the borders of slices, so these must never change.
+    At a limit, the result can depend on the borders of the slices in which keys are read (`mvcc.selection`), so these
+    must never change.
     """
 
     __slots__ = ()
@@ -109,18 +111,18 @@ class Rules:
     stores_roles: bool = True
     """Whether each change of the membership also sets `isLearner` in the member table."""
     salts_sessions: bool = True
-    """Otherwise, the ID of a session does not depend on the salt in its request."""
+    """Otherwise, the ID of a client session (`sessions`) does not depend on the salt in its request."""
     renews_answer_limit: bool = True
     """Whether a write in a session gets a small response even if other commands of its entry have used up the limit."""
     checks_member_commands: bool = True
     """Whether a command that only members create is refused if its caller is a client."""
     removes_oldest: bool = True
-    """Whether the oldest results, sessions and tokens give way to new ones. Otherwise, sessions refuse new data at
-    higher limits, and only the tokens of each user are limited.
+    """Whether the oldest results, sessions and tokens are deleted in favour of new ones. Otherwise, sessions refuse new
+    data at higher limits, and only the tokens of each user are limited.
     """
     counts_back_from_gaps: bool = True
-    """Whether a compaction at a skipped revision keeps as many writes as it would without the jump. Scripts subtract
-    from the present revision. Otherwise, it removes all history before the jump.
+    """Whether a compaction at a skipped revision keeps as many writes as it would without the revision bump of a
+    restore (`jumps`). Scripts subtract from the present revision. Otherwise, it removes all history before the bump.
     """
 
 
@@ -150,6 +152,8 @@ def rules_of(cluster_version: int) -> Rules:
 
 
 def apply_bump(store: Store, branch: store_pb2.Branch) -> None:
-    """At cluster version 12, a forced member raised the revision with its membership entry, and compacted all history."""
+    """At cluster version 12, `--force-new-cluster` raised the revision with its membership entry, and compacted all
+    history.
+    """
     if branch.bump:
         store.skip_compacted(branch.bump)

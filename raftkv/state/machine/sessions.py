@@ -4,10 +4,10 @@ A client opens a session through the log, and numbers its writes. If it gets no 
 to any node, and the state machine returns the stored result. Each write also carries the lowest number that the client
 might still repeat (`settled_below`). Results with lower numbers are deleted.
 
-Sessions are part of the replicated state and of snapshots, and expire by the replicated clock. A client that exits leaves
-its last results behind, so two limits keep all sessions small enough for the smallest member:
+Sessions are part of the replicated state and of snapshots, and expire by the replicated clock (`raftkv.state.lease`). A
+client that exits leaves its last results behind, so two limits keep all sessions small enough for the smallest member:
 
-    too much memory in    what gives way, least recently used first    a repeated write then gets
+    too much memory in    what is deleted, least recently used first   a repeated write then gets
     large results         the large results of a session               "the write was made"
     everything else       the whole session                            `SessionExpired`
 
@@ -82,7 +82,7 @@ class Session:
     settled_below: int = 1
     answers: dict[int, tuple[int, int | bytes]] = field(default_factory=dict)
     """The stored results by sequence number. Each is a pair of the command's checksum and the result: the revision for
-    a plain put, otherwise an encoded `Answer`.
+    a put without `prev_kv`, otherwise an encoded `Answer`.
     """
     answer_bytes: int = 0
     user: str = ""
@@ -212,7 +212,8 @@ class Sessions:
         sessions: the existing sessions, by ID.
 
     Attributes:
-        entry_index: the index of the log entry that is being applied; 0 if it has the rules below cluster version 14.
+        entry_index: the index of the log entry that is being applied; 0 if it has the rules below cluster version 14
+            (`rules`).
         result_count: number of stored results. Code that adds to `Session.answers` itself must raise it.
     """
 
@@ -292,8 +293,8 @@ class Sessions:
         self._large_bytes -= large_bytes - session.large_bytes
 
     def keep(self, session: Session, command: store_pb2.Command, answer: Answer) -> None:
-        """Store the result of a write in its session. The large results of other sessions can give way at once, because
-        one log entry can have more of them than fit.
+        """Store the result of a write in its session. The large results of other sessions can be deleted at once,
+        because one log entry can have more of them than fit.
         """
         room = KEPT_ANSWER_BYTES_MAX if self.entry_index else ALL_ANSWER_BYTES_MAX - self._answer_bytes
         answer_bytes, large_bytes = session.answer_bytes, session.large_bytes
@@ -305,7 +306,7 @@ class Sessions:
             self._drop_large_results(spared=session)
 
     def keep_puts(self, puts: PlainPuts, revisions: range, now_ms: int) -> None:
-        """Store the revisions of plain puts in their sessions, which must exist."""
+        """Store the revisions of puts without options (`plain_puts`) in their sessions, which must exist."""
         answers = list(zip(map(check_of_put, puts.keys, puts.values), revisions, strict=True))
         for session_id, numbered in puts.sessions.items():
             session = self.used(session_id, now_ms)

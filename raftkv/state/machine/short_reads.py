@@ -1,4 +1,7 @@
-"""Answers many short requests in one step. `raftkv.server.calls.long_reads` schedules long reads."""
+"""Answers many short requests in one step. `raftkv.server.calls.long_reads` schedules long reads.
+
+A read is *short* if it needs no pause for other work: a single key, or a range with few keys (`mvcc.short_ranges`).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The way out of a committed entry that no member can apply: an error that names it, and `--skip-entry`.
+"""Recovery from a committed entry that no member can apply: an error that names it, and `--skip-entry`.
 
     applying fails ─► EntryError ─► the operator passes INDEX:CHECKSUM ─► a placeholder replaces the entry's data
 
@@ -72,7 +72,7 @@ def replaced_entry(entry: Entry) -> EntryName | None:
 
 
 def original_checksum(entry: Entry) -> int:
-    """Return the CRC-32 of the data that the leader has appended, so that a skip does not count as another history."""
+    """Return the CRC-32 of the data that the leader has appended, so that a skip does not look like a diverged log."""
     return (replaced_entry(entry) or _name_of(entry)).checksum
 
 

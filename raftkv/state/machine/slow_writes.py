@@ -1,8 +1,8 @@
 """Times the writes, logs and counts those that take long to apply, and names the user if the write itself was the cause.
 
-A write is *costly* if the apply thread's CPU time for it exceeds the limit. Any other slow write has waited for a
-processor or the disk, which is not its user's fault. Other work between the steps of a write does not count. Small work
-and plain puts are not timed, because they take a few milliseconds at most.
+A write is *costly* if the CPU time for applying it exceeds the limit. Any other slow write has waited for a
+processor or the disk, which is not its user's fault. Other work between the steps of a write does not count. Commands
+on the event loop (`small_work`) and puts without options are not timed, because they take a few milliseconds at most.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 The new ID is computed from the old one. A node that crashes during its replacement can therefore compute the new ID
 without any data, and find out that it was already replaced.
+
+A learner has a *promised vote* if it was added in order to become a voter (`promised_votes`).
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Schedules the work that the state machine defers, in slices between the jobs of the apply thread.
+"""Schedules the work that the state machine defers, in small slices between its jobs (log entries and reads).
 
-In the order of their priority, the slices delete expired sessions and write the tombstones of large deletions,
-remove compacted records, and pack their pages. None of them changes the result of a read or of a log entry, so each member follows its own
+In the order of their priority, the slices delete expired client sessions (`sessions`) and write the tombstones of large
+deletions, remove (*sweep*) compacted records in *rounds*, and *pack* the remaining ones onto fewer pages
+(`mvcc.compaction`). None of them changes the result of a read or of a log entry, so each member follows its own
 schedule.
 """
 

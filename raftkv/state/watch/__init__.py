@@ -5,7 +5,7 @@ no sockets, clocks or threads.
                 │ Hub.live                            │ Hub.caught_up
                 ▼                                     ▼
          ┌─ live group ─────────┐   falls    ┌─ cohorts, by the revision at which they continue ─┐
-         │ dict: single keys    │ ─ behind ─►│  take turns to read history; one picks up others  │
+         │ dict: single keys    │ ─ behind ─►│  take turns to read history; one absorbs others   │
          │ interval index:      │◄─ has ─────│  whose revision it reaches                        │
          │ ranges               │   caught up│                                                   │
          └──────┬───────────────┘            └─────────────────────────────────▲─────────────────┘
@@ -13,14 +13,16 @@ no sockets, clocks or threads.
                 ▼                                                              │ has room again
          one outbox per stream, limited in bytes ──► the stream's writer, at the client's speed
 
-A watcher is live, behind or parked. A live watcher gets changes as they are applied. A watcher that is behind reads the
-history in slices, and log entries are applied between two slices. A watcher is parked while its client reads too
-slowly, and a parked watcher needs no memory besides its queue of responses. Each watcher stores the first revision that
-it has not received, so it misses no change when it becomes live, falls behind or is parked. If a compaction removes
-changes that a watcher has not received yet, the watch ends, and the client gets the compact revision.
+A watcher is *live*, *behind* or *parked* (paused). A live watcher gets changes as they are applied. A watcher that is
+behind reads the history in slices, and log entries are applied between two slices. A watcher is parked while its client
+reads too slowly, and a parked watcher needs no memory besides its queue of responses. Each watcher stores the first
+revision that it has not received, so it misses no change when it becomes live, falls behind or is parked. If a
+compaction removes changes that a watcher has not received yet, the watch ends, and the client gets the compact
+revision.
 
-A cohort that wants few of the changes finds them in the index (`change_search` in `raftkv.state.mvcc`), so a quiet watch
-resumes at once after any amount of history. Otherwise, cohorts scan the history, and share that work.
+A *cohort* is the watchers that are behind and continue at the same revision. A cohort that wants few of the changes
+finds them in the index (`change_search` in `raftkv.state.mvcc`), so a quiet watch resumes at once after any amount of
+history. Otherwise, cohorts scan the history, and share that work.
 
 A client gets all events of one revision in a single response, unless it allows raftkv to split large responses into
 fragments. While a client reads too slowly, events of later revisions are added to the waiting response, so the client
@@ -38,7 +40,8 @@ form a separate group, which reads the deletions from the history (`bulk_deletio
     held_events      memory of events that many share
 
 Each call of `Hub.step` does a limited amount of work, whatever the clients do. Large events take their memory from
-the member's budget. A watcher waits until its events of one revision fit, and ends with a reason if they never can.
+the member's budget (`raftkv.system.memory_budget`). A watcher waits until its events of one revision fit, and ends with
+a reason if they never can.
 
 Source: etcd. The test tests/server/services/test_watch.py compares raftkv's watch responses with those of etcd. The groups of
 live watchers and the cohorts are modelled on etcd's synced and unsynced groups.

@@ -1,8 +1,10 @@
 """The watchers that must read the history, and the order in which they may.
 
-Every second turn goes to the cohort that is furthest behind, and it picks up the others as it reaches them. Any number of
-watchers therefore costs at most about two passes over the history. The other turns go round, so a watcher that needs
-little does not wait for one that needs much. No turn looks at all cohorts, because each watcher can have its own.
+A *cohort* is the watchers that continue at the same revision. In each *turn*, one cohort reads a bounded slice of the
+history: by a *scan* of all changes, or by a *search* of the index for its keys (`change_search`). Every second turn
+goes to the cohort that is furthest behind, and it absorbs the others as it reaches them. Any number of watchers
+therefore costs at most about two passes over the history. The other turns are round-robin, so a watcher that needs
+little does not wait for one that needs much. No turn visits all cohorts, because each watcher can have its own.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ TURN_REVISIONS: Final = 50
 SEARCHED_KEYS_MAX: Final = 200_000
 """Limit of the keys in the searches of all waiting cohorts. Beyond it, a search begins anew in each turn."""
 LISTING_CHOICES: Final = 32
-"""A large cohort returns after each turn, so only this many of its ranges are candidates for the listing."""
+"""A large cohort returns after each turn, so only this many of its ranges are candidates for `_RangeListing`."""
 
 
 class Run:
@@ -65,7 +67,7 @@ class _RangeListing:
 
 
 class Cohorts:
-    """Groups of watchers that wait for their turn. A *cohort* has all that continue at the same revision."""
+    """Groups of watchers that wait for their turn. Each group is one cohort."""
 
     def __init__(self, new_delivery: Callable[[], Delivery]) -> None:
         self._new_delivery = new_delivery
@@ -173,7 +175,7 @@ class Cohorts:
 
 
 def _with_search(run: Run) -> Run:
-    """A live reader gets none: it reads a large deletion, which might be compacted."""
+    """Give a run a search, unless its reader `is_live`: that one reads a large deletion, which might be compacted."""
     search, ranges = run.reader.search, run.group.ranges
     if not run.reader.is_live and (search is None or search.ranges != ranges):
         run.reader.search = ChangeSearch(ranges)

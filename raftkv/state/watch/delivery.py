@@ -1,7 +1,8 @@
 """Collects the events of one revision for a group of watchers, then queues them on the watchers' streams.
 
-A watcher gets a revision whole, so its events must fit into the memory budget. If they find no room now, the watcher
-*starves*: it holds nothing, and reads the revision again later. If they remain too large, the hub ends the watch.
+A watcher gets a revision whole, so its events must fit into the node's memory budget (`raftkv.system.memory_budget`).
+If they do not fit now, the watcher *starves*: it keeps no events, and reads the revision again later. If they remain
+too large, the `Hub` ends the watch.
 """
 
 from __future__ import annotations
@@ -33,9 +34,10 @@ class Delivery:
     being delivered.
 
     Args:
-        park: called with a watcher whose stream has a full outbox, and the revision at which the watcher must continue.
+        park: pauses a watcher whose stream has a full outbox (its queue of responses). It also gets the revision at
+            which the watcher must continue.
         read_again: called with the same arguments if a watcher needs previous values, but these were not read.
-        starve: called with the same arguments, and the size of the watcher's events so far, which have found no room.
+        starve: called with the same arguments, and the size of the watcher's events so far, which did not fit.
     """
 
     def __init__(
@@ -110,7 +112,7 @@ class Delivery:
         yield 1
 
     def _count(self, group: WatcherGroup, revision: int) -> Pieces:
-        """Take memory for the latest events. Without room, keep at most one watcher, which might fit alone."""
+        """Take memory for the latest events. If there is none, keep at most one watcher, which might fit alone."""
         more, self._uncounted_bytes = self._uncounted_bytes, 0
         if self._reservation.try_add(more, may_exceed=True):
             return

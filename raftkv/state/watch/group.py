@@ -1,4 +1,7 @@
-"""A group of watchers that have received the same part of the history, with an index by watched key."""
+"""A group of watchers that have received the same part of the history, with an index by watched key.
+
+A *live* group is up to date. Any other one is still reading the history.
+"""
 
 from __future__ import annotations
 

@@ -8,7 +8,9 @@ from raftkv.system.memory_budget import MemoryBudget, Use
 
 
 class HeldEvents:
-    """Counts `size_bytes` as unread responses until the creator and each caller of `retain` have called `release`."""
+    """Counts `size_bytes` in the node's memory budget until the creator and each caller of `retain` have called
+    `release`.
+    """
 
     __slots__ = ("_holders", "_reservation")
 

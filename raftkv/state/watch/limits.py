@@ -9,8 +9,9 @@ from dataclasses import dataclass
 class WatchLimits:
     """Limits for the memory and the time that the watches of a node use. Sizes are in bytes.
 
+    An *outbox* is the queue of responses for one stream, and a *slice* the part of the history that is read at a time.
     `deliveries_per_step` limits each kind of work in one call of `Hub.step`. A delivery is one revision for one
-    watcher, and takes a few microseconds. After collecting `events_gathered` events of one revision, the hub checks
+    watcher, and takes a few microseconds. After collecting `events_gathered` events of one revision, the `Hub` checks
     whether they still fit into the outboxes.
     """
 

@@ -66,8 +66,10 @@ class Watcher:
         tolerated_revision: the compact revision, if the client has asked to start there; else 0. This watch may start
             at the compact revision even if older data lacks the deletions at this revision.
         has_progress: whether the watch got a response since the last progress notification.
-        notification: number of the watch's last progress notification in its outbox; 0 if it has had none.
-        group: the watcher's group; None while the watcher is parked.
+        notification: number of the watch's last progress notification in its stream's queue (`outbox`); 0 if it has had
+            none.
+        group: the watcher's group; None while the watcher is paused, because its client reads too slowly or memory is
+            short.
     """
 
     __slots__ = (
