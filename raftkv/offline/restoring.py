@@ -10,8 +10,8 @@ A restore builds the new data directory in a hidden scratch directory, which it 
     NAME/.restoring     if NAME exists, because it is usually the volume of a container. Its files are moved up at the
                         end, raftkv.json last.
 
-The scratch directory is also the mark of an unfinished restore. It stays after an interruption, and a node refuses to
-start with an empty store until another restore has finished.
+The scratch directory is also the *mark* by which an unfinished restore is recognized. It stays after an interruption,
+and a node refuses to start with an empty store until another restore has finished.
 """
 
 from __future__ import annotations
@@ -71,10 +71,11 @@ def restore(
 
     Args:
         path: a saved snapshot, or, with `skip_hash_check`, the data file in the data directory of a stopped member.
-        config: flags of the new member. Its `skip_entry` applies to the log of the stopped member.
+        config: flags of the new member. Its `skip_entry` (`--skip-entry`) applies to the log of the stopped member.
         skip_hash_check: accept a file without a digest at its end.
         without_log: accept a data file whose log is lost or damaged. Without its log, a data file lacks the last writes.
-        fencing: must be the same for every member. By default, all clients are protected.
+        fencing: options for the *jump*, the log entry that raises the revision and ends the renewal of leases after a
+            restore (`raftkv.state.machine.jumps`). They must be the same for every member. By default, it does both.
         progress: receives a line that describes the current step.
 
     Raises:
@@ -118,7 +119,9 @@ class NewDataDir:
 
 
 def _keep_closed(data_dir: Path, users: UserTable) -> None:
-    """If the users show that their cluster has required certificates, record that as a closed run does."""
+    """If the users show that their cluster has required client certificates, create the file that makes the new member
+    require them, too (`raftkv.config.exposure`). *Logins* are the users of login files (`raftkv.net.login_file`).
+    """
     logins = sorted(filter(LOGIN_USER.fullmatch, users.users))
     if logins:
         log.warning(LOGINS_RESTORED, ", ".join(logins))
@@ -287,7 +290,7 @@ def _open_copy(data_dir: Path, state: Path, skips: Skips) -> StateMachine:
 def snapshot_of_member(data_dir: Path, scratch: Path, skips: Skips = NO_SKIPS) -> Iterator[Iterator[bytes]]:
     """Yield a snapshot of a stopped member in pieces, like `raftkv snapshot save`, without changing its data.
 
-    `scratch` is an existing directory with room for a temporary copy of the database.
+    `scratch` is an existing directory with space for a temporary copy of the database.
 
     Raises:
         DataDirError: the member is running, or `data_dir` is not a data directory.

@@ -1,4 +1,8 @@
-"""Reads which history a stopped member has, as far as its data can still be read."""
+"""Reads which history a stopped member has, as far as its data can still be read.
+
+A history is identified by its *lineage*: the terms of the log, each with a random mark of its leader
+(`raftkv.lineage`).
+"""
 
 from __future__ import annotations
 
@@ -66,7 +70,7 @@ def read_stored_data(data_dir: Path) -> StoredData:
         found.identity, first_term = DataDir.identity_in(data_dir), DataDir.first_term_in(data_dir)
     with suppress(StorageError):
         found.recorded_urls = PeerRecords(data_dir).urls
-    # The first term alone shows the cluster's founder.
+    # The mark of the first term alone identifies the cluster.
     lineage = Lineage(() if first_term is None else (first_term,))
     applied_index = write_index = 0 if first_term is None else 1
     has_state = False

@@ -1,6 +1,6 @@
 """Durable storage of a node: the write-ahead log with its entries and its vote, and the data directory around it.
 
-    DataDir       lock, identity and format of the directory; counts its runs                  data_dir
+    DataDir       lock, identity and format of the directory; counts the starts                data_dir
     WalWriter     thread of the log: one write and one sync for all saves that are queued      writer
     Wal           append, sync, compact; the order of disk operations                          wal
     replay        reads the log, and decides what is damaged; changes nothing                  recovery
@@ -9,7 +9,7 @@
     refusal       records that the data was refused, so that it stays refused                  refusal
     Fingerprint   tells the files from copies of them                                          fingerprint
     PeerRecords   ids of the peers' data: a peer that has lost its data must not vote          peer_records
-    FlightFile    lines of the flight record, limited in size                                  flight_file
+    FlightFile    the flight record, a size-limited log of the node's events                   flight_file
     FileSystem    the file operations that this package uses; tests replace the disk           files
 
 Files
@@ -33,8 +33,9 @@ Files
              RESET           a SnapshotMeta: the log restarts after it, and no earlier entry stays
              HEAD            where the previous segment ends; last index and term of the log at that point
 
-All numbers are little-endian, and all checksums are CRC-32 as computed by zlib. A record contains all saves that were
-written together. Records are atomic: after a crash, either all saves in a record exist, or none of them.
+All numbers are little-endian, and all checksums are CRC-32 as computed by zlib. A *save* is what Raft asks to store at
+one time: entries, the hard state, or both (`raftkv.raft.ready.Save`). A record contains all saves that were written
+together. Records are atomic: after a crash, either all saves in a record exist, or none of them.
 
 - Each segment has a new random salt. The salt ensures that old bytes in a reused file are never read as records, even
   if they are exactly where the next record would begin.

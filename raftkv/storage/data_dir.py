@@ -44,14 +44,15 @@ _NOT_DATA: Final = frozenset(
     {LOCK_FILE, _TEMPORARY, PEERS_TEMPORARY, SET_ASIDE, "lost+found", "fixtures", "flight", "fingerprint"}
 )
 """Files and directories with these names are not data of a member. `fixtures` contains self-signed certificates. The
-flight record in `flight` can cover several members that have used the directory one after the other.
+node's log of events in `flight` (`flight_file`) can cover several members that have used the directory one after the
+other.
 """
 _ETCDS: Final = "member"
 """A directory with this subdirectory is a data directory of etcd."""
 _FORMAT_FILE_BYTES_MAX: Final = 64 * 1024
 RUNS_KEPT: Final = 256
 """Number of run ids that are kept. A *run* lasts from opening the directory to closing it. A peer that has seen none of
-these runs can only compare incarnations.
+these runs can only compare their number, the `incarnation`.
 """
 
 RandomBytes = Callable[[int], bytes]
@@ -77,7 +78,9 @@ class _Description:
     run_ids: tuple[int, ...] = ()
     """The random ids of the last runs, oldest first."""
     first_term: Term | None = None
-    """The first term of the cluster, which identifies its history even if the log and the database are damaged."""
+    """The first term of the cluster, whose random mark (`raftkv.lineage`) identifies its history even if the log and
+    the database are damaged.
+    """
 
 
 class DataDir:

@@ -32,7 +32,7 @@ _NAME: Final = re.compile(r"(\d+)_(-?\d+)_(\d+)_(\d+)_[0-9a-f.]+")
 
 
 class Traits(NamedTuple):
-    """What a file system tells about a file. The device number is left out, because a remount can change it.
+    """The properties of a file that a copy changes. The device number is left out, because a remount can change it.
 
     Attributes:
         changed_us: the time of the inode's last change.
@@ -77,7 +77,9 @@ class Fingerprint:
         self.timeline = 0 if self._folder is None else _numbers_of(self._folder)[-1]
 
     def take(self, timeline: int) -> None:
-        """Durably make these files the original. `timeline` is one that the member still has to begin, or 0."""
+        """Durably make these files the original. `timeline` is the ID of a new history that the member still has to
+        begin, because its files were a copy (`raftkv.net.timelines`), or 0.
+        """
         with disk_errors(f"cannot write {self._path}"):
             try:
                 self._adopt(self._folder or self._create(), timeline)

@@ -3,11 +3,11 @@
     <data-dir>/flight/0000000000000004.jsonl     the older half
                       0000000000000005.jsonl     active segment; when it is full, the oldest is removed
 
-The flight record explains failures, so it must work during them, and never cause one. `append` only queues a line. If
-the disk hangs, only the thread waits; if it is full or broken, the thread tries again later. The newest lines are
-always in memory. Lines are written at once, so they survive the end of the process. They are synced a second later,
-because a sync during a failover would delay the syncs of the write-ahead log. Readers skip lines that a crash has left
-incomplete.
+The *flight record* is a node's log of events such as elections, for `raftkv why`. It explains failures, so it must work
+during them, and never cause one. `append` only queues a line. If the disk hangs, only the thread waits; if it is full
+or broken, the thread tries again later. The newest lines are always in memory. Lines are written at once, so they
+survive the end of the process. They are synced a second later, because a sync during a failover would delay the syncs
+of the write-ahead log. Readers skip lines that a crash has left incomplete.
 """
 
 from __future__ import annotations

@@ -148,7 +148,9 @@ def _item(kind: ItemKind, body: bytes) -> tuple[bytes, ...]:
 
 
 def save_items(save: Save) -> list[bytes]:
-    """Encode a save as items, in the order in which a reader must apply them."""
+    """Encode a `Save` (the entries and the hard state that Raft asks to store) as items, in the order in which a reader
+    must apply them.
+    """
     parts: list[bytes] = []
     if save.reset_to is not None:
         parts += reset_item(save.reset_to)

@@ -39,8 +39,8 @@ def _give(data_dir: Path, user: int, group: int) -> None:
 
 
 def advice_for(data_dir: Path, refused: str | Path) -> str:
-    """Return what to do about a file that cannot be opened, if it belongs to another user; otherwise an empty string."""
-    # A file in a foreign directory cannot even be looked at.
+    """Return advice for a file that cannot be opened, if it belongs to another user; otherwise an empty string."""
+    # A file in a foreign directory does not even allow `stat`.
     found = next((path for path in (Path(refused), *Path(refused).parents) if os.path.exists(path)), None)
     if found is None or not found.is_relative_to(data_dir) or (owner := found.stat().st_uid) == os.geteuid():
         return ""

@@ -4,15 +4,17 @@ returns with an older copy, it must not vote again.
 A member's id is computed from its URLs. A member with an emptied or restored disk therefore returns under its old id,
 and could vote and acknowledge a second time in the same term. A member cannot notice that it has lost data, but its
 peers can. Before a node accepts messages from a peer, `record_identity` stores the id of the peer's data directory, how
-often that directory was opened (its incarnation), and the random id of this run. When the peer connects again, it sends
-the ids of its earlier runs, too. A comparison with the stored values shows what has happened to its data:
+often that directory was opened (its incarnation), and the random id of this *run* (start). When the peer connects
+again, it sends the ids of its earlier runs, too. A comparison with the stored values shows what has happened to its
+data:
 
     another data directory                the peer has lost its data
     a lower incarnation                   an older copy was put back
     another run at the same incarnation   an older copy was put back, and was perhaps started several times since
 
 The file also has the peer URLs of the other members. A member whose state is damaged uses these URLs to find the other
-members. And it has a hash of each peer's first members, by which a peer with an empty disk recognizes its own flags.
+members. It also has a hash of each peer's `--initial-cluster`, by which a peer with an empty disk recognizes its own
+flags.
 
 These records cannot detect a restored copy that was taken during the peer's last recorded run.
 `raftkv.server.lineage_guard` detects that case by comparing the logs.

@@ -2,8 +2,8 @@
 
 A damaged record has one of these meanings:
 
-- If the segment has a successor, the log is corrupt, because the successor says where the segment ended.
-- If a later record of the segment says that the damaged record had been synced, the log is corrupt.
+- If the segment has a successor, the log is corrupt, because the successor records where the segment ended.
+- If a later record of the segment shows that the damaged record had been synced, the log is corrupt.
 - Otherwise, the damaged record is the torn tail of a write that was never synced.
 """
 
@@ -51,7 +51,9 @@ class Segment:
 
 @dataclass(slots=True)
 class LogState:
-    """The log as far as it was read. Entries up to `missing_to` were in deleted segments, so `base` must cover them."""
+    """The log as far as it was read. `base` is the snapshot after which it begins. Entries up to `missing_to` were in
+    deleted segments, so `base` must cover them.
+    """
 
     base: SnapshotMeta = field(default_factory=SnapshotMeta)
     hard_state: HardState = field(default_factory=HardState)

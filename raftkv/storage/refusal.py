@@ -1,4 +1,7 @@
-"""Records in a data directory that its data must not be used again, so that a restart does not undo a refusal."""
+"""Records in a data directory that its data must not be used again, so that a restart does not undo a refusal.
+
+Data is *refused* if it is lost or outdated, if its log has diverged from the cluster's, or if its member was removed.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,9 @@ def recorded_refusal(data_dir: Path) -> DataLostError | MemberRemovedError | Non
 
 
 def clone_mark(data_dir: DataDir) -> Path:
-    """Return the file that exists if this data has run beside its original. It has no effect at the member's address."""
+    """Return the file that exists if this data is a copy (*clone*) that was started while the original member ran. It
+    prevents a start, except at the member's own peer URL.
+    """
     return data_dir.path / f".clone-of-{data_dir.identity.member_id:x}"
 
 

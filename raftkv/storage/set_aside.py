@@ -49,7 +49,7 @@ def set_aside(data_dir: Path, *, kind: str, reason: str) -> Path | None:
     Returns the subdirectory; None if there was no data.
 
     Args:
-        data_dir: certificates and the flight record in it are not moved.
+        data_dir: certificates and the node's log of events (`flight_file`) in it are not moved.
         kind: a word that becomes part of the subdirectory's name.
         reason: the complete error message, which is stored with the data.
 
