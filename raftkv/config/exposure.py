@@ -1,4 +1,4 @@
-"""Which ports of a member are open, judged by its settings alone. `raftkv.startup.exposure` decides whether it may start.
+"""Finds the open ports of a member from its settings alone. `raftkv.startup.exposure` decides whether it may start.
 
 A port is *open* if other hosts can reach it, and it is a client port without TLS, or a peer port that asks for no
 certificate. TLS without client certificates is the usual way for passwords, so it does not count as open. Ports for
@@ -25,8 +25,8 @@ class Protection(IntEnum):
 
 
 MARKS: Final = {Protection.CERTIFICATE: ".requires-certificates", Protection.TLS: ".requires-tls"}
-"""Files in the data directory that record the protection of a closed run, the strongest first. They are hidden, so they
-do not count as data, and empty, so they fit on a full disk.
+"""Files in the data directory that record the protection of a run without open ports, the strongest first. They are
+hidden, so they do not count as data, and empty, so they fit on a full disk.
 """
 
 

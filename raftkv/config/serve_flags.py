@@ -3,6 +3,9 @@
 To add a flag, add a row here, and a field with the default to `ServerConfig` in `settings.py`. The option, its
 environment variable, its key in the configuration file, its help and the check of its range follow from these two.
 `raftkv.cli.serve.etcd_flags` lists the flags of etcd that raftkv does not implement.
+
+The help texts use the terms of docs/glossary.md, such as *spare*, *tie-breaker*, *secret* and *jump*. A *drill* is a
+failover test with `raftkv drill`, and the *live page* is a node's built-in web page.
 """
 
 from __future__ import annotations
@@ -42,6 +45,7 @@ NUMBERS: Final = ("N", "BYTES", "MS", "SECONDS", "YEARS")
 LISTS: Final = ("HOSTS", "NAMES", "SUITES", "WHERE,...")
 RETENTION: Final = "HOURS|DURATION|N"
 EMPTY: Final = ""
+"""This and `ZERO` are patterns for `ServeFlag.unset`."""
 ZERO: Final = r"0+(ns|us|ms|s|m|h)?"
 
 

@@ -41,7 +41,7 @@ QUOTA_BYTES = 2 * 1024 * MEBIBYTE
 """The default size limit of the database, as in etcd."""
 ZONE_CHARACTERS_MAX = 64
 REPLACE_AFTER_S = 300.0
-"""Default time after which a spare replaces a voter that does not answer."""
+"""Default time after which a spare (a learner that is kept for this purpose) replaces a voter that does not answer."""
 
 
 def member_id(peer_urls: tuple[str, ...], token: str) -> NodeId:
@@ -91,7 +91,9 @@ class ServerConfig:
     initial_cluster_state: str = "auto"
     initial_cluster_token: str = DEFAULT_TOKEN
     list_id: int | None = None
-    """`cluster_id_of_urls` of the operator's flags, before a join or a rebuild has replaced `initial_cluster`."""
+    """`cluster_id_of_urls` of the operator's flags, before `initial_cluster` is replaced by a join or a rebuild (the
+    return as a new member after a loss of data).
+    """
     founded_ids: tuple[int, ...] = ()
     """The possible IDs of the cluster that `raftkv serve` would create alone with these flags and an empty disk."""
     starts_as_new: bool = False
@@ -102,7 +104,9 @@ class ServerConfig:
     """
     replace_after_s: float | None = None
     tie_breaker: str = ""
-    """Used only if the cluster has never had a tie-breaker. `raftkv.net.tie_breaker_address` has the format."""
+    """Address of a record outside the cluster that lets half of the voters continue. Used only if the cluster has never
+    had one. `raftkv.net.tie_breaker_address` has the format.
+    """
     tie_breaker_wait_ms: int = 0
     tie_breaker_trusted_ca_file: Path | None = None
     tie_breaker_cert_file: Path | None = None
@@ -211,7 +215,7 @@ class ServerConfig:
     def check_first_start(self, *, is_joining: bool = False, may_have_moved: bool = False) -> None:
         """Raises ConfigError unless the settings describe a new member. A member with data ignores `initial_*`.
 
-        With `may_have_moved`, the caller lets the cluster judge a `list_mismatch`.
+        With `may_have_moved`, a `list_mismatch` is no error: the caller asks the cluster whether this member has moved.
         """
         if self.force_new_cluster:
             raise ConfigError(
@@ -244,8 +248,10 @@ class ServerConfig:
 
     @property
     def requires_authentication(self) -> bool:
-        """Whether the member keeps authentication on. While a cluster moves to a secret, an open port with `--insecure`
-        still serves the clients that have no login. Loopback does not count, or a leftover flag would go unnoticed.
+        """Whether the member keeps authentication on, because its certificates are derived from `--secret-file`.
+
+        While a cluster migrates to that flag, a port without TLS still serves the clients that have no login, if
+        `--insecure` is set. Loopback does not count, or a leftover flag would go unnoticed.
         """
         plain = filter(is_plain, self.listen_client_urls + self.listen_client_http_urls)
         has_open_port = not all(is_loopback(host_of(url)) for url in plain)

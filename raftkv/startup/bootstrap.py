@@ -11,6 +11,9 @@ Until a new cluster has elected its first leader, its members can be restarted w
 
 A first member without data asks the others whether the cluster already exists. If so, it has lost its data
 (`rebuilding`), or it was removed and added again. It creates no cluster while one of them serves another cluster.
+
+A peer answers with a `Roster`: its member table, and a summary of its log (`claim`). The table's `branches` list the
+cluster's restores (`raftkv.net.timelines`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Decides the next step of a starting node. `decide` reads from top to bottom, and does no I/O."""
+"""Decides the next step of a starting node. `decide` reads from top to bottom, and does no I/O.
+
+Other members answer or call with a `Roster`: their member table, and a summary of their log (`claim`). Data is *set
+aside* by moving it out of use without deleting it. The *tie-breaker* is a record outside the cluster
+(`raftkv.node.tie_breaker`), whose existence shows that the cluster has run.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +48,7 @@ IF_ALL_ARE_EMPTY: Final = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Facts:
-    """What a starting node has found out.
+    """The findings of a starting node.
 
     Attributes:
         damage: the error that has shown that the data is damaged, outdated or missing.

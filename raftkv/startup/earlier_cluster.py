@@ -1,9 +1,10 @@
 """Prevents a member that has lost its data from creating its cluster a second time.
 
 A member that has created its cluster alone has no other member in its flags, so it cannot ask whether the cluster
-exists. It looks for a tie-breaker record instead, whose name contains the cluster ID that is computed from the flags.
-This works even if no member runs, for example after a power cut. Without a tie-breaker, the only evidence is a call
-from a running member, so the node waits briefly for such a call before it serves.
+exists. It looks for a tie-breaker record instead (`raftkv.node.tie_breaker`), which is stored outside the cluster. Its
+name contains the cluster ID that is computed from the flags. This works even if no member runs, for example after a
+power cut. Without a tie-breaker, the only evidence is a call from a running member, so the node waits briefly for such
+a call before it serves.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from raftkv.storage.set_aside import list_set_aside
 READ_S: Final = 5.0
 """Timeout for reading the names of the tie-breaker records."""
 GROWING_S: Final = 3.0
+"""Time to wait for a call from a former member, if this node has no data, and its cluster is meant to grow."""
 OTHER_HOSTS_S: Final = 1.5
 """Time to wait for a call from a former member. Running members call a missing member once a second, or every 50 ms if
 it is on their own host (`SAME_HOST_S`).
@@ -46,12 +48,12 @@ def former_members_s(config: ServerConfig, *, has_data: bool) -> float:
 
 
 def set_aside_error(config: ServerConfig) -> DataDirError | None:
-    """Return an error if data that was set aside shows that the cluster exists. It is a DataLostError if there are
-    other members, from which the data can be copied.
+    """Return an error if data that was set aside (`raftkv.storage.set_aside`) shows that the cluster exists. It is a
+    DataLostError if there are other members, from which the data can be copied.
     """
     all_kept = list_set_aside(config.data_dir)
     if all_kept and DataDir.identity_in(config.data_dir) is not None:
-        return None  # An interrupted rebuild has already given the directory to the new member.
+        return None  # An interrupted `rebuilding` has already given the directory to the new member.
     is_alone, own_ids = len(config.members_by_name) == 1, (config.cluster_id, config.cluster_id_of_urls)
     for kept in reversed(all_kept):
         with DataDir.locked(config.data_dir):

@@ -1,11 +1,11 @@
-"""A member is open to the network only by choice, and a closed one does not open by accident.
+"""A member is open to the network only by choice, and a *closed* one (without open ports) does not open by accident.
 
 Without `--insecure`, a member does not start with an open port (`raftkv.config.exposure`) if
 
 1. raftkv or one of its files has chosen the address. TLS without client certificates then counts as open, too;
 2. another of its ports asks for certificates; or
 3. it was closed in its last run. If it asked for certificates then, it must still do so. A restore records the same
-   for data with logins, or whose root can log in only with a certificate.
+   for data with users from `raftkv login create`, or whose root can log in only with a certificate.
 
 URLs that an operator has typed are a choice, as in etcd.
 
@@ -59,7 +59,7 @@ def _why_refused(port: Port, config: ServerConfig, last_run: Protection) -> str:
 def record_exposure(config: ServerConfig) -> None:
     """Record the protection of this run in the data directory, before a port opens. Only `--insecure` lowers it."""
     ports = network_ports(config)
-    if not ports and config.tls.derived is None:
+    if not ports and config.tls.derived is None:  # `derived` has the certificates from `--secret-file`.
         return  # A run on loopback, as for maintenance, keeps the record.
     present, last_run = _protection(ports, config), _recorded(config.data_dir)
     if present == last_run or (present < last_run and not config.insecure):

@@ -1,4 +1,8 @@
-"""Collects the facts for `decision.decide` from the data directory, the tie-breaker and the other members."""
+"""Collects the facts for `decision.decide` from the data directory, the tie-breaker and the other members.
+
+The *tie-breaker* is a record outside the cluster (`raftkv.node.tie_breaker`). A `Roster` is the member table with which
+another member answers or calls. `decision.Facts` describes each fact.
+"""
 
 from __future__ import annotations
 
@@ -177,7 +181,9 @@ def _depends_on_record(config: ServerConfig, facts: Facts) -> bool:
 
 
 def _with_earlier(config: ServerConfig, answers: Answers, earlier: Answers) -> Answers:
-    """Keep the earlier answer of a silent member that has served another cluster. It might only be restarting."""
+    """Keep the earlier answer of a member that no longer answers, if it has served another cluster. It might only be
+    restarting.
+    """
     if not earlier or config.initial_cluster_state != "new":
         return answers
     return [

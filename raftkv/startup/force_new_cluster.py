@@ -2,14 +2,18 @@
 
 The survivor begins a new term, as if a quorum had elected it, and appends entries that remove all other members. All
 older entries in its log count as committed. It then starts as usual, and new members can join. The cluster keeps its
-ID and its sessions. A removed member that starts again is told of its removal, and stops.
-If the removed members still serve as a cluster, `raftkv.server.history_conflicts` decides which side stops.
+ID, and its records of clients' writes for recognizing retries. A removed member that starts again is told of its
+removal, and stops. If the removed members still serve as a cluster, `raftkv.server.history_conflicts` decides which
+side stops.
 
-The new term has a mark of its own (`raftkv.lineage`), and is higher than the term in the tie-breaker's record. If
-another member has continued alone, it therefore stops when it finds the new term in the record.
+The new term has a random mark of its own (`raftkv.lineage`), and is higher than the term in the tie-breaker, a record
+outside the cluster (`raftkv.node.tie_breaker`). If another member has continued alone, it therefore stops when it finds
+the new term in the record.
 
-The last entry is a jump (`raftkv.state.machine.jumps`), because the others might have had later writes. All entries are
-applied here, because no client may find the member before the jump.
+The others might have had later writes. The last entry is therefore a *jump*, which bumps the revision and ends the
+leases (`raftkv.state.machine.jumps`). `Fencing` has its options. The jump begins a new *timeline*, by which clients
+notice lost writes (`raftkv.net.timelines`). All entries are applied here, because no client may find the member before
+the jump.
 
 Source: etcd, `createConfChangeEnts` in server/etcdserver/raft.go.
 """

@@ -3,8 +3,8 @@
     read the members ─► add this node as a learner ─► start it ─► it catches up ─► promote it
 
 Learners do not count for the quorum, so a node that never starts does no harm. An interrupted join continues when the
-command is repeated. If the cluster keeps a fixed number of voters (`raftkv cluster-size`), the node is a spare until
-the leader promotes it.
+command is repeated. If the cluster keeps a fixed number of voters (`raftkv cluster-size`), the node stays a learner (a
+*spare*) until the leader promotes it.
 """
 
 from __future__ import annotations
@@ -193,7 +193,7 @@ def client_to_join(config: ServerConfig, join: str, login: Login | None = None) 
     from raftkv.client.transport.login import login_of
 
     tls = _tls(config)
-    if config.peer_tls.derived is not None:  # The certificate logs in as root, and peers use TLS at any URL.
+    if config.peer_tls.derived is not None:  # With `--secret-file`, the certificate is root's, and TLS is always on.
         return AsyncClient(_endpoints(re.sub("(?i)http://", "", join), tls=True), timeout=CALL_S, tls=tls)
     endpoints = _endpoints(join, tls=tls is not None)
     return AsyncClient(endpoints, timeout=CALL_S, tls=tls, login=login_of(None, None, with_environment=True) or login)
@@ -207,7 +207,9 @@ def _endpoints(join: str, *, tls: bool) -> tuple[str, ...]:
 
 
 def _tls(config: ServerConfig) -> ClientTls | None:
-    """Return the certificates from the secret, the environment, the client port or the peer port, whichever is first."""
+    """Return the certificates derived from `--secret-file`, or those of the environment, the client port or the peer
+    port, whichever is first.
+    """
     if (derived := config.peer_tls.derived) is not None:
         return tls_of(derived.trusted, derived.own, derived.own)
     if given := tls_of(None, None, None, with_environment=True):

@@ -1,4 +1,7 @@
-"""Runs a node until a signal or an error, for `raftkv serve` and for the cluster member of an application."""
+"""Runs a node until a signal or an error, for `raftkv serve` and for a member inside an application (`raftkv.member`).
+
+`raftkv.startup.decision` describes the steps of the loop in `run`.
+"""
 
 from __future__ import annotations
 
@@ -67,8 +70,9 @@ async def _run_process(main: Coroutine[Any, Any, None]) -> None:
 
 
 def answers_of(sources: Sources) -> Answers:
-    """Create the functions that answer plain HTTP requests, such as /metrics and /health."""
+    """Create the functions that answer plain HTTP requests, such as /metrics, /health and the web page."""
     probes = Probes(sources)
+    # The inventory finds the names of job queues, schedules and locks in the store.
     inventory = Inventory(sources.node)
     render = Metrics(sources, probes, inventory).render
     clients = with_page(sources, inventory, client_answer(sources, probes, render))

@@ -1,7 +1,7 @@
 """Finds out whether a starting node runs at its member's address, or is a clone (`raftkv.transport.clones`).
 
-Peers refuse a clone, but that is not enough: a clone could still take over through the tie-breaker's record, or ask for
-the replacement of its member.
+A *clone* is a second process with a copy of a member's data. Peers refuse it, but that is not enough: a clone could
+still take over through the tie-breaker's record (`raftkv.node.tie_breaker`), or ask for the replacement of its member.
 """
 
 from __future__ import annotations
@@ -34,7 +34,8 @@ ANSWER_S: Final = 1.0
 async def listened_urls(config: ServerConfig, urls: Iterable[str]) -> tuple[str, ...]:
     """Return those of `urls` that lead to a peer port of this node, as far as this host can tell.
 
-    A remembered address proves nothing: the member might have moved on, and left this host with a copy of its data.
+    A cached address, which is used while the name servers fail, proves nothing: the member might have moved on, and
+    left this host with a copy of its data.
     """
     return tuple([url for url in dict.fromkeys(urls) if await _leads_here(config, url)])
 
@@ -50,6 +51,7 @@ async def moved_urls(config: ServerConfig, rosters: Iterable[peer_pb2.Roster]) -
 
 
 async def _leads_here(config: ServerConfig, url: str) -> bool:
+    # A host name that a name server resolves can move to another host.
     if url in config.listen_peer_urls and not (are_urls([url]) and can_move(host_of(url))):
         return True
     listened = [one for one in config.listen_peer_urls if are_urls([one, url]) and port_of(one) == port_of(url)]
@@ -61,6 +63,7 @@ async def _leads_here(config: ServerConfig, url: str) -> bool:
         async with asyncio.timeout(None if url in listened else ANSWER_S):  # The listener would wait, too.
             found = {str(one[-1][0]) for one in await resolved(host_of(url), port_of(url), SILENT_S)}
     if was_recalled(host_of(url), began):
+        # The address might be a cached one.
         return False
     if url in listened:
         return True
@@ -72,7 +75,10 @@ async def _leads_here(config: ServerConfig, url: str) -> bool:
 async def runs_at(
     urls: Iterable[str], cluster_id: int, member: int, tls: ClientContext | None, founder: int = UNKNOWN
 ) -> str:
-    """Return one of `urls` at which a node runs as `member`; empty if there is none. This node must not listen yet."""
+    """Return one of `urls` at which a node runs as `member`; empty if there is none. This node must not listen yet.
+
+    `founder` is the random mark of the cluster's first leader (`raftkv.lineage`).
+    """
     for url in urls:
         if are_urls([url]) and await ask_who_runs(dial_address(url), cluster_id, member, tls, ANSWER_S, founder):
             return url
@@ -84,7 +90,8 @@ async def refuse_clone(
 ) -> None:
     """Raises DataDirError if this member runs elsewhere, unless this node would have no contact with its cluster.
 
-    The directory gets a mark, because a supervisor would restart the clone until the member is down for a moment.
+    The directory gets a marker file, because a supervisor would restart the clone until the member is down for a
+    moment.
     """
     identity, mark = data_dir.identity, clone_mark(data_dir)
     own = table.member(identity.member_id)

@@ -26,7 +26,8 @@ async def vote_when_ready(server: Server, join: str, *, promotes_itself: bool) -
     """Request the promotion until it succeeds, however long this member needs to catch up.
 
     While the cluster keeps a fixed number of voters, the leader decides who votes. With `promotes_itself`, the request
-    is that of a member instead of a client: `raftkv.member` usually lacks root's login, and always wants a vote.
+    is that of a member instead of a client: a member inside an application (`raftkv.member`) usually lacks root's
+    login, and always wants a vote.
     """
     node, own = server.node, server.node.raft.node_id
     if join and not node.raft.membership.is_voter(own):
@@ -68,10 +69,14 @@ async def _promote(server: Server, join: str, *, promotes_itself: bool) -> None:
 
 
 def _with_own_urls(config: ServerConfig, join: str) -> str:
-    """Add the client URLs of this node that fit those in `join`, whose members might be gone by now."""
+    """Add the client URLs of this node that fit those in `join`, whose members might be gone by now.
+
+    With `--secret-file` (`derived` certificates), all URLs use TLS.
+    """
     has_tls = config.peer_tls.derived is not None or uses_tls(config, join)
     return ",".join((join, *(url for url in config.client_urls if is_tls(url) == has_tls)))
 
 
 def _has_lost_vote(node: Node) -> bool:
+    """Whether this member is a learner that has replaced a voter with lost data."""
     return has_lost_vote(MemberTable(tuple(node.members), node.removed), node.raft.node_id)

@@ -1,6 +1,7 @@
-"""Keeps a member's remembered addresses current, and stores them, so that it can restart without a name server.
+"""Keeps a member's cached DNS answers current, and stores them, so that it can restart without a name server.
 
-The file is only a cache. Its name is hidden, so it does not count as data.
+`raftkv.net.lookup` holds the answers: `recall` loads them, and `look_ahead` looks names up in advance. The file is only
+a cache. Its name is hidden, so it does not count as data.
 """
 
 from __future__ import annotations

@@ -33,6 +33,7 @@ async def answering_probes(config: ServerConfig, reason: Callable[[], str]) -> A
 
     urls = config.listen_metrics_urls
     tls = open_tls(config) if any(map(is_tls, urls)) else None
+    # Reject the requests that a browser sends for other web sites.
     guarded = SiteGuard(config).protect(answer, is_for_monitors=True)
     listener = Listener(urls, flag="--listen-metrics-urls", answer=guarded, tls=tls)
     try:
