@@ -130,7 +130,9 @@ ACCESS: Final[Mapping[str, Access]] = MappingProxyType(
 
 
 class Timing(Enum):
-    """When a call is authorized again (`call_authorization.py`). A method that is not listed gets the first one, which is always safe."""
+    """The time at which a call is authorized again (`call_authorization.py`). A method that is not listed gets the
+    first one, which is always safe.
+    """
 
     AFTER_QUORUM = "after a quorum has confirmed the users, and before each response"
     AT_RESPONSE = "before each response, also without a quorum; only for methods that change no data"

@@ -1,12 +1,13 @@
-"""Keeps a member closed until it knows the users of its cluster.
+"""Makes a member refuse callers until it has received the users of its cluster.
 
-An empty list of users means that a cluster is open. A new member has one, too, and while it replays the log, it has
-the users of every earlier day. Such a member is *blank* until a quorum has confirmed once that it has caught up.
+An empty list of users means that a cluster needs no login. A new member has one, too, and while it replays the log, it
+has the users of every earlier day. Such a member is *blank* until a quorum has confirmed once that it has caught up.
 
-Each peer says whether it has users, before it sends any entry.
+Each peer reports in its profile (`raftkv.server.profiles`) whether it has users, before it sends any entry.
 
-Calls wait, and are then refused, if there are users, or if this member joins and has met no peer. They are answered if
-no peer has users, or if this member is a founder that has met none.
+Calls wait, and are then refused, if there are users, or if this member joins and has not been connected to any peer.
+They are answered if no peer has users, or if this member is one of the initial members and has not been connected to
+any.
 
 Health checks and metrics are always answered.
 """
@@ -53,7 +54,7 @@ class BlankMember:
         self._users = users
         self._profiles = profiles
         raft = node.raft
-        # An added member has no name until it has applied its own announcement, so this survives a restart.
+        # An added member has no name until it has applied the entry that publishes one, so this survives a restart.
         self._is_joining = not any(one.name for one in node.members if raft.node_id == one.ID)
         # After a crash, the log can have an acknowledged change that the state has lost.
         unapplied = () if users().is_on else user_changes(raft, after=raft.applied_index)

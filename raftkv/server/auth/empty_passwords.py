@@ -1,6 +1,7 @@
 """Finds the users with the empty password, which data from etcd and old data can have.
 
-Only hashing shows it. Each stored hash is therefore checked once, in the background, and only after a report has asked.
+Only hashing shows it. Each stored hash is therefore checked once, in the background, and only after a status report (as
+for `raftkv doctor`) has asked for it.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ class EmptyPasswords:
         self._search: asyncio.Task[None] | None = None
 
     async def poll(self) -> report_pb2.EmptyPasswords:
-        """Return what is known so far, and check the other hashes."""
+        """Return the results so far, and check the other hashes."""
         if self._search is not None and self._search.done():
             search, self._search = self._search, None
             search.result()

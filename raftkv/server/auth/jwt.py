@@ -5,8 +5,9 @@
 As in etcd, a token has the claims `username`, `revision` and `exp`. A node that has only the public key accepts tokens,
 but cannot create them.
 
-A restore or a force takes the users' revision back, so a token from before would outlive the next password. The claim
-`password_mark` therefore ties a token to its user's stored hash. That is salted, so the claim allows no guessing.
+A restore or `--force-new-cluster` can lower the auth revision, so a token from before would outlive the next password.
+The claim `password_mark` therefore ties a token to its user's stored hash. That is salted, so the claim allows no
+guessing.
 
 Source: RFC 7515, 7518, 7519; etcd server/auth/jwt.go and options.go.
 """

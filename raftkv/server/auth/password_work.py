@@ -23,6 +23,7 @@ from raftkv.errors import TOO_MANY_REQUESTS, ResourceExhausted
 from raftkv.state.auth import passwords
 
 AT_ONCE: Final = 2
+"""Number of threads."""
 WAITING_MAX: Final = 500
 """Maximum number of passwords that wait to be hashed. With a longer queue, requests would time out in it."""
 REMEMBERED_MAX: Final = 100_000

@@ -1,7 +1,8 @@
 """Revokes the tokens of users who have logged out.
 
-This member refuses such a token at once. The others do so when they apply its `SignOut`, which needs a quorum and the
-cluster version `SIGN_OUT`. The member proposes it until it is applied, or the token has expired.
+This member refuses such a token at once. The others do so when they apply its `SignOut`, which needs a quorum, and
+members that all support this command (the cluster version `SIGN_OUT`). The member proposes it until it is applied, or
+the token has expired.
 """
 
 from __future__ import annotations

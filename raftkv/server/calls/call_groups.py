@@ -7,7 +7,8 @@
 No call waits for later calls: a group consists of the calls that arrive, on any connection, in one iteration of the
 event loop. With grouping, most of the cost of a call is receiving and sending its bytes.
 
-While writes wait in a crowded queue, connections take turns there, so each connection's writes form their own group.
+While the node's write queue is *crowded* (writes wait there for longer than usual), connections take turns there, so
+each connection's writes form their own group.
 """
 
 from __future__ import annotations
@@ -86,13 +87,15 @@ class GroupHandler(Generic[T]):
             raises RequestError if it is invalid.
         execute: processes the converted requests, and responds to them at once or later.
         read: answers requests from the state. If there is also `execute`, that gets the validated writes.
-        read_long: takes over each `ReadRequest` with ranges for which `read` has returned `LONG`.
+        read_long: takes over each `ReadRequest` with ranges for which `read` has returned `LONG`: too long for one
+            step.
         short_reads_max: see `ReadCalls`.
         prepare_plain: like `prepare`, but takes a serialized request. Returns None if the request must be parsed.
         request_bytes_max: maximum size of a request in a group. A larger request is processed alone.
         writes: whether the requests can be writes of clients, which wait in the node's queue.
         memory: the budget for the large responses of `read`.
-        names_timeline: whether these responses have the `timeline_header`.
+        names_timeline: whether the headers of these responses identify the cluster's last restore
+            (`responses.timeline_header`).
     """
 
     prepare: Callable[[Any], T | None]

@@ -1,6 +1,7 @@
-"""Counts each command of a batch as a call of its etcd method, so that the metrics do not depend on the client.
+"""Counts calls for the metrics.
 
-The counters of gRPC messages stay those of the wire, where a batch is one message.
+raftkv's own client sends several commands in one *batch*. Each counts as a call of its etcd method, so that the metrics
+do not depend on the client. The counters of gRPC messages stay those of the wire, where a batch is one message.
 """
 
 from __future__ import annotations

@@ -5,8 +5,9 @@ would delay every write. Running a few at a time lets as many as possible finish
 for half of its timeout is refused, because under overload every operation would otherwise start too late to finish. Even
 if the memory budget is huge, no operation starts while the responses that clients have not read exceed `UNREAD_BYTES_MAX`.
 
-Reads that share the first scan of deleted keys all end soon after it, so waiting for a slot would only get them refused.
-They take turns step by step instead.
+The *first scan* of a range with many deleted keys records them, so that later reads skip them
+(`raftkv.state.mvcc.sparse_ranges`). Reads that share this scan all end soon after it, so waiting for a slot would only
+get them refused. They take turns step by step instead.
 
 A client that reads one large page after another can keep a whole processor busy. While other clients write,
 `let_writes_pass` pauses after each page, so that the reader gets about half of the time.

@@ -31,7 +31,7 @@ class OpenStreams(Generic[S]):
         per_connection_max: maximum number of streams per client connection.
         too_many: error text if a connection has too many streams. `{count}` stands for the limit.
         outcome: outcome of unanswered requests when the server ends a stream.
-        serving: if given, it decides which streams this member refuses.
+        serving: the member's health. If given, it decides which streams this member refuses.
         resuming_header: a header that only clients send which open such a stream again after UNAVAILABLE.
     """
 
@@ -100,6 +100,7 @@ class OpenStreams(Generic[S]):
                 stream.end(Unavailable(refusal, outcome=self._outcome))
 
     def end_resuming(self, message: str) -> None:
+        """End the streams that have the `resuming_header`, so that their clients open them at another member."""
         for stream, call in list(self._streams.items()):
             if self._resumes(call):
                 stream.end(Unavailable(message, outcome=self._outcome))

@@ -3,8 +3,9 @@ the state machine does other work.
 
 The whole response belongs to one revision, which is fixed when reading starts.
 
-A read takes memory from the budget after each step, and waits for room before the next one. A huge range looks up the
-sizes of its values, so that it is refused before it has read a whole budget of them from the disk.
+A read takes memory from the budget (`raftkv.system.memory_budget`) after each step, and waits for room before the next
+one. A *huge* range, which takes a large part of the budget, looks up the sizes of its values, so that it is refused
+before it has read a whole budget of them from the disk.
 """
 
 from __future__ import annotations
@@ -63,7 +64,9 @@ class RangeReading:
         *,
         joined_bytes_max: int = ANSWER_BYTES_MAX,
     ) -> None:
-        """`room` is the remaining size for the responses of a batch; None if the size is not limited, as in etcd."""
+        """`room` is the remaining size for the responses to a batch of raftkv's client; None if the size is not
+        limited, as in etcd.
+        """
         self.revision = machine.revision
         """The store's revision when reading began, which the header of the response contains."""
         self._room = room
@@ -75,6 +78,7 @@ class RangeReading:
         self._sorted_bytes = 0
         self._rest: Iterator[bytes] | None = None
         self._unweighed = None if isinstance(request, Txn) else request
+        """The request, until `_wait_until_it_fits` has looked up the size of its response."""
         if room is not None and room.is_spent:
             raise ResourceExhausted(BATCH_ANSWERS_TOO_LARGE)
         if isinstance(request, Txn):

@@ -1,5 +1,8 @@
 """Answers the short reads of one gRPC method.
 
+A *short* read takes one step of the state machine, which answers `LONG` if it needs more. A *local* read is a serializable
+one.
+
 A call goes to the node at once. A round of ReadIndex is a group already, so later calls only join a read that still
 waits for its round. They must not join afterwards: the round has to begin after each of its calls has arrived.
 
@@ -47,6 +50,7 @@ class ReadCalls:
     Args:
         short_max: the event loop itself answers up to this many different requests for single keys.
         timeout_s: returns the timeout, in seconds, of a call with a given deadline.
+        names_timeline: whether the headers of responses identify the cluster's last restore (`raftkv.net.timelines`).
     """
 
     def __init__(
@@ -79,6 +83,7 @@ class ReadCalls:
         now, is_local, range_count = self.loop.time(), type(request) is LocalKey, 0
         if type(request) is ReadRequest:
             request, is_local, range_count = request
+            # A call is `Served` if it is a gRPC stream, and not a request of the JSON gateway.
             if range_count and not isinstance(call, Served):
                 return False  # A call in JSON has a task already, which ends a long read if the client leaves.
             self.range_count += range_count
@@ -153,7 +158,7 @@ class _SharedRead:
         self._requests: list[Any] = []
         self._calls: list[PendingCall] = []
         self._different: set[object] = set()
-        """Plain gets of the same key cost one lookup."""
+        """Gets of the same key without options cost one lookup."""
         self._range_count = 0
         self._is_short = True
         self._read: Read | None = None
@@ -242,5 +247,5 @@ class _SharedRead:
 
 
 def _as_message(request: Any) -> Any:
-    """A plain get is given by its key alone."""
+    """Return a request as a message. A get without options is given by its key alone."""
     return rpc_pb2.RangeRequest(key=bytes(request)) if isinstance(request, bytes) else request

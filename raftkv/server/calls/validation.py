@@ -10,6 +10,8 @@ encoding. It accepts unparsed bytes only if they are exactly that encoding of a 
 
 Each command is validated once, here, and by itself, so that an invalid one fails no other. Checks that depend on the
 state come later: space and alarms (`write_checks`), and permissions in the state machine.
+
+A *batch* has several commands of raftkv's own client. A *plain* put has a key, a value and at most a lease.
 """
 
 from __future__ import annotations
@@ -71,8 +73,9 @@ class ValidatedWrite(NamedTuple):
     Attributes:
         read_sets: what they might read, by position (`write_cost`). The node lets costly commands take turns.
         weight: the time to apply them, in plain puts.
-        kind, request: the command, for its admission. Plain puts and joined commands have neither.
-        uses_reserve: whether the command may use the room that a full store keeps for locks and jobs.
+        kind, request: the command, for `write_checks`. Plain puts and joined commands have neither.
+        uses_reserve: whether the command may use the room that a full store keeps for locks, and for claiming the jobs
+            of a queue.
     """
 
     data: bytes
@@ -126,7 +129,7 @@ def _check(kind: str, request: Any, checks: WriteChecks, command: store_pb2.Comm
     uses_reserve = kind in _USE_RESERVE
     if kind in _CAN_USE_RESERVE and request.usesReserve:
         uses_reserve = True
-        request.usesReserve = False  # It is only for the admission.
+        request.usesReserve = False  # Only `write_checks` needs it.
 
     # A later release could give a meaning to an unknown field.
     if has_nested:
