@@ -1,6 +1,9 @@
-"""Lets the idle workers of job queues wait at this node, and wakes as many as there are free jobs.
+"""Lets the idle workers of job queues wait at this node, and wakes as many as there are *free* (unclaimed) jobs.
 
     watch of the queue ──► count the free jobs ──► answer one waiting call ──► its worker sends the command `claim`
+
+A worker *claims* a job by writing a key under `TAKEN`. The jobs are under `JOBS`, and the delayed ones under `DUE`
+(`raftkv.pb.job_keys`).
 
 A waiting call changes nothing, so a worker that leaves takes no job with it, and can repeat the call at any node. If a
 woken worker claims nothing, two more are woken, because a failed host leaves the calls of all its workers behind. The
@@ -68,7 +71,7 @@ class IdleWorkers:
         self._timeout_s = timeout_s
         self._count = 0
         self._rooms: dict[tuple[Caller, bytes], _Room] = {}
-        """Callers cannot share a room, because their permissions can differ."""
+        """Callers cannot share these objects, because their permissions can differ."""
 
     def methods(self) -> dict[str, Serve]:
         return {paths.WAIT_FOR_JOBS: self.wait}
@@ -100,7 +103,7 @@ class IdleWorkers:
 
 
 class _Room:
-    """The waiters of one queue, who share a watch. `on_end` is called when the room takes no more of them."""
+    """The waiters of one queue, who share a watch. `on_end` is called when this object takes no more of them."""
 
     def __init__(
         self,
@@ -123,7 +126,7 @@ class _Room:
         self._is_stale = self._is_ended = False
         self._recent: deque[bytes] = deque(maxlen=RECENT_MAX)
         self._is_first = True
-        """Whether a worker of this room has claimed the last job."""
+        """Whether one of these workers has claimed the last job."""
         self._head_start_s = HEAD_START_S
         self._wakes_from = math.inf
         self._timer: asyncio.TimerHandle | None = None

@@ -158,6 +158,7 @@ class KeyQueues:
             try:
                 done = await self._txn(request, context)
             except Unanswered as error:
+                # The write was proposed. `late` gets its result if it is applied after all.
                 error.late.then(partial(self._entered_late, prefix, lease, context))
                 raise
             await self._pace.wait()
@@ -220,7 +221,9 @@ class KeyQueues:
     async def contenders(
         self, prefix: bytes, context: Context, with_values: bool = False
     ) -> tuple[int, list[mvcc_pb2.KeyValue]]:
-        """Return the keys of all entries in a queue, and the revision at which they were read."""
+        """Return the keys of all entries in a queue (the *contenders* for its lock or leadership), and the revision at
+        which they were read.
+        """
         header, contenders = await self._find(lambda: requests.all_contenders(prefix, with_values=with_values), context)
         return header.revision, contenders
 

@@ -1,8 +1,8 @@
 """Lets raftkv's own clients wait at this node for a lock, a shared lock, a slot of a semaphore, or a leadership.
 
 Unlike in `key_queues`, the client writes and deletes its key itself. A call changes nothing, so the client keeps its
-place if the call fails. The response needs no further read: new contenders join at the end of a queue, so one that
-was an owner at some revision stays one for as long as it has its key.
+position in the queue if the call fails. The response needs no further read: new contenders (clients that want the lock)
+join at the end of a queue, so one that was an owner at some revision stays one for as long as it has its key.
 """
 
 from __future__ import annotations

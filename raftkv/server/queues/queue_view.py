@@ -2,8 +2,8 @@
 
     watch of all keys of the queue ──► contenders in order ──► wakes the call that is next, and calls whose key is gone
 
-The cost of joining or leaving therefore does not depend on the length of the queue, and calls that are not next do no
-work.
+Each *contender* (a client that holds or wants the lock) has one key, its entry in the queue. The cost of joining or
+leaving does not depend on the length of the queue, and calls that are not next do no work.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from raftkv.server.queues.inner_watch import InnerWatch
 EVENTS_AT_ONCE: Final = 1000
 """Number of events per iteration of the event loop. Each takes a few microseconds."""
 READERS: Final = 0
-"""The `slots` of a view for readers, which wait only for earlier writers."""
+"""The `slots` of a view for the readers of a shared lock, which wait only for earlier writers."""
 
 Read = Callable[[], Awaitable[tuple[int, list[Any]]]]
 """Returns a revision of the store, and the keys of all queue entries at this revision. Readers need their values."""
@@ -58,7 +58,7 @@ class QueueView:
         self._order: list[tuple[int, bytes]] = []
         """The create revisions and keys of the entries, sorted."""
         self._writers: list[tuple[int, bytes]] = []
-        """In a view for readers, the entries without the mark."""
+        """In a view for readers, the entries that are not readers."""
         self._last_owner: tuple[int, bytes] = (0, b"")
         """In a view for readers, the entry up to which `_wake` has checked the calls."""
         self._waiting: dict[bytes, list[_Waiter]] = {}
@@ -157,7 +157,7 @@ class QueueView:
         return self._slots == READERS and not requests.is_shared(contender.value)
 
     def _owner_count(self) -> int:
-        """Return the number of places, from the first on, at which a call need not wait."""
+        """Return the number of positions, from the first on, at which a call need not wait."""
         if self._slots != READERS:
             return self._slots
         return bisect_right(self._order, self._writers[0]) if self._writers else len(self._order)
@@ -169,7 +169,7 @@ class QueueView:
         if self._slots == READERS:
             start = bisect_right(self._order, self._last_owner)
             self._last_owner = self._order[end - 1] if end else (0, b"")
-        else:  # Each change moves the others by at most one place.
+        else:  # Each change moves the others by at most one position.
             start = max(0, end - len(changed))
         for key in (*(key for _, key in self._order[start:end]), *changed):
             for waiter in self._waiting.get(key, ()):

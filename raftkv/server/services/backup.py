@@ -1,7 +1,10 @@
 """The Backup service gives committed log entries to `raftkv backup run`, and keeps what this process reports.
 
-A member never waits for the backup, so a slow or missing archive cannot slow the cluster. It keeps old entries only while
-the process keeps reading (`raftkv.node.kept_log`).
+A member never waits for the backup, so a slow or missing archive (the backup's storage) cannot slow the cluster. It
+keeps old entries only while the process keeps reading (`raftkv.node.kept_log`).
+
+Each response has a `Stamp`, which relates a log index to the time of day. It also identifies the log by the random
+*marks* of its leaders, of which the first is the `founder` (`raftkv.lineage`).
 """
 
 from __future__ import annotations

@@ -7,6 +7,9 @@ certain order must wait for each response before it sends the next operation.
 A batch has one response. It therefore does not pause after a large page, as a unary call does: that would delay its
 other callers, too. Nor does it wait for memory: the client repeats a read that has
 found none as a unary call, as it does if the responses are too large together.
+
+A *session* is the cluster's record of a client's writes, by which it recognizes a retry. A *plain* put has a key, a
+value and at most a lease. A *job* is one step on the state machine's thread.
 """
 
 from __future__ import annotations
@@ -74,9 +77,10 @@ JOB_GETS_MAX = 256
 JOB_GETS_PER_RANGE = 64
 JOB_BYTES = 1024 * 1024
 LONE_BYTES_MAX = 16 * 1024
-"""A larger batch takes the general way without a look at its commands."""
+"""A larger batch takes the general path without being parsed first."""
 QUIET_S = 0.05
 SEND_AWAY_MAX_S = 0.4
+"""`send_away` ends after `QUIET_S` without a batch, or after this time."""
 
 _Writes = dict[int, validation.ValidatedWrite]
 """The writes of a batch, by their positions."""
@@ -200,7 +204,10 @@ class StoreService:
         return self._response(request, answers)
 
     def _response(self, request: store_pb2.BatchRequest, answers: Sequence[Any]) -> list[bytes]:
-        """The header has this node's revision, so that the client finds the highest one without reading each answer."""
+        """The header has this node's revision, so that the client finds the highest one without reading each answer.
+
+        `timeline` and `origin` tell the client whether the store was restored (`raftkv.net.timelines`).
+        """
         branches = self._node.branches
         timeline, origin = (branches[-1].timeline, branches[0].parent) if branches else (0, 0)
         last = _last_fields(timeline, origin)
@@ -223,7 +230,9 @@ class StoreService:
     async def _execute(
         self, request: store_pb2.BatchRequest, answers: list[Any], context: Context, reservation: Reservation
     ) -> None:
-        """Set the answer to each command. `reservation` grows with the responses to reads."""
+        """Set the answer to each command. `reservation` grows with the responses to reads, and `room` limits their
+        total size.
+        """
         steps = self._next_steps(request, answers)
         room = WorkLimit(ANSWERS_BYTES_MAX)
         work: list[Coroutine[Any, Any, None]] = []

@@ -71,7 +71,7 @@ class ClusterService:
         except (FailedPrecondition, Unavailable) as refusal:
             if request.isLearner or not self._may_vote_later(refusal):
                 raise
-            member.ID = with_promised_vote(member.ID)
+            member.ID = with_promised_vote(member.ID)  # The ID marks the learner for its promotion.
             learner = rpc_pb2.Member(ID=member.ID, peerURLs=urls, isLearner=True)
             table = await self._change(store_pb2.MemberChange(add=learner), context)
         # `member` has the requested role, from which etcdctl chooses the text that scripts look for.

@@ -1,4 +1,8 @@
-"""The Drill service makes a node simulate a fault for a limited time. It needs `--enable-drills`."""
+"""The Drill service makes a node simulate a fault for a limited time. It needs `--enable-drills`.
+
+A *drill* is a failover test with `raftkv drill`. Its faults are noted in `Node.flight`, the node's record of recent
+events.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Lets `raftkv migrate` raise the revision of a running cluster above that of its source."""
+"""Lets `raftkv migrate` raise the revision of a running cluster above that of its source.
+
+Such a rise is a *jump* (`raftkv.state.machine.jumps`). The source is the cluster from which the keys were copied.
+"""
 
 from __future__ import annotations
 
@@ -40,8 +43,10 @@ class JumpService:
         """
         if request.revision_min > REVISION_MAX:
             raise InvalidArgument(f"raftkv: revision {request.revision_min}; allowed: up to {REVISION_MAX}")
+        # From the cluster version `KNOWN_SOURCES` on, a jump records the ID of the source.
         if self._versions.is_undecided(KNOWN_SOURCES):
             raise Unavailable(RAISING_VERSION, outcome=Outcome.NOT_APPLIED)
+        # `Fencing` has the options of a jump. By default, a jump also ends all leases.
         jump = Fencing(keeps_leases=True).jump(revision_min=request.revision_min)
         jump.source = request.source if self._versions.present >= KNOWN_SOURCES else 0
         jump.revision_by_clock = revision_by_clock(wall_clock_ms())

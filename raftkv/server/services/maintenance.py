@@ -1,4 +1,7 @@
-"""etcd's Maintenance service: status and maintenance of one node, and alarms."""
+"""etcd's Maintenance service: status and maintenance of one node, and alarms.
+
+Some headers also identify the cluster's last restore (its *timeline*, `raftkv.net.timelines`).
+"""
 
 from __future__ import annotations
 
@@ -204,7 +207,7 @@ class MaintenanceService:
         """Respond when the requested member has become the leader. The response has no header, as in etcd.
 
         The leader's log has every change of users. Unless one is unapplied, the caller is authorized without a read, so
-        that an operator can replace a leader that has a backlog.
+        that an operator can replace a leader that has many entries to apply.
         """
         raft = self._node.raft
         if raft.leader == raft.node_id and may_change_users(raft, after=raft.applied_index):
@@ -214,6 +217,7 @@ class MaintenanceService:
             successor = await move_to_successor(self._node, timeout_s=context.timeout_s)
             return rpc_pb2.MoveLeaderResponse(successor=successor)
         if not request.temporary:
+            # Record the operator's choice, so that leadership is not moved back automatically.
             self._node.peers.choose(request.targetID)
         await move_leader(self._node, request.targetID, timeout_s=context.timeout_s)
         return rpc_pb2.MoveLeaderResponse()

@@ -108,6 +108,7 @@ class RangeStreamService:
         finally:
             reading.close(self._node)
         reservation.release()
+        # This header also identifies the cluster's last restore (`raftkv.net.timelines`).
         yield streamed_range(reading.take() + timeline_header_bytes(self._node, reading.revision))
 
 

@@ -7,12 +7,13 @@
 The log entry that renews a lease is always proposed after the renewal has arrived. A renewed lease therefore lasts at
 least for its whole TTL, counted from the arrival of the renewal.
 
-Behind a backlog, the node answers most renewals of an entry before it is applied (`raftkv.node.requests.early_renewals`).
-The next entry then begins, although some renewals of this one might still wait.
+While many committed entries wait to be applied, the node answers most renewals of an entry before it is applied
+(`raftkv.node.requests.early_renewals`). The next entry then begins, although some renewals of this one might still
+wait.
 
-A fleet's renewals arrive evenly, so nearly each would still get a synced entry of its own. *Routine* renewals (`Routine`)
-are therefore held until just before the next advance of the replicated clock. A lease's deadline depends only on that
-clock, so it is the same as without the wait.
+The renewals of many clients arrive evenly, so nearly each would still get a synced entry of its own. *Routine* renewals
+(`Routine`) are therefore held until just before the next advance of the replicated clock. The leader advances that
+clock with log entries. A lease's deadline depends only on it, so it is the same as without the wait.
 
     clock      ──┬─────────────────────┬─────────────────────┬──►   an advance every 250 ms
     renewals      r   r  r    r   r  ▲    r    r  r   r    ▲        ▲ one entry for all that are held
@@ -164,7 +165,7 @@ class Renewals:
             if is_first_result:
                 is_first_result = False
                 self._end_entry(caller, began)
-            if branches := self._node.branches:
+            if branches := self._node.branches:  # The cluster's restores (`raftkv.net.timelines`).
                 for answer in answers.values():
                     if not isinstance(answer, RequestError):
                         add_branches(answer.header, branches)
@@ -195,6 +196,7 @@ class Renewals:
         member, and etcd's client leaves a stream only after an error.
         """
         node, raft = self._node, self._node.raft
+        # The longest normal wait at this member; infinite if no other member would answer sooner.
         patience_s = node.load.waits.patience_s
         later_s = waited_s + POLL_INTERVAL_S if patience_s < math.inf else 0.0
         awaits_leader = raft.leader == NO_NODE and raft.role is RoleName.FOLLOWER and not raft.is_cut_off

@@ -84,7 +84,7 @@ class SnapshotStreams:
             while (piece := await loop.run_in_executor(thread, next, pieces, None)) is not None:
                 remaining = max(0, remaining - len(piece))
                 yield rpc_pb2.SnapshotResponse(remaining_bytes=remaining, blob=piece, version=ETCD_STORAGE_VERSION)
-            self._node.flight.backed_up(size)
+            self._node.flight.backed_up(size)  # Note the backup in the node's record of recent events.
         except CopyAbortedError as error:
             raise Unavailable(f"raftkv: {error}; try again", outcome=Outcome.NOT_APPLIED) from None
         finally:

@@ -1,4 +1,7 @@
-"""The method of the Settings service that creates or removes the tie-breaker record."""
+"""The method of the Settings service that creates or removes the tie-breaker record.
+
+The *tie-breaker* is a record outside the cluster that lets half of the voters continue (`raftkv.node.tie_breaker`).
+"""
 
 from __future__ import annotations
 
