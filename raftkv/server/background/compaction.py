@@ -12,7 +12,8 @@ compactions. A new leader reads from the store which revision was compacted last
 its list of past revisions when it restarts. If all nodes restart, a compaction can therefore be late by up to one
 retention time.
 
-Plans count writes, so their revisions are positions without the jumps (`raftkv.state.mvcc.gaps`).
+A restore makes the revision skip many numbers, which leaves a *gap* (`raftkv.state.mvcc.gaps`). Plans count writes, so
+they use *positions*: revisions without the gaps.
 
 After a compaction, `raftkv.state.mvcc.compaction` removes the compacted records from disk.
 
@@ -50,6 +51,7 @@ BY_REVISION_S = 300.0
 LOOKS = 10
 """Number of times that a node records the store's revision between two compactions."""
 CHANGE_S = 5.0
+"""Timeout of a command that the node proposes by itself."""
 FLAGS_POLL_INTERVAL_S = 1.0
 EARLY_S = 0.002
 """A timer can fire this much before its time."""

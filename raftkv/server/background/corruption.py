@@ -19,6 +19,8 @@ While the voters without an alarm form a quorum, they go on serving, and only th
 
 A member is left out of a round if it does not respond, does not apply the revision in time, or has compacted further
 than the leader. The leader then logs a warning.
+
+An alarm has `by_itself` if a member has raised it, and not an operator.
 """
 
 from __future__ import annotations
@@ -50,6 +52,7 @@ ASK_AGAIN_S = 0.2
 CATCH_UP_S = 10.0
 """Time for a slow member to reach the revision at which the members' data is compared."""
 CHANGE_S = 5.0
+"""Timeout for raising or clearing an alarm."""
 POLL_INTERVAL_S = 1.0
 
 

@@ -1,4 +1,4 @@
-"""Finds the deleted keys of a large store before a request needs them (`sparse_ranges`).
+"""Finds the deleted keys of a large store in advance, so that reads can skip them (`raftkv.state.mvcc.sparse_ranges`).
 
 The first scan of a million deleted keys takes about a second. If a write causes it, all members scan at once, and other
 writes wait. So each member walks its index in short steps after a start or a snapshot, and after many deletions.

@@ -1,4 +1,8 @@
-"""Renames an only voter's fingerprint after writes, so that it also differs from that in a snapshot of the running member."""
+"""Renames the fingerprint after writes, if this member is the only voter.
+
+The *fingerprint* is a folder whose name tells a data directory from a copy of it (`raftkv.storage.fingerprint`). After
+the rename, it also differs from that in a copy that was taken while the member ran.
+"""
 
 from __future__ import annotations
 
@@ -43,6 +47,7 @@ class FingerprintKeeper:
 
     async def _rename_if_due(self) -> None:
         raft, revision = self._node.raft, self._machine.revision
+        # `awaits_jump`: the data is a copy or was restored, and the revision has not been bumped yet.
         if revision == self._revision or raft.membership.voters != {raft.node_id} or self._node.awaits_jump:
             return
         if self._renaming is None or self._renaming.done():

@@ -1,4 +1,8 @@
-"""Reports this member's candidacy, and on the leader carries out what `raftkv.node.membership.placement` decides."""
+"""Moves leadership to the best voter, as `raftkv.node.membership.placement` decides.
+
+Each member sends its *candidacy* to its peers: its leader priority, the members that it reaches, and the bounds of its
+round trip to a quorum. The candidacy is part of its profile (`raftkv.server.profiles`).
+"""
 
 from __future__ import annotations
 
@@ -20,14 +24,15 @@ from raftkv.transport.link_monitor import Distance
 log = logging.getLogger("raftkv.node")
 
 SILENT_S: Final = 2.5
-"""After this silence, a link counts as broken. With `LASTING_LOOKS`, a transfer follows after at least 5.5 s, whereas a
-cut of two seconds stalls TCP for about 3.3 s.
+"""After this silence, a link counts as broken. The placement needs the same reason in several checks in a row, so a
+transfer follows after at least 5.5 s, whereas a cut of two seconds stalls TCP for about 3.3 s.
 """
 DRILL_CHECK_S: Final = 5.0
 
 
 class LeaderKeeper:
-    """Keeps leadership in its place. It has a task only while a transfer counts, so that an idle node does not wake up.
+    """Transfers leadership. It has a task only while `Placement` remembers a transfer, so that an idle node does not
+    wake up.
 
     `current` returns the followers that are healthy and have caught up.
     """
@@ -65,7 +70,7 @@ class LeaderKeeper:
             self._transport.announce()
 
     def update_and_announce(self) -> None:
-        """Call it once a second."""
+        """Send the candidacy to the peers, and transfer leadership if another voter is better. Call it once a second."""
         node, placement = self._node, self._placement
         links, reports = self._working_links(), self._reports()
         placement.poll(self._now(), links, reports)
@@ -87,7 +92,9 @@ class LeaderKeeper:
                 self._forgetting = self._in_background(self._forget_after_drills(), "placement")
 
     async def _forget_after_drills(self) -> None:
-        """A drill hits the best leader again and again. That must not count as a member that fails whenever it leads."""
+        """A failover test (`raftkv drill`) stops the best leader again and again. That must not count as a member that
+        fails whenever it leads.
+        """
         known = await self._last_drill.poll()
         while self._placement.has_transfers:
             await asyncio.sleep(DRILL_CHECK_S)

@@ -1,10 +1,11 @@
 """Keeps a cluster's only voter from serving if it has started with an older copy of its data.
 
 The only voter needs no other member to elect itself, so no other member could refuse its data in time. After a start,
-it therefore waits until all other members have accepted its data, or until the tie-breaker's record has granted it the
-next term. If the record's term is later than the last term in the voter's log, this proves that another leader has
-committed entries. Without a tie-breaker, the voter waits only for a moment, because the other members might be gone for
-good.
+it therefore waits until all other members have accepted its data, or until the tie-breaker has granted it the next
+term. That is a record outside the cluster, with a term and the `half` of the voters that has won it
+(`raftkv.node.tie_breaker`). If the record's term is later than the last term in the voter's log, this proves that
+another leader has committed entries. Without a tie-breaker, the voter waits only for a moment, because the other
+members might be gone for good.
 """
 
 from __future__ import annotations
@@ -32,7 +33,9 @@ ADVICE: Final = "start the other members. If they are lost for good, restart thi
 
 
 def must_wait(raft: Raft, named: store_pb2.TieBreaker | None) -> bool:
-    """Whether a node that starts must not campaign before `confirm_only_voter` has ended."""
+    """Whether a node that starts must not campaign before `confirm_only_voter` has ended. `named` is the tie-breaker in
+    its member table.
+    """
     has_record = named is not None and bool(named.address)
     return raft.membership.voters == {raft.node_id} and (has_record or len(raft.membership.members) > 1)
 
@@ -46,7 +49,7 @@ async def confirm_only_voter(
         node: this node.
         port: the cluster's tie-breaker record, if it has one.
         all_connected: whether the cluster has other members, and all of them are connected to this one.
-        hold: called with the reason for the wait, and at the end with an empty text.
+        hold: keeps this member from campaigning. It is called with the reason, and at the end with an empty text.
     """
     asking = asyncio.create_task(asyncio.sleep(OTHERS_S) if port is None else _ask_until_granted(node, port, hold))
     try:

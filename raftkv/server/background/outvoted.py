@@ -1,4 +1,4 @@
-"""Takes a member out of service whose data differs from that of a quorum (`corruption.py`).
+"""Takes an *outvoted* member out of service: one whose data differs from that of a quorum (`corruption.py`).
 
 It serves no keys, and gives up the leadership, so that it sends no snapshots. With `--auto-rebuild`, it then stops, and
 copies the data again.
@@ -22,7 +22,9 @@ CALL_S = 5.0
 
 
 async def withdraw_while_outvoted(node: Node, alarms: Callable[[], Alarms], withhold: Callable[[bool], None]) -> None:
-    """Regularly tell `withhold` whether this node's data is wrong. If it is, transfer the leadership."""
+    """Regularly check whether this node's data is wrong. If it is, `withhold(True)` stops serving keys, and the
+    leadership is transferred.
+    """
     while True:
         withhold(is_wrong := node.raft.node_id in outvoted(alarms(), node.raft.membership))
         if is_wrong:

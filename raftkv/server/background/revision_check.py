@@ -50,7 +50,7 @@ async def revision_of(node: Node, transport: PeerTransport, member: NodeId) -> r
 
 
 async def find_drifted(node: Node, ask: AskRevision) -> set[NodeId]:
-    """Compare the revisions of all members, and return those whose data might be wrong."""
+    """Compare the revisions of all members, and return those that have *drifted*: their data might be wrong."""
     first = await _revisions(node, ask, [member.ID for member in node.members])
     second = await _revisions(node, ask, first)
     if second and min(second.values()) < max(first.values()):

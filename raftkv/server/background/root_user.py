@@ -1,7 +1,7 @@
-"""A member with a secret turns authentication on. Until then, `Authenticator` accepts only holders of the secret.
+"""A member with `--secret-file` turns authentication on. Until then, it accepts only holders of that secret.
 
-Each step can be repeated, so all members may try at once. The first state cannot contain root instead, because a member
-that joins later replays the log on an empty one.
+Each step can be repeated, so all members may try at once. The initial state cannot contain root instead, because a
+member that joins later replays the log on an empty one.
 """
 
 from __future__ import annotations
@@ -24,7 +24,9 @@ log = logging.getLogger("raftkv.server")
 STEP_S: Final = 5.0
 RETRY_S: Final = 0.05
 CHECK_INTERVAL_S: Final = 1.0
-"""While a cluster moves to a secret, a member that still has a plain port can turn authentication off again."""
+"""While a cluster migrates to `--secret-file`, a member that still has a port without TLS can turn authentication off
+again.
+"""
 
 
 async def keep_authentication_on(node: Node, applied: Callable[[], UserTable]) -> None:

@@ -1,4 +1,8 @@
-"""Stores the cluster settings from this node's flags, unless the cluster already has these settings."""
+"""Stores the cluster settings from this node's flags, unless the cluster already has these settings.
+
+The settings are the number of voters (`--voters`), and the time after which a lost one is replaced (`--replace-after`).
+`Profiles` has the flags that the other members have reported.
+"""
 
 from __future__ import annotations
 
@@ -87,6 +91,7 @@ def _flags(node: Node, profiles: Profiles) -> dict[NodeId, int]:
 
 
 def _has_consent(voters: int, membership: Membership, flags: dict[NodeId, int]) -> bool:
+    """Whether `--voters` may be stored: it demotes no voter, or a quorum has the same flag."""
     agreeing = {member for member, flag in flags.items() if flag == voters}
     return voters >= len(membership.voters) or has_quorum(membership, agreeing)
 

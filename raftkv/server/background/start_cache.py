@@ -1,7 +1,7 @@
-"""Keeps the file current that shortens the start of a large store (`raftkv.state.mvcc.start_cache`).
+"""Rewrites (*renews*) the cached index that shortens the start of a large store (`raftkv.state.mvcc.start_cache`).
 
-The cache exists only while the disk also has room for a copy of the database. It is therefore deleted before history
-gives way, and before a defragmentation or a snapshot is refused for lack of space.
+The cache exists only while the disk also has room for a copy of the database. It is therefore deleted before the key
+history is compacted to free space, and before a defragmentation or a snapshot is refused for lack of space.
 """
 
 from __future__ import annotations
@@ -103,7 +103,7 @@ class RenewalPace:
 
 
 class CacheKeeper:
-    """`free_bytes_min` is the free space at which the disk counts as full."""
+    """Renews and deletes the cache of one member. `free_bytes_min` is the free space at which the disk counts as full."""
 
     def __init__(self, node: Node, machine: StateMachine, space: DiskSpace, *, free_bytes_min: int) -> None:
         self._node = node
@@ -123,7 +123,7 @@ class CacheKeeper:
             await asyncio.sleep(DISK_POLL_INTERVAL_S)
             is_short = self._space.free_bytes is not None and self._space.free_bytes < self._reserve_bytes
             if is_short and self._has_had_cache:
-                # This measures again, because a drill only pretends that the disk is full.
+                # This measures again, because `raftkv drill` only pretends that the disk is full.
                 await asyncio.to_thread(discard_if_short, self._path.parent, self._reserve_bytes)
 
     async def keep_current(self) -> None:

@@ -1,4 +1,8 @@
-"""Opens or creates the tie-breaker record, which `raftkv.node.tie_breaker` explains and uses in elections."""
+"""Opens or creates the tie-breaker: a record outside the cluster that lets half of the voters continue.
+
+`raftkv.node.tie_breaker` explains the record, and uses it in elections. Here, `named` is its address and ID, as the
+member table has them.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,8 @@ class TieBreakerKeeper:
         table: returns the member table, which names the record.
         is_ready: whether the cluster version and the number of voters are decided, so that a record can be set up.
         wanted: address in `--tie-breaker`, for the first record of a cluster that never had one.
-        is_cut_off: whether a drill has cut this node off. It must then leave the record to the other members.
+        is_cut_off: whether a failover test (`raftkv drill`) has cut this node off. It must then leave the record to the
+            other members.
     """
 
     def __init__(
@@ -167,7 +172,8 @@ class TieBreakerKeeper:
             record = self._open(named)
             async with asyncio.timeout(remaining_s(call, SET_S) * ANSWER_SHARE) as limit:
                 await record.read()
-            with suppress(TimeoutError):  # The probe must connect, too. A slow one is no reason to refuse the record.
+            # The test write must connect, too. A slow one is no reason to refuse the record.
+            with suppress(TimeoutError):
                 async with asyncio.timeout_at(limit.when()):
                     await record.check_writable()
         except (ConfigError, Unavailable, TimeoutError) as error:

@@ -83,7 +83,7 @@ class ClusterVersion:
 
     @property
     def _is_first_leader(self) -> bool:
-        """Whether this leader has founded the cluster. Only then can a member be elected with an empty log."""
+        """Whether this is the cluster's first leader. Only then can a member be elected with an empty log."""
         return self._had_empty_log and self._node.leader_changes == 1
 
     def _has_waited(self) -> bool:

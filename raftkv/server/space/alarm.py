@@ -1,10 +1,10 @@
-"""Raises and clears the alarm NOSPACE when the `plan` asks for it.
+"""Raises and clears the alarm NOSPACE when `raftkv.server.space.plan` asks for it.
 
 The leader itself refuses new data at once (`calls/write_checks.py`), and the alarm makes the other nodes refuse it, too. In
 etcd, any member raises the alarm, and only an operator ends it. Here it ends when deletes and a compaction have freed
 enough space. If an operator disarms it while the database exceeds the limit, it is raised again.
 
-The leader also clears all automatic alarms of removed members.
+The leader also clears all automatic alarms (`by_itself`) of removed members.
 """
 
 from __future__ import annotations
@@ -83,6 +83,7 @@ class SpaceAlarm:
 
     def warn(self) -> None:
         """Log a warning when the database approaches this member's memory, or only exceeds this member's quota."""
+        # A profile has the limits of one member (`raftkv.server.profiles`).
         own, machine = self._profiles.own(), self._machine
         if self._has_crossed("memory", machine.index_bytes / (WARN_AT * index_bytes_max(own.memory_bytes))):
             log.warning(

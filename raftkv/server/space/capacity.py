@@ -2,11 +2,16 @@
 
     quota    `--quota-backend-bytes`                       ─┬─► `limit_bytes`: new data is refused above it
     memory   the index must fit, or a node cannot start    ─┘
-    disk     free space above the watchdog's limit         ───► `room_bytes`: history and evictable keys give way before it
+    disk     free space above the watchdog's limit         ───► `room_bytes`: space is freed before it is reached
+
+Each member reports these limits in its *profile* (`raftkv.server.profiles`). The watchdog's limit is
+`--watchdog-disk-free`. Space is freed by compacting the history, by evicting cache entries, and by *packing*: merging
+half-empty pages of the database, with more or less `Effort` (`raftkv.state.mvcc.compaction.packer`).
 
 A member with less than the quorum warns, but goes on storing every write for as long as it can.
 
-Taking a job is a write, too. Workers may therefore use a *reserve* beyond `limit_bytes`, and can empty a full store.
+Taking a job from a queue is a write, too. Workers may therefore use a *reserve* beyond `limit_bytes`, and can empty a
+full store.
 """
 
 from __future__ import annotations
@@ -42,7 +47,7 @@ class OwnProfile:
 
     Args:
         free_bytes: returns the free space on its disk.
-        lacks_tie_breaker: returns whether it cannot read or write the tie-breaker's record.
+        lacks_tie_breaker: returns whether it cannot read or write the tie-breaker's record (`raftkv.node.tie_breaker`).
         unreached: returns the members to which its link is broken.
     """
 
@@ -71,7 +76,7 @@ class OwnProfile:
             self._memory_at = time.monotonic()
         if free_bytes:
             profile.room_bytes = self._machine.bytes_at_commit + max(0, free_bytes - self._free_bytes_min)
-        else:  # It is unknown, or a drill pretends that the disk is full, which must not cost any history.
+        else:  # It is unknown, or `raftkv drill` pretends that the disk is full, which must not cost any history.
             profile.room_bytes = inf
         profile.lacks_tie_breaker = self._lacks_tie_breaker()
         profile.has_users = self._machine.records.users.is_on
@@ -91,9 +96,11 @@ class Capacity:
         self.has_spare_space = False
         """Whether the database could double within the limits, and on this member."""
         self.history_bytes = 0.0
-        """An estimate of the history that would give way to writes. It is 0 in a store that is far from its limit."""
+        """An estimate of the history that would be compacted to make room. It is 0 in a store that is far from its
+        limit.
+        """
         self.expects_room = False
-        """Whether history gives way to all writes, and the keeper has not yet failed to make room in this way."""
+        """Whether history may be compacted to make room for any write, and `SpaceKeeper` has not yet failed to do so."""
 
     @property
     def quota_bytes(self) -> int:

@@ -47,6 +47,7 @@ class Eviction:
     def __init__(self, node: Node) -> None:
         self._node = node
         self._position = b""
+        """The position in the store up to which the records were read."""
         self._ahead = deque[Written]()
         """Read, but not evicted yet."""
         self._ahead_bytes = 0

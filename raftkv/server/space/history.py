@@ -34,7 +34,7 @@ class HistoryCount:
         return self._reader.revision > revision
 
     def read_some(self, store: Store, wanted_bytes: float) -> None:
-        """Count one more slice, on the apply thread."""
+        """Count a limited number of further changes, on the state machine's thread."""
         size = max(PAGESIZE, int(min(SLICE_BYTES, wanted_bytes)))
         for change in self._reader.read(store, records=SLICE_RECORDS, size=size, previous=True).changes:
             if change.previous:

@@ -8,6 +8,8 @@
 
     opening        opens the record at an address (`raftkv.net.tie_breaker_address`)
 
+The record lets half of the voters continue if the other half fails (`raftkv.node.tie_breaker`).
+
 Every record has a unique name, which consists of the cluster's ID and a random ID. Many clusters can therefore store
 their tie-breaker records at the same address. A new record never uses the name of an abandoned record. Before a node
 creates a cluster, it looks for a record with the cluster's ID (`raftkv.startup.earlier_cluster`).

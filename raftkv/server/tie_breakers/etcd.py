@@ -1,4 +1,4 @@
-"""Stores the tie-breaker record in a key of another etcd or raftkv cluster."""
+"""Stores the tie-breaker record (`raftkv.node.tie_breaker`) in a key of another etcd or raftkv cluster."""
 
 from __future__ import annotations
 
@@ -58,6 +58,7 @@ class EtcdKey:
         self._tls = tls
         self._login_file = login_file
         self._caller = Caller(endpoints, Timeouts(call_s=math.inf, dial_s=ROUNDS_S[-1], dials=DIALS), tls=tls)
+        """A blocking gRPC client for the other cluster."""
 
     def read(self) -> Stored | None:
         answer = self._call(paths.RANGE, rpc_pb2.RangeRequest(key=self._key))

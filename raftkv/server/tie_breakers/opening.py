@@ -1,4 +1,4 @@
-"""Opens the tie-breaker record at an address."""
+"""Opens the tie-breaker record (`raftkv.node.tie_breaker`) at an address."""
 
 from __future__ import annotations
 
@@ -52,6 +52,7 @@ class Credentials:
 
 
 def _is_login(file: Path) -> bool:
+    """Whether this is a file from `raftkv login create`, which has certificates instead of a password."""
     content = watched_contents(file).value[file]
     return isinstance(content, bytes) and is_login(clean_pem(content))
 

@@ -1,4 +1,8 @@
-"""Reads and writes the tie-breaker record of a cluster, which can be in any storage that supports compare-and-swap."""
+"""Reads and writes the tie-breaker record of a cluster, which can be in any storage that supports compare-and-swap.
+
+The record is outside the cluster, and lets half of the voters continue (`raftkv.node.tie_breaker`). It has a term, and
+the `half` of the voters that has won this term.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,9 @@ RACES_S: Final = 1.0
 SECOND_WRITE_S: Final = 0.5
 """Time to wait for the second write of a race after the first one. SeaweedFS 4.18 delays the loser by two seconds."""
 PROBE: Final = b"probe".ljust(128)
-"""The data of a probe. It is about as large as a record, but is none, so that it could never bring back an older term."""
+"""The data of a *probe*, the test write of `check_writable`. It is about as large as a record, but is none, so that it
+could never bring back an older term.
+"""
 NO_COMPARE_AND_SET: Final = "the server does not support compare-and-set, which the record needs"
 NOT_ATOMIC: Final = f"{NO_COMPARE_AND_SET}: it accepted two simultaneous writes with the same condition"
 
@@ -68,7 +74,7 @@ class RecordStore(Protocol):
         ...
 
     def twin(self) -> RecordStore:
-        """Return a place for the same object, with a separate connection. The caller closes it."""
+        """Return a store for the same object, with a separate connection. The caller closes it."""
         ...
 
     def has_neighbour(self, prefix: str) -> bool:
@@ -82,10 +88,10 @@ class RecordStore(Protocol):
 
 @runtime_checkable
 class DoubtfulRecordStore(RecordStore, Protocol):
-    """A place whose protocol many servers implement, some of them without an atomic compare-and-swap."""
+    """A store whose protocol many servers implement, some of them without an atomic compare-and-swap."""
 
     def rivals(self) -> tuple[RecordStore, RecordStore]:
-        """Return two places for the same object, with separate connections, for a race. The caller closes both."""
+        """Return two stores for the same object, with separate connections, for a race. The caller closes both."""
         ...
 
     def undo_creation(self) -> None:
@@ -94,7 +100,7 @@ class DoubtfulRecordStore(RecordStore, Protocol):
 
 
 class _Worker:
-    """The thread that uses a place, and closes it in the end."""
+    """The thread that uses a store, and closes it in the end."""
 
     def __init__(self, place: RecordStore) -> None:
         self.place = place
@@ -133,7 +139,7 @@ class Record:
         self._known: tuple[TieBreakerRecord, str] | None = None
         """The last known content of the record and its version, so that a compare-and-swap needs only one request."""
         self.is_cut_off: Callable[[], bool] = lambda: False
-        """Whether a drill keeps this node from taking over."""
+        """Whether a failover test (`raftkv drill`) keeps this node from taking over."""
         self._worker = _Worker(place)
         self._prober = _Worker(place.twin())
         """A probe can hang, and a refusal closes its connection. Neither may delay a takeover."""
@@ -188,6 +194,7 @@ class Record:
 
     def _create(self, first: TieBreakerRecord) -> None:
         """Create the record, and check its storage: some servers ignore conditions that they do not support."""
+        # The first version is a draft, which differs from the final record only in trailing spaces.
         place, data = self._place, self._encode(first)
         try:
             draft = place.write(data + b" ", None)

@@ -1,5 +1,8 @@
 """Stores the tie-breaker record in an object of Amazon S3, or of a compatible server that supports conditional writes.
 
+`raftkv.node.tie_breaker` explains the record. A *race* of two *rivals* tests whether the server's conditional writes
+are atomic (`record._race`).
+
 Source: Amazon S3 user guide, "How to prevent object overwrites with conditional writes".
 """
 

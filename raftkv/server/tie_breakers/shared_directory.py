@@ -1,4 +1,4 @@
-"""Stores the tie-breaker record in a directory that all members can write, for example on a file server.
+"""Stores the tie-breaker record (`raftkv.node.tie_breaker`) in a directory that all members can write, as on NFS.
 
     `DIRECTORY/NAME/7`      is an earlier version of the record.
     `DIRECTORY/NAME/8`      is the current version.
@@ -92,6 +92,7 @@ class SharedDirectory:
         draft.unlink()
 
     def _draft(self) -> Path:
+        """Return a new name for a temporary file."""
         return self._directory / f".{uuid.uuid4().hex}"
 
     def _numbers(self) -> list[int]:
