@@ -91,6 +91,7 @@ _ROUTES: dict[str, dict[str, str]] = {
 SERVER = (("Server", "raftkv"),)
 
 _BELOW = tuple(f"{prefix}/" for prefix in PREFIXES)
+"""The beginnings of all paths of the API."""
 
 Render = Callable[[], Awaitable[tuple[bytes, str]]]
 """Returns the metrics as text, and the content type of this text."""

@@ -1,4 +1,4 @@
-"""Metrics about the job queues and the schedules of the application.
+"""Metrics about the job queues and the schedules (periodic tasks) that applications keep in the store.
 
 `/metrics` needs no login, so only `--metrics-names` makes names appear as labels. All other queues share the label
 `queue=""`, which has the sum of their jobs and the greatest of their ages, and so do schedules. The alerts therefore
@@ -56,7 +56,9 @@ class Survey:
 
 
 class RunningTimes:
-    """Measures how long jobs run. A claim contains no time, so the measurement begins when a survey first finds it."""
+    """Measures how long jobs run. A job's *claim* is the key that shows which worker has it. It contains no time, so
+    the measurement begins when a survey first finds it.
+    """
 
     def __init__(self, reads: OwnReads) -> None:
         self._reads = reads

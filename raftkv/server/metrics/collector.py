@@ -62,7 +62,7 @@ class Metrics:
         self._registry.register(self._own)
         self._application = ApplicationCollector(sources, inventory)
         self._registry.register(self._application)
-        self._drill = LastDrill(sources.node, sources.machine)
+        self._drill = LastDrill(sources.node, sources.machine)  # The last failover test with `raftkv drill`.
         self._certificates = CertificateDates(sources.config)
         ProcessCollector(registry=self._registry)
 

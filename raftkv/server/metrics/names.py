@@ -1,5 +1,8 @@
 """Names and descriptions of metrics, and the names of gRPC's status codes as etcd writes them.
 
+The descriptions use the terms of docs/glossary.md, such as *spare* and *tie-breaker*. A *drill* is a failover test with
+`raftkv drill`, and the *flight record* is a node's file of recent events. docs/monitoring.md explains the metrics.
+
 Source: the metrics of etcd 3.4.
 """
 

@@ -1,4 +1,4 @@
-"""Aligns the lines of two values with `difflib`, so that the page can show their differences.
+"""Aligns the lines of two values with `difflib`, so that the node's web page can show their differences.
 
 The browser sends a number for each line, the same one for equal lines. So a request contains no stored data.
 """

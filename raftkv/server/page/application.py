@@ -1,4 +1,6 @@
-"""Answers the page's requests about folders, queues, locks and schedules, with the functions of the command line.
+"""Answers the web page's requests about the data of applications, with the functions of the command line.
+
+The page shows keys as *folders*, which end at a slash, and the job queues, locks and schedules of raftkv's client.
 
 Every fact is read with the login of the page's user. The node's `Inventory` only proposes names, and a name is left out
 unless the user may read its keys. Keys and names that are sent back to the node travel in base64.
@@ -53,7 +55,7 @@ class Question:
         after: the entry after which a listing continues.
         text: the text to search, or the ID of a job.
         revision: the revision to read; for failed jobs, the last one at which they may have failed. 0 means now.
-        count: how many failed jobs or members of a lock to list; 0 for the usual number.
+        count: how many failed jobs, or holders and waiters of a lock, to list; 0 for the usual number.
     """
 
     name: bytes
@@ -84,6 +86,7 @@ class Application:
         self._call = call
 
     async def send(self, operation: Operation[T], timeout: float | None) -> T:
+        # `otherwise` is the equivalent in etcd's API of an operation that only raftkv has.
         kind = operation.kind.otherwise or operation.kind
         return operation.convert(kind.parse(await self._unary(kind.path, operation.request)))
 

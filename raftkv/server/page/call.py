@@ -1,4 +1,4 @@
-"""The call with which the live page uses the node's services."""
+"""The call with which the built-in web page uses the node's services."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ NOT_LET_IN: Final = frozenset({Code.UNAUTHENTICATED, Code.PERMISSION_DENIED, Cod
 
 
 class PageCall:
-    """Implements `net.listeners.call.Call` for the page."""
+    """Implements `net.listeners.call.Call` for the page. It has one response, so nothing is written to it."""
 
     def __init__(self, exchange: Exchange) -> None:
         self.deadline: float | None = None

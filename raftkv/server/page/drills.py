@@ -1,4 +1,4 @@
-"""The page's buttons that make a member fail on purpose, if all members were started with `--enable-drills`."""
+"""The web page's buttons that make a member fail on purpose (a *drill*), if all members have `--enable-drills`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sends the page's requests to the members: within the process to this node, and to the peer ports of the others."""
+"""Sends the web page's requests to the members: within the process to this node, and to the peer ports of the others."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ from raftkv.transport.peer_calls import call_method
 
 
 class NoAnswer(Hindered):
-    """A member has not answered, for the reason in the text."""
+    """A member has not answered, for the reason in the text. `because` adds the kind of network failure
+    (`raftkv.net.hindrance`).
+    """
 
 
 class Members:

@@ -1,4 +1,9 @@
-"""Collects the state of the cluster and its latest failovers for all open pages, at most once a second."""
+"""Collects the state of the cluster and its latest failovers for all open web pages, at most once a second.
+
+The state comes from the members' reports, as for `raftkv doctor`. The failovers come from their *flight records* (files
+of recent events), which are merged into one timeline, as for `raftkv why`. The result also lists *absences* of members,
+and *exchanges*: repairs of the cluster, such as the replacement of a voter.
+"""
 
 from __future__ import annotations
 
@@ -161,10 +166,12 @@ class Observer:
         elsewhere = self._sources.json_urls
         for member in shown["members"]:  # If this node fails, the page in the browser switches to one of these URLs.
             member["client_urls"] = list(elsewhere.get(int(member["id"], 16), member["client_urls"]))
+        # `memories` is the summary of a member's flight record.
         events = {node: answer.report.memories.events for node, answer in answers.items()}
         return View(now, json.dumps(shown, separators=(",", ":")).encode(), await self._stories.tell(events))
 
     async def _ask(self, member: NodeId, timeout_s: float) -> Answer | Trouble:
+        """Return a member's report, or the reason and the kind of the failure."""
         asked_at = time.time()
         request = report_pb2.NodeRequest()
         try:
