@@ -18,11 +18,11 @@ answered in any order (`services/batch_stream.py`).
 | part | content |
 |---|---|
 | `services/` | the RPCs, one service per file; `all_services.py` creates them |
-| `calls/`, `auth/` | what all RPCs share: dispatch, deadlines, limits, and the identity of the caller |
+| `calls/`, `auth/` | the code that all RPCs share: dispatch, deadlines, limits, and the identity of the caller |
 | `queues/` | locks and elections: queues of keys, built from ordinary transactions, watches and leases |
 | `background/` | background tasks, such as the alarm CORRUPT; `tasks.py` lists them |
 | `profiles.py` | the flags and the limits that a quorum of the voters supports |
-| `space/` | what happens when the store fills up |
+| `space/` | compaction, eviction and the alarm NOSPACE, when the store fills up |
 | `gateway/`, `metrics/`, `page/` | plain HTTP, with an interface to the server in `sources.py` |
 | `handover.py` | moves the clients of a stopping member |
 | `server.py` | starts and stops a whole node: directories, log, state machine, core, transport and the above |

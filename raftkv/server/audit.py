@@ -34,6 +34,7 @@ log = logging.getLogger("raftkv.server")
 FLAG: Final = "--audit-log"
 BYTES_MAX: Final = 64 << 20
 WAITING_MAX: Final = 10_000
+"""Maximum number of lines that wait for the thread. Further ones are dropped."""
 KEYS_MAX: Final = 20
 """Maximum number of keys in one line. For a transaction with more, their total number is logged, too."""
 TEXT_MAX: Final = 200
@@ -74,6 +75,7 @@ _TOLD: Final = ("key", "range_end", "name", "user", "role", "ID", "lease", "revi
 _RIGHTS: Final = {number: name for name, number in auth_pb2.Permission.Type.items()}
 
 open_logs: Final[list[AuditLog]] = []
+"""The audit logs of this process, for `raftkv.server.surroundings`."""
 
 
 class AuditLog:
@@ -103,6 +105,7 @@ class AuditLog:
 
     @property
     def trouble(self) -> str:
+        """The reason why the log cannot be written at present; empty if it can."""
         return trouble_of(self._writing_since, self._error)
 
     def note(self, path: str, request: Message | None, error: BaseException | None, context: Context) -> None:

@@ -1,6 +1,7 @@
-"""What the backup processes have last reported to this member, for `raftkv doctor`, the page and the metrics.
+"""The last reports of `raftkv backup run` to this member, for `raftkv doctor`, the web page and the metrics.
 
-The reports are also saved beside the flight record, so that a restart does not end the alert about a dead backup.
+Each report is about one *archive*: the directory or S3 location of a backup. The reports are also saved beside the
+flight record (the node's file of recent events), so that a restart does not end the alert about a dead backup.
 """
 
 from __future__ import annotations
@@ -52,7 +53,9 @@ class BackupReports:
         return counted or statuses
 
     def add(self, status: Status) -> bool:
-        """Take a report, and return whether its archive was known."""
+        """Store a report, and return whether its archive was known. `is_forgotten` removes an archive that is no longer
+        used.
+        """
         known = self._reports.pop(status.archive, None)
         if not status.is_forgotten:
             status.reported_at = time.time()

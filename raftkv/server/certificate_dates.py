@@ -35,6 +35,7 @@ def _files(config: ServerConfig) -> Iterator[tuple[str, Path]]:
             if path is not None:
                 yield tls.flag(name), path
         if tls.auto_tls and not tls.cert_file:
+            # etcd keeps self-signed certificates in a folder with the name `fixtures`.
             yield tls.flag("auto_tls"), config.data_dir / "fixtures" / kind / "cert.pem"
 
 

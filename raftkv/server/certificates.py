@@ -1,4 +1,7 @@
-"""Loads the TLS certificates that the flags name, or creates self-signed ones."""
+"""Loads the TLS certificates that the flags name, or creates self-signed ones.
+
+With `--secret-file`, a node needs neither: `TlsConfig.derived` has the certificates that were derived from that secret.
+"""
 
 from __future__ import annotations
 

@@ -26,11 +26,13 @@ LOOK_S: Final = 5.0
 
 
 def with_founding_flags(config: ServerConfig, *, join: str) -> ServerConfig:
-    """Fill in `founded_ids` and `starts_as_new`, before a join or a rebuild replaces the operator's flags."""
+    """Fill in `founded_ids` and `starts_as_new`, before a join or `raftkv.startup.rebuilding` replaces the operator's
+    flags.
+    """
     if join or config.initial_cluster_state == "existing":
         return config
     if len(config.members_by_name) > 1:
-        # A local cluster has no flags to edit, and also runs releases without `auto`.
+        # A local test cluster has no flags to edit, and also runs releases without `auto`.
         is_local = os.environ.get(LOCAL_CLUSTER_VARIABLE) == config.initial_cluster_token
         return replace(config, starts_as_new=config.initial_cluster_state == "new" and not is_local)
     return replace(config, founded_ids=(config.cluster_id, config.cluster_id_of_urls))
@@ -39,7 +41,8 @@ def with_founding_flags(config: ServerConfig, *, join: str) -> ServerConfig:
 def founds_alone(config: ServerConfig, node: Node, record: store_pb2.TieBreaker | None) -> bool:
     """Whether other members exist, and this one would create a cluster without them if its disk were empty.
 
-    `record` is the cluster's tie-breaker; None until the first one is set. A former one can be deleted at any time.
+    `record` is the cluster's tie-breaker (`raftkv.node.tie_breaker`), whose existence stops an empty member from
+    creating the cluster again; None until the first one is set. A former one can be deleted at any time.
     """
     is_in_use = record is None or record.address == config.tie_breaker
     # A restored cluster has another ID than the flags give, so that its tie-breaker record is not found.
@@ -51,7 +54,7 @@ def founds_alone(config: ServerConfig, node: Node, record: store_pb2.TieBreaker 
 async def warn_of_founding_flags(
     config: ServerConfig, node: Node, record: Callable[[], store_pb2.TieBreaker | None]
 ) -> None:
-    """Log the doctor's note once, when it applies."""
+    """Log the warning of `raftkv doctor` and its remedy once, when `founds_alone` applies."""
     while not node.stopped.done():
         if founds_alone(config, node, record()):
             note = founding_note(config.name, node.raft.node_id, node.members)

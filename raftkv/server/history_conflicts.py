@@ -1,16 +1,17 @@
 """Decides whether a member stops for a peer that contradicts it. `decide` reads from top to bottom, and does no I/O.
 
 **A member stops for the quorum that has replaced its cluster.** After `--force-new-cluster` and new members, the removed
-ones can return and elect a leader. Clients know the addresses of both sides, so two of them could hold one lock. A forced
-*copy* of a member looks the same, unless it lacks entries that the real member has reported as committed. Without that
-evidence the member stops, because an outage does less harm than a split brain.
+ones can return and elect a leader. Clients know the addresses of both sides, so two of them could hold one lock. A
+*copy* of a member's data that was started with this flag looks the same, unless it lacks entries that the real member
+has reported as committed. Without that evidence the member stops, because an outage does less harm than a split brain.
 
 **A healthy quorum stops for no other quorum.** Two quorums are then two installations, such as production and a copy of
 its volumes behind a stale name. They refuse each other, and both continue. A member that has been without a leader for less
-than `HOMELESS_S` might still belong to a quorum, so the decision waits for that long.
+than `LEADERLESS_MAX_S` might still belong to a quorum, so the decision waits for that long.
 
-A single voter is no quorum in this sense, because it can be one half of a cluster: each member of a pair can take over,
-and any member can be started with `--force-new-cluster`. Without two quorums, a member stops
+A single voter is no quorum in this sense, because it can be one half of a cluster: each member of a pair can take over
+(`raftkv.node.tie_breaker`), and any member can be started with `--force-new-cluster`. Without two quorums, a member
+stops
 
 1. if the peer has all its writes, and further ones,
 2. if both have a leader, and the peer's cluster has as many voters or more, or
@@ -37,7 +38,8 @@ class Differs:
     """The peer has another history.
 
     Attributes:
-        has_twin: whether the peer is connected to another process with this member's ID, although this one is no clone.
+        has_twin: whether the peer is connected to another process with this member's ID, although this one is no clone
+            (`raftkv.transport.clones`).
         other_leaderless_s: time for which the peer is known to have had no leader.
     """
 
@@ -69,7 +71,7 @@ class WasRemoved:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Misses:
-    """The table of an unverified caller lists a started member at this node's address.
+    """An unverified caller misses a member: its member table lists one at this node's address that has run before.
 
     Attributes:
         is_new: whether this process has created the data directory.
@@ -89,11 +91,11 @@ Report = Differs | Removes | Refuses | WasRemoved | Misses
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Facts:
-    """What a member knows about itself and one peer.
+    """A member's information about itself and one peer. `raftkv.lineage` defines their log summaries and *histories*.
 
     Attributes:
         conflict: why their histories differ; empty if nothing shows that they do.
-        is_stranger: whether the peer's cluster has another founder.
+        is_stranger: whether the peer's cluster has another first leader, and so was created separately.
         is_alone: whether this member's cluster has no other member.
         has_quorum_left: whether the members that are not known to differ from this one are enough for a quorum.
         has_had_leader: whether this process has had a leader.

@@ -1,8 +1,9 @@
-"""Finds the names of the queues, schedules and locks in this node's store, for its metrics and its live page.
+"""Finds the names of the job queues, schedules and locks in this node's store, for its metrics and its web page.
 
-Nothing registers these names, because that would cost every request. The node searches its index instead: only when it
-is asked, in short steps between requests, and so rarely that a search takes a fiftieth of one processor at most. The
-names can therefore be outdated. Callers read the facts about each name with the functions of the command line.
+Clients store all three as ordinary keys, possibly under a *namespace* (a prefix for all keys of a client). Nothing
+registers the names, because that would cost every request. The node searches its index instead: only when it is asked,
+in short steps between requests, and so rarely that a search takes a fiftieth of one processor at most. The names can
+therefore be outdated. Callers read the facts about each name with the functions of the command line.
 """
 
 from __future__ import annotations
@@ -36,7 +37,9 @@ KNOWN_QUEUES_MAX: Final = 100
 PAUSE_FACTOR: Final = 50
 """Work is repeated only after this multiple of its processor time."""
 STEP_PAUSE_FACTOR: Final = 3
+"""The pause after each step of a search, as a multiple of its processor time."""
 STEP_S: Final = 10.0
+"""Timeout of one step."""
 LEASES_AT_ONCE: Final = 200
 NAMESPACES_WAIT_S: Final = 1.0
 """The search for schedules waits this long for new namespaces, and then uses those that were found before."""
@@ -48,7 +51,9 @@ Steps = Generator[Iterable[bytes | None], None, None]
 
 
 class Paced(Generic[T]):
-    """The last result of `work`, which returns it together with the processor time that it has taken."""
+    """Caches the result of `work`, and limits how often it is repeated. `work` also returns the processor time that it
+    has taken.
+    """
 
     def __init__(self, work: Callable[[], Awaitable[tuple[T, float]]]) -> None:
         self._work = work
@@ -161,6 +166,7 @@ def _queues(namespaces: set[bytes], store: Store) -> Steps:
         names, after_backlog = queues_in(piece.keys)
         if len(namespaces) <= NAMES_MAX:
             namespaces.update(namespaces_in(piece.keys))
+        # Skip the remaining jobs of a queue that was just found.
         start = start and max(start, after_backlog)
         yield names
 
@@ -174,7 +180,9 @@ def _schedules(namespaces: set[bytes], store: Store) -> Steps:
 
 
 def _locks(store: Store) -> Steps:
-    """Read the keys of leases, except for the leases of keys with a TTL, which have most of them."""
+    """Yield the locks, whose keys are attached to leases. Skip the leases of keys with a TTL, which have most keys, and
+    those of cache entries (`raftkv.pb.evictable`).
+    """
     for first, end in ((1, 2**63), (-(2**63), EVICTABLE_LEASES.start), (EVICTABLE_LEASES.stop, 0)):
         ids = range(first, end)
         while part := list(islice(store.leases.ids_in(ids), LEASES_AT_ONCE)):

@@ -1,4 +1,4 @@
-"""Reads the result of the last drill from this node's store."""
+"""Reads the result of the last drill (a failover test with `raftkv drill`) from this node's store."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class LastDrill:
 
 
 def _read(machine: StateMachine) -> bytes:
-    """Read the result on the apply thread. No client has sent this read, so the metrics do not count it."""
+    """Read the result on the state machine's thread. No client has sent this read, so the metrics do not count it."""
     found = machine.range(rpc_pb2.RangeRequest(key=KEY), THE_NODE).kvs
     machine.operation_counts.ranges -= 1
     return found[0].value if found else b""

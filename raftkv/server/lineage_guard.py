@@ -1,7 +1,12 @@
-"""Compares this member's history and data with those of each peer, and stops the member if it has to yield.
+"""Compares this member's history and data with those of each peer, and stops the member if they conflict.
 
-`raftkv.lineage` explains how histories are compared. Members with different histories are never connected. This module
-collects the facts about such a peer, and carries out what `history_conflicts.decide` makes of them.
+`raftkv.lineage` explains how histories are compared, and defines a term's *mark* and a cluster's *founder*. Members
+with different histories are never connected. This module collects the facts about such a peer, and carries out the
+verdict of `history_conflicts.decide`.
+
+In the messages of peers, a `Claim` is a `LogSummary`, and a `Roster` is a member table with such a summary. A *run* is
+one start of a member. A `DataMark` identifies a data directory and its run, and a *clone* is a second process with a
+copy of a member's data (`raftkv.transport.clones`).
 """
 
 from __future__ import annotations
@@ -56,7 +61,8 @@ LOST_DATA: Final = "it has lost its data: this member has run before, in a clust
 
 
 class LineageGuard:
-    """Implements `raftkv.transport.handshake.PeerIdentities` and `raftkv.transport.handshake.Histories`.
+    """Implements `raftkv.transport.handshake.PeerIdentities` and `raftkv.transport.handshake.Histories`, which describe
+    most of these methods.
 
     Args:
         records: the data with which each peer was last accepted.
@@ -312,6 +318,7 @@ class LineageGuard:
         return Verdict.CONTINUE
 
     def _differ(self, name: str, why: str, verdict: Verdict, peer_urls: Collection[str] = ()) -> None:
+        """Log that the peer `name` has another history, or stop this member, as the verdict requires."""
         text = f"this member and {name} have different histories: {why}"
         if verdict is Verdict.CONTINUE:
             self._log_once(log, text, "they exchange no data; raftkv doctor says what to do")
@@ -332,6 +339,7 @@ class LineageGuard:
         self._node.inbox.post(Failed(error))
 
     def _require_log(self) -> None:
+        """Tell Raft which entry the log must have before this member campaigns. `COUNTER_MAX` forbids any campaign."""
         known = [position for peer, position in self._committed.items() if peer not in self._node.removed]
         is_left_out = max(self._serving_until.values(), default=0.0) > asyncio.get_running_loop().time()
         is_held = self.held or (is_left_out and not self._node.leader_changes)

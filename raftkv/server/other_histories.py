@@ -1,4 +1,4 @@
-"""The nodes that serve another history under this cluster's ID, for `raftkv doctor` and the metrics.
+"""The nodes that serve a diverged log (another *history*) under this cluster's ID, for `raftkv doctor` and the metrics.
 
 They need not be members. After `--force-new-cluster`, the new cluster learns of the members that it has removed only
 from their calls. Anyone who can connect to the peer port can make such a call, so nothing here stops a node.
@@ -26,7 +26,7 @@ class OtherHistories:
         self._found: dict[NodeId, tuple[float, report_pb2.OtherHistory]] = {}
 
     def add(self, roster: peer_pb2.Roster, reason: str, now: float) -> None:
-        """Record the sender of a member table, whose history differs for this reason."""
+        """Record the sender of a member table (`roster`), whose history differs for this reason."""
         self._expire(now)
         if roster.sender not in self._found and len(self._found) >= NODES_MAX:
             return

@@ -41,7 +41,8 @@ class OwnReads:
             return reading.response
 
     async def send(self, operation: Operation[T], timeout: float | None) -> T:
-        """Implements the client's `Requester`."""
+        """Implements the client's `Requester`, so that its functions can read this node's store."""
+        # `otherwise` is the equivalent in etcd's API of an operation that only raftkv has.
         kind = operation.kind.otherwise or operation.kind
         assert (kind.path, kind.reads) in ((paths.RANGE, True), (paths.TXN, True)), (
             f"{kind.name} does not only read keys"

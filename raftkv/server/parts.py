@@ -27,7 +27,7 @@ from raftkv.transport import PeerTransport
 
 @dataclass(frozen=True, kw_only=True)
 class Start:
-    """What `raftkv.startup` has found out about this start.
+    """The findings of `raftkv.startup` about this start.
 
     Attributes:
         is_new: whether this process has created the data directory.
@@ -35,9 +35,11 @@ class Start:
         former_members_s: time to wait for a call from a member of an earlier cluster, before clients are served.
         listened_urls: the member's peer URLs that lead to this node.
         publishes_peer_urls: whether the cluster's only member writes its new peer URLs to the member table.
-        tie_breaker: the cluster's latest record, which might be named only in the log.
-        fingerprint: that of the data directory, which is taken.
-        own_jump: the jump that this member must propose, because its files are a copy.
+        tie_breaker: address of the cluster's latest tie-breaker record (`raftkv.node.tie_breaker`), which might be only
+            in the log.
+        fingerprint: tells the data directory from a copy of it (`raftkv.storage.fingerprint`). Its `take` was called.
+        own_jump: the revision bump that this member must propose, because its files are a copy
+            (`raftkv.startup.copied_data`).
     """
 
     is_new: bool
@@ -52,7 +54,16 @@ class Start:
 
 @dataclass(frozen=True, kw_only=True)
 class Parts:
-    """What `Server` has opened before it serves clients. `drill` is None without `--enable-drills`."""
+    """The objects that `Server` has opened before it serves clients.
+
+    Attributes:
+        directory: detects that the data directory was replaced.
+        guard: compares this member's log with those of its peers.
+        voters: promotes and demotes members.
+        leader: transfers leadership to the best voter.
+        profiles: the limits and flags of all members.
+        drill: the faults that `raftkv drill` injects; None without `--enable-drills`.
+    """
 
     config: ServerConfig
     start: Start

@@ -1,8 +1,9 @@
 """Combines the limits and flags of the voters, so that no single member decides for the cluster.
 
 Every member sends its *profile* to its peers when it connects, and then once a second: its quota, its memory, the room
-on its disk, its flags for upkeep, and its wall clock. The leader acts on the values that a quorum of the voters
-supports. Members without a vote do not count, and a voter that is down counts with its last profile.
+on its disk, its flags for compaction and other maintenance, and its wall clock. The leader acts on the values that a
+quorum of the voters supports. Members without a vote do not count, and a voter that is down counts with its last
+profile.
 
 Profiles are not in the log, so they need no cluster version.
 """

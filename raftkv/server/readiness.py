@@ -1,4 +1,4 @@
-"""A member is ready when the cluster answers through it, and the member table shows it as it should stay."""
+"""A member is ready when the cluster answers through it, and the member table has its URLs and its final role."""
 
 from __future__ import annotations
 
@@ -35,7 +35,9 @@ def awaits_vote(node: Node, voters: VoterWatch) -> bool:
     if membership.is_voter(own) and not any(member.isLearner for member in node.members if own == member.ID):
         return membership.is_joint and own not in membership.outgoing_voters
     if not voters.voters_wanted:
+        # Without a fixed number of voters, the leader promotes only a learner that was requested as a voter.
         return has_promised_vote(own)
+    # With fewer than `voters_certain` voters, the leader withholds no promotion.
     return len(membership.voters) < voters.voters_certain or membership.is_voter(own)
 
 

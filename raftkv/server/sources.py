@@ -33,8 +33,9 @@ class Sources:
     Attributes:
         services: every method that clients can call, with its counters.
         request_bytes_max: maximum size of a request to etcd's services.
+        capacity: the limits for the size of the database.
         voters: plans changes of the voters.
-        guard: knows the nodes that have another history.
+        guard: lists the nodes whose log has diverged from this one's.
         client_traffic: bytes on the HTTP/2 connections of clients.
         stopping: set when the node begins to stop, so that endless responses end.
     """

@@ -1,4 +1,8 @@
-"""Reports the name servers, files and logs for which this process no longer waits."""
+"""Reports the name servers, files and log outputs that fail or hang, and for which this process no longer waits.
+
+It uses the last addresses of such names (`remembered_names`) and the last content of such files (`silent_files`), and
+drops log lines.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,9 @@ FAILING_S: Final = 1.5 * REFRESH_S
 
 
 def surroundings(members: Iterable[rpc_pb2.Member], absent: Collection[NodeId]) -> report_pb2.Surroundings:
-    """The names of `absent` members prove nothing: working name servers can fail for that of a stopped container."""
+    """Return the report. It ignores the host names of `absent` members: the lookup of a stopped container can fail even
+    at a working name server.
+    """
     ignored = {host_of(url) for one in members if one.ID in absent for url in one.peerURLs if are_urls([url])}
     logs: list[LogOutput | AuditLog] = [*outputs, *open_logs]
     return report_pb2.Surroundings(
