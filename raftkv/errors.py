@@ -39,6 +39,10 @@
 A failed write has an ``outcome``. NOT_APPLIED means that the write never takes effect. UNKNOWN means that the write
 might have taken effect, or might still take effect later. The outcome of a failed read is always NOT_APPLIED.
 
+A *session* is the cluster's record of a client's numbered writes, by which it recognizes a retry. A write is *settled*
+once the client will not repeat it. A *history* is a cluster's sequence of committed entries (`raftkv.lineage`). The
+*cluster version* is the level of features that all members support (`raftkv.version`).
+
 This module must not import gRPC, so it defines gRPC's status codes as plain numbers. The error texts are those of etcd
 (3.4.23, rpctypes), because Go clients compare them.
 """

@@ -1,4 +1,5 @@
-"""The identity of a history: which process led each term of a log, and where the term begins. Pure functions.
+"""The identity of a history (a cluster's sequence of committed entries): which process led each term of a log, and
+where the term begins. Pure functions.
 
 Raft identifies an entry by its index and term. This is only enough while disks keep what they have stored. After a
 member has returned with an empty disk or an older copy, a term can have a second leader, and two logs can have
@@ -10,9 +11,9 @@ term. The *lineage* of a log lists its terms with their marks, and is kept when 
     n3   │ term 1, mark 7f3a │ term 2, mark c401 ──│ term 3, …     another history, if n1 has committed its last entries
     n4   │ term 1, mark 95be ──│                                   a cluster that was created a second time
 
-Members exchange a `LogSummary`, which describes their log. `conflict` decides whether two members may exchange entries, and
-`contains_writes` decides whether a member may replace its data by that of another member. Summaries travel apart
-from heartbeats, so they slow down neither requests nor failovers.
+Members exchange a `LogSummary` (in protobuf: `Claim`), which describes their log. `conflict` decides whether two
+members may exchange entries, and `contains_writes` decides whether a member may replace its data by that of another
+member. Summaries travel apart from heartbeats, so they slow down neither requests nor failovers.
 
 Older data has no marks and no lineage, so a part of a lineage can be unknown. An unknown part is
 neither a conflict nor a proof.

@@ -24,21 +24,29 @@ EQUAL_WORK: Final = 4
 Compacted keys do not, because some members might have removed them already.
 """
 SELF_REPAIR: Final = 6
-"""From this cluster version on, there are stored settings, several learners, spares, and a tie-breaker."""
+"""From this cluster version on, there are stored settings, several learners, spares (learners that replace lost
+voters), and a tie-breaker (`raftkv.raft.tie_breaker`).
+"""
 ONE_HISTORY: Final = 7
-"""From this cluster version on, the IDs of sessions are random, so that two histories of a cluster never share one."""
+"""From this cluster version on, the IDs of sessions (`raftkv.state.machine.sessions`) are random, so that a cluster and
+its restored copy never share one.
+"""
 OWN_ANSWERS: Final = 8
 """From this cluster version on, a write in a session gets a small response even if other commands of its log entry have
 used up the limit for stored responses.
 """
 EXISTING_KEYS: Final = 11
-"""From this cluster version on, only existing keys count as work, and a response that reaches one limit uses up both."""
+"""From this cluster version on, only existing keys count towards the keys that one log entry may process, and a
+response that reaches one of an entry's two limits, for keys and for bytes, uses up both.
+"""
 MEMBER_COMMANDS: Final = 12
 """From this cluster version on, a command that only members create is refused if its caller is a client."""
 JUMPS: Final = 13
-"""From this cluster version on, the revision can jump ahead without compacting the history."""
+"""From this cluster version on, the revision can jump ahead after a restore without compacting the history."""
 OLDEST_GIVE_WAY: Final = 14
-"""From this cluster version on, sessions and tokens fit the smallest member, because the oldest ones are removed."""
+"""From this cluster version on, sessions and auth tokens fit into the memory of the smallest member, because the oldest
+ones are removed.
+"""
 NAMED_SENDERS: Final = 14
 """A member that supports this cluster version identifies itself when it forwards a membership change."""
 EMPTY_REVISIONS: Final = 14

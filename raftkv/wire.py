@@ -1,4 +1,4 @@
-"""Conversion between the core's types and protobuf: entries, memberships, snapshots and messages.
+"""Conversion between the Raft core's types and protobuf: entries, memberships, snapshots and messages.
 
     raft.messages.Message  ◄─ encode_message / decode_message ─►  pb.peer_pb2.Message     (snapshots)
     raft.messages.Message  ─ FrameEncoder.encode ──────────────►  bytes of pb.peer_pb2.Frame    (peer streams)
@@ -6,9 +6,10 @@
     raft.types.SnapshotMeta, Membership                     likewise
     errors.RequestError    ◄─ encode_error / decode_error ─────►  pb.store_pb2.Failure    (responses, also stored ones)
 
-Input may come from a peer of another version, from a stranger, or from a damaged disk, so every decoded value is checked.
-The results satisfy the invariants of `raftkv.raft.types` and `raftkv.raft.messages`, and cannot fail an assertion in the
-core. Only the core checks whether values are plausible, such as a match index beyond the end of the log.
+Input may come from a peer of another version, from an untrusted host, or from a damaged disk, so every decoded value is
+checked. The results satisfy the invariants of `raftkv.raft.types` and `raftkv.raft.messages`, and cannot fail an
+assertion in the core. Only the core checks whether values are plausible, such as a match index beyond the end of the
+log.
 
 `decode_message` raises `PeerError`. Functions that decode data that this node itself has written raise `ValueError`.
 """
@@ -71,7 +72,9 @@ _ENTRY_LAYOUT: Final = _layout(peer_pb2.Entry, "index", "term", "kind", "data")
 
 
 def entry_checksum(data: bytes) -> int:
-    """Return the backup's `Position.checksum` for the data of an entry. It is never 0, which means unknown."""
+    """Return the checksum by which the continuous backup identifies the data of an entry. It is never 0, which means
+    unknown.
+    """
     return 1 << 32 | zlib.crc32(data)
 
 

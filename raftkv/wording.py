@@ -39,7 +39,11 @@ def size_text(size_bytes: float) -> str:
 
 
 def change_of_voters(new: Iterable[str], former: Iterable[str], gone_s: float, *, is_for_zones: bool) -> str:
-    """Return a sentence about a change of the voters that the leader has made without an operator."""
+    """Return a sentence about a change of the voters that the leader has made without an operator.
+
+    A spare is a learner that can replace a lost voter. `gone_s` is how long the former voters have not answered.
+    `is_for_zones` means that the change spreads the voters over failure domains.
+    """
     promoted, demoted = names(new), names(former)
     if is_for_zones:
         change = f"{promoted} replaced the voter {demoted}" if promoted else f"{demoted} became a spare"

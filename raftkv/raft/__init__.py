@@ -41,7 +41,8 @@ Modules:
 - `quorum`, `log`, `membership`, `progress`, `read_index`, `election_timeout`, `saves` and `connectivity` are small
   modules that can be read on their own.
 - `state` contains the state that all roles share.
-- `tie_breaker` contains the rules by which half of the voters can continue without the other half.
+- `tie_breaker` contains the rules by which a record outside the cluster lets half of the voters continue without the
+  other half.
 - `follower`, `candidate`, `leader` and `replication` contain the code of the individual roles. A role returns a
   `Transition` object to request a change of term, vote or role.
 - `roles` carries out these changes. No other module changes the term, the vote or the role.

@@ -3,7 +3,8 @@ them.
 
 PreVote (dissertation §9.6) ensures that a node raises the term only if it can win. A node cannot win if, for example,
 it is cut off, was removed, or lacks log entries. A candidate counts its own vote only after that vote is on disk. If
-exactly half of the voters support a node, the tie-breaker can decide the election (`tie_breaker`).
+exactly half of the voters support a node, the tie-breaker, a record outside the cluster, can decide the election
+(`tie_breaker`).
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ class _Campaign:
         return ToPreCandidate() if state.may_campaign else ToFollower(state.term)
 
     def spare_ticks(self, _state: State) -> int:
+        """Ticks for which the node may sleep."""
         return 1
 
     def leave(self, state: State) -> None:

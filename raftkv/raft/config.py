@@ -1,4 +1,7 @@
-"""Configuration of the Raft core. Times are in ticks, whose length the caller of `Raft.tick` determines."""
+"""Configuration of the Raft core. Times are in ticks, whose length the caller of `Raft.tick` determines.
+
+The tie-breaker is a record outside the cluster that lets half of the voters continue (`raftkv.raft.tie_breaker`).
+"""
 
 from __future__ import annotations
 

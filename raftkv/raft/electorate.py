@@ -1,7 +1,7 @@
-"""Judges whether a cluster would still have a leader after the loss of some members.
+"""Decides whether a cluster would still have a leader after the loss of some members.
 
-The doctor, the page, the metrics and the drills all ask `Electorate.survives`. They differ only in the source of the
-facts: the members' reports, or the leader's own view.
+`raftkv doctor`, the status page, the metrics and `raftkv drill` all call `Electorate.survives`. They differ only in the
+source of the facts: the members' reports, or the leader's own view.
 
 One voter that reaches a quorum is not always enough. A failing leader leaves logs of different lengths, and a voter
 rejects a candidate with a shorter log (Raft paper, 5.4.1):
@@ -30,8 +30,9 @@ class Electorate:
     Attributes:
         working: the voters that follow the leader, have caught up, and can write to their disks.
         broken_links: the pairs of members without a connection.
-        writers: the members that can write the tie-breaker's record, and whose logs it accepts.
-        zones: the canonical zone of each member, if it is known.
+        writers: the members that can win with half of the votes, because they can write the tie-breaker's record, and
+            it accepts their logs (`raftkv.raft.tie_breaker`).
+        zones: the failure domain of each member (`zones.canonical_zone`), if it is known.
     """
 
     membership: Membership

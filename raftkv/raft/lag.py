@@ -1,8 +1,8 @@
 """The rule for "this member has caught up".
 
-Promotions, spares, the doctor, the alerts, drills and rolling restarts all ask `has_caught_up`. It judges by time,
-because one entry can hold a single write or thousands. The core has no clock, so it keeps a weaker rule of its own as a
-floor (`Replication.is_caught_up`).
+Promotions of learners, `raftkv doctor`, the alerts, `raftkv drill` and rolling restarts all call `has_caught_up`. It
+measures time, because one entry can hold a single write or thousands. The core has no clock, so it keeps a weaker rule
+of its own as a floor (`Replication.is_caught_up`).
 """
 
 from __future__ import annotations

@@ -5,7 +5,8 @@ truncated, the previous one takes effect again, so `MembershipHistory` keeps all
 
 With an odd number of voters, one voter can be added or removed in one step, because any majority before the change
 overlaps any majority after it (§4.1). Every other change goes through a joint configuration (§4.3). With an even
-number, the tie-breaker makes this necessary even for one voter; see `tie_breaker`.
+number, the tie-breaker (a record outside the cluster that acts as one more voter) makes this necessary even for one
+voter; see `tie_breaker`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """All changes of a node's term, vote and role, which the roles request by returning a `Transition`.
 
 Messages of later and earlier terms are handled here, too, because that is the same in every role (Raft paper §5.1).
+
+`State.in_lease` means that a leader was in contact within the election timeout. `is_tied` and `half` belong to
+elections that half of the voters win with the tie-breaker (`raftkv.raft.tie_breaker`).
 """
 
 from __future__ import annotations

@@ -39,9 +39,9 @@ from raftkv.raft.types import NodeId
 VOTERS_TIED = (2, 4)
 """Numbers of voters with which a cluster can use a tie-breaker (rule 6)."""
 TURNS_BEFORE_TIE_BREAK = 2
-"""Number of turns (see `state.TURNS_PER_TIMEOUT`) for which a candidate waits for the votes of the other half before it
-asks the tie-breaker. A leader that has lost half of the voters does not wait, so it usually wins the tie-break, and its
-clients stay connected.
+"""Number of turns (the time that one follower has to win an election; see `state.TURNS_PER_TIMEOUT`) for which a
+candidate waits for the votes of the other half before it asks the tie-breaker. A leader that has lost half of the
+voters does not wait, so it usually wins the tie-break, and its clients stay connected.
 """
 
 

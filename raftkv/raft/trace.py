@@ -1,7 +1,10 @@
-"""Trace events record the decisions of the Raft core and their reasons, for `raftkv why` and for debugging.
+"""Trace events record the decisions of the Raft core and their reasons, for debugging and for the command `raftkv why`,
+which explains failovers.
 
 `Ready.trace` contains the events in the order in which they happened. The Raft core writes trace events, but its
 decisions never depend on them.
+
+The *tie-breaker* is a record outside the cluster that lets half of the voters continue (`raftkv.raft.tie_breaker`).
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 The functions in this module only add messages and trace events to the outbox. When a vote is granted, `roles.Roles`
 records it.
+
+`State.in_lease` means that a leader was in contact within the election timeout (dissertation §4.2.3).
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Judges whether voters are spread so that a quorum is left after the loss of a zone.
+"""Decides whether voters are spread so that a quorum is left after the loss of a zone, such as a data centre.
 
-This serves to plan and to recommend voters. `raftkv.raft.electorate` judges a running cluster, with its links and permissions.
-A member without a zone has the empty name. It might be in any zone, so it counts as lost with each of them.
+This serves to plan and to recommend voters. `raftkv.raft.electorate` decides it for a running cluster, with its links
+and permissions. A member without a zone has the empty name. It might be in any zone, so it counts as lost with each of
+them.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ def survives_zone(lost: str, working: Collection[str], voters: int, *, has_tie_b
         lost: the zone that fails.
         working: the zone of each voter that works now.
         voters: the number of all voters, including those that have failed.
-        has_tie_breaker: whether half of two or four voters can continue alone.
+        has_tie_breaker: whether half of two or four voters can continue alone (`raftkv.raft.tie_breaker`).
     """
     failing = ("", canonical_zone(lost))
     left = sum(canonical_zone(zone) not in failing for zone in working)
