@@ -4,7 +4,8 @@ A hash takes about two seconds per million keys. It occupies a thread and keeps 
 LMDB from reusing pages. Callers that want the same revision share a computation. A caller never joins a computation
 that has already begun, because its result might lack the latest writes.
 
-The store aborts a hash instead of waiting for it. The hash then begins again, unless the node stops.
+If the store needs an open view to end, it aborts the hash (`CopyAbortedError`). The hash then begins again, unless the
+node stops.
 """
 
 from __future__ import annotations

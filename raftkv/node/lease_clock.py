@@ -1,11 +1,15 @@
-"""The replicated clock for leases. While there are leases, the leader regularly writes the elapsed time into the log.
+"""The replicated clock for leases. While there are leases, the leader regularly writes the elapsed time into the log,
+in an entry called an *advance*.
 
 These entries bypass the queue for clients' commands. They are never proposed again after a change of the leader,
 because the next leader measures the time with its own clock.
 
-Usually, an advance follows when the previous one is applied. During a backlog, that would slow the clock down, and a
-dead holder would keep its lock. It then suffices that the previous one is committed, as long as the leader's state
-machine makes progress. One that hangs confirms no renewal, so the clock stops.
+Usually, an advance follows when the previous one is applied. During a backlog of unapplied entries, that would slow the
+clock down, and a dead holder would keep its lock. It then suffices that the previous one is committed, as long as the
+leader's state machine makes progress. One that hangs confirms no renewal, so the clock stops.
+
+`raftkv.state.lease.clock` describes `ClockView` and *coarse* advances. For keys with a TTL, an advance also has a
+wall-clock time, and the offset of each voter's clock from it (`store_time`).
 """
 
 from __future__ import annotations
@@ -59,9 +63,9 @@ class LeaseClock:
         raft = self._raft
         is_current = view.term == raft.term and raft.leader != NO_NODE
         self._time.applied(view, uptime_ms(), wall_clock_ms(), is_of_leader=is_current and not view.awaits_wall_clock)
-        # After a stop, expired keys are deleted as fast as entries are applied.
+        # After the cluster was down, expired keys are deleted as fast as entries are applied.
         if is_current and raft.role is RoleName.LEADER and (view.has_pending or view.is_behind(view.wall_ms)):
-            # Many grants leave no room for the advances of `tick`, so this one takes their place.
+            # With many lease grants, these advances keep out those of `tick`, so this one replaces them.
             view = self._committed_view()
             self._propose(self._clock.passed(0, view, term=raft.term) or Advance(view.clock_ms))
 
@@ -78,7 +82,7 @@ class LeaseClock:
     def tick(self, ticks: int, steps_count: int = 0) -> None:
         """Add this number of ticks to the leader's own clock, including ticks that were missed during a stall.
 
-        `steps_count` is that of the applier.
+        `steps_count` grows while the state machine makes progress (`ApplierPort.steps_count`).
         """
         raft, passed_ms = self._raft, ticks * self._tick_ms
         self._stepless_ms = self._stepless_ms + passed_ms if steps_count == self._steps_count else 0.0

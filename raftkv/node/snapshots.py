@@ -1,11 +1,11 @@
 """Sends snapshots to followers that are too far behind the log, and installs received snapshots.
 
 A snapshot is a consistent copy of the database file (`StateMachine.prepare_snapshot`). Each follower has a transfer of
-its own, so none waits for another. If the disk has plenty of room, the copy is first written to a file, because the
+its own, so none waits for another. If the disk has plenty of space, the copy is first written to a file, because the
 database cannot reuse its pages while it is being copied. Otherwise, the copy goes directly to the follower.
 
 A transfer is aborted if the follower stops reading (the transport checks this), restarts or is removed, if this node is
-no longer the leader, or if this node's disk fills up. A follower whose disk has no room is asked at growing intervals.
+no longer the leader, or if this node's disk fills up. A follower whose disk has no space is asked at growing intervals.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class _Transfer:
 
 
 class SnapshotSender:
-    """Owns the snapshot files and the tasks that send them."""
+    """Owns the snapshot files and the tasks that send them. `flight` records each transfer for `raftkv why`."""
 
     def __init__(
         self,
@@ -130,7 +130,7 @@ class SnapshotSender:
         return indexes
 
     def peer_lost(self, node: NodeId) -> None:
-        """Stop retaining log entries for a follower whose connection has ended. If it had no room for a snapshot, try
+        """Stop retaining log entries for a follower whose connection has ended. If it had no space for a snapshot, try
         again as soon as it returns, because it might have a larger disk then.
         """
         self._catching_up.pop(node, None)
@@ -230,7 +230,7 @@ class SnapshotSender:
 
     @asynccontextmanager
     async def _copy(self, node: NodeId, transfer: _Transfer) -> AsyncIterator[tuple[SnapshotMeta, SnapshotSource]]:
-        """Provide a copy of the state, in a file if the disk has room for it."""
+        """Provide a copy of the state, in a file if the disk has space for it."""
         free = await self._check_room(node)
         prepared, size_bytes = await self._prepare()
         transfer.index = prepared.meta.index

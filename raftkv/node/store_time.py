@@ -1,4 +1,5 @@
-"""Estimates the *store's time*, by which keys with a TTL end. Unlike the replicated clock, it also runs during a stop.
+"""Estimates the *store's time*, by which keys with a TTL end. Unlike the replicated clock of leases (`lease_clock`), it
+also runs while the cluster is down.
 
 A leader chooses the time once, and adds its monotonic clock for the rest of its term. It has three measurements:
 
@@ -9,9 +10,10 @@ A leader chooses the time once, and adds its monotonic clock for the rest of its
 In an ordinary election, the two limits are equal, and wall clocks have no effect. They differ if the member has applied
 the last time late, as after a hang. A member that has just started has no upper limit.
 
-Each advance records how far the wall clock of every voter is from the store's time. A wall clock is therefore only
-compared with its own earlier reading, and it may be wrong, or be set while the store runs. In doubt, the time is too
-low, so that keys end late. No later leader makes up for that, because the keys written meanwhile would end early.
+Each *advance* (a log entry with the time) records how far the wall clock of every voter is from the store's time. A
+wall clock is therefore only compared with its own earlier reading, and it may be wrong, or be set while the store runs.
+In doubt, the time is too low, so that keys end late. No later leader makes up for that, because the keys written
+meanwhile would end early.
 """
 
 from __future__ import annotations
@@ -73,7 +75,7 @@ class StoreTime:
 
 
 def _by_wall_clocks_ms(view: ClockView, clocks_ms: Mapping[NodeId, int], membership: Membership) -> int:
-    # A member has no offset if it was down before the stop, or if the data was restored into a new cluster.
+    # A member has no offset if it was down before the others, or if the data was restored into a new cluster.
     usual_ms = median_high(view.offsets_ms.values() or [0])
     times_ms = {node: clock_ms - view.offsets_ms.get(node, usual_ms) for node, clock_ms in clocks_ms.items()}
     return int(quorum_value(membership, times_ms, unknown=min) or 0)

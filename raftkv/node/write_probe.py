@@ -1,7 +1,8 @@
 """Finds out whether this member could write the tie-breaker's record, before an election depends on it.
 
-A full store, or a login that may only read, still answers every read. The result is only reported. The Raft core does
-not get it, so a wrong one cannot prevent a takeover.
+The record is stored outside the cluster, and lets half of the voters continue (`raftkv.raft.tie_breaker`). A full
+store, or an account that may only read, still answers every read. The result is only reported. The Raft core does not
+get it, so a wrong one cannot prevent a takeover.
 """
 
 from __future__ import annotations

@@ -16,9 +16,9 @@ Each member tells the others its backlog, and the lowest limit counts. The limit
 its recent share of it. Without a backlog above the target there is no limit, and nothing is sent.
 
 A member that returns after a failure therefore catches up under any load. While a voter waits for a snapshot, the leader
-reports a backlog in its name. A broken member cannot slow the cluster for
-long: it reports no backlog while it applies nothing, or if its backlog has not shrunk although the others have slowed
-down. It is then *left behind*, and accepts only as many entries as fit into `LEFT_BEHIND_BYTES_MAX`.
+reports a backlog in its name. Slowing down for another member is called *help*. A broken member cannot slow the cluster
+for long: it reports no backlog while it applies nothing, or if its backlog has not shrunk although the others have
+slowed down. It is then *left behind*, and accepts only as many entries as fit into `LEFT_BEHIND_BYTES_MAX`.
 
 A minority that is much slower than this node, or that keeps restarting, gets no help at all (`stragglers`). Waiting for
 it can cost half of the full rate.
@@ -96,6 +96,7 @@ class WriteThrottle:
         self._now_s = self._applied_at = now_s
         self._speed = RecentRatio(1.0)
         self._own_share = RecentRatio(1.0)
+        """The share of the applied bytes that this node has proposed."""
         self.slowed_shares: dict[NodeId, float] = {}
         self._backlogs_s: Collection[tuple[NodeId, float]] = ()
         self._measure_at = math.inf
@@ -260,6 +261,8 @@ class SnapshotWaits:
 
 
 def _deserves_help(follower: FollowerStatus) -> bool:
-    """A member without a vote never delays the voters. Being stuck is normal only while a snapshot is installed."""
+    """A member without a vote never delays the voters. A stalled disk or apply thread is normal only while a snapshot
+    is installed.
+    """
     is_sick = follower.state is ProgressState.SNAPSHOT and (follower.severity or 0) >= Severity.STUCK
     return follower.recent_active and not follower.is_learner and not is_sick

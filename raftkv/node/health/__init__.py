@@ -3,7 +3,7 @@
 - `health.py` and `watchdogs.py` decide whether this node is healthy enough to lead.
 - `peer_table.py` has the facts about the peers, which the other modules read.
 - `serving.py` decides whether this node sends its clients to other members, because of a long wait (`waits.py`) or a
-  cut (`isolation.py`).
+  partition (`isolation.py`).
 - `leader_link.py` finds a leader whose link is much slower than the others.
 - `peer_loads.py` tells a busy cluster from a faulty leader.
 - `lags.py` measures how far each member is behind, with `entry_ages.py`.

@@ -18,7 +18,7 @@ class DistanceLog:
         self._quiet_up_to_s = configured_timeout_s
 
     def measured(self, name: str, round_trip_s: float) -> None:
-        """Report a lasting round trip to a voter."""
+        """Report the shortest round trip to a voter over several seconds."""
         timeout_s = ROUND_TRIPS_IN_TIMEOUT * round_trip_s
         if timeout_s > self._quiet_up_to_s:
             self._quiet_up_to_s = GROWTH_TO_REPEAT * timeout_s

@@ -3,10 +3,10 @@ object on a line of its own, and `storage.FlightFile` stores the lines.
 
     Node ── decisions of the core, state of the peers, delays of the loop ──► FlightRecord ──► lines
 
-Every event has `seq` (without gaps, also across runs), `run` (the incarnation), `at` (seconds since 1970 on this node's
-clock), `up` (seconds since the start of this run, on a monotonic clock), `kind`, and `term` (the node's). All
-other fields of an event depend on its `kind`. Events identify members by name. Readers must ignore kinds and fields
-that they do not know.
+Every event has `seq` (without gaps, also across runs), `run` (the incarnation: the number of the node's starts), `at`
+(seconds since 1970 on this node's clock), `up` (seconds since the start of this run, on a monotonic clock), `kind`, and
+`term` (the node's). All other fields of an event depend on its `kind`. Events identify members by name. Readers must
+ignore kinds and fields that they do not know.
 
     start        version, pid, incarnation, last_index, applied_index, members; previous: how the previous run ended
     stopping     the node was asked to stop
@@ -20,9 +20,10 @@ that they do not know.
     step-down    the node was a leader or candidate and became a follower: role, cause, by, later_term; evidence
     resigned     leader: the leader announced that it steps down
     transfer     begun or given-up: target
-    placement    target, reason: the leader begins a transfer because another voter is in a better place
+    placement    target, reason: the leader begins a transfer because another voter would lead better
     tie-break    asked, won, lost, unreachable (reason) or impossible (reason): half, for_term; record: [term, half] if
-                 lost. Without half and for_term, `unreachable` means that the record could not be read before an election
+                 lost. Without half and for_term, `unreachable` means that the record could not be read before an
+                 election. The tie-breaker is a record outside the cluster (`raftkv.raft.tie_breaker`)
     peer         peer: state connected, lost (reason) or dead (reason); heard_ms: since its last message
     held-up      the event loop was stalled: lag_ms; is_outage: for long, and the node is still the leader
     snapshot     state sent, failed or installed: peer, index
@@ -32,6 +33,7 @@ that they do not know.
     rebuild      reason: the member returned as a new member without data, and copies the data from the others
     health       severity, reasons: the node's health has changed
     drill        fault, state begun or over: a fault was injected on purpose
+    objection    peer: this node and a quorum replace their leader because of its slow link
     reach        cut_off: whether the node cannot reach the cluster
     backup       bytes: a client read the whole state
 
@@ -169,6 +171,7 @@ class FlightRecord:
         self._has_failed = False
         self._led = (NO_NODE, 0)
         self._objects = False
+        """Whether this node has called `objected` since it last had a leader."""
         self.leader_since = 0.0
         """Time at which this node learned of the current leader, or continued to lead after an outage; 0 if there is none."""
         self.failover_at = self.failover_s = 0.0

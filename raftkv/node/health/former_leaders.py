@@ -1,6 +1,6 @@
 """Finds a replaced leader that cannot learn of its successor, because old messages fill its link.
 
-It counts these messages as signs of life, so it would hold its clients' requests until the last one has arrived. Its
+It counts these messages as signs of life, so its clients' requests would wait until the last one has arrived. Its
 peers therefore reset their connections to it, which empties the queues.
 """
 

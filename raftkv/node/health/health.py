@@ -6,7 +6,7 @@
     the process is mostly paused ───┤
     the disk is almost full ────────┘
 
-A leader can fail without dying: its process sends heartbeats, but its disk hangs. Every node therefore judges its own
+A leader can fail without dying: its process sends heartbeats, but its disk hangs. Every node therefore checks its own
 health, and reports it with each heartbeat response. A leader transfers leadership to a follower that is healthier
 (`raftkv.raft.leader`). It stays if all nodes are equally unhealthy, as with a shared disk, or almost as slow as it
 (`peer_loads`).
@@ -25,7 +25,9 @@ LAGS_WINDOW_S = 10.0
 LAGS_MIN = 3
 """The event loop is too slow if at least this many ticks within `LAGS_WINDOW_S` are late."""
 STARVED_STRAIN_MAX = 2.0
-"""A lack of processor time does not become worse by lasting, so a leader stays if its followers lack it, too."""
+"""Limit of `HealthEvaluator.strain` for a process that is mostly paused. A lack of processor time does not become worse
+by lasting, so a leader stays if its followers lack it, too.
+"""
 
 
 class Severity(IntEnum):

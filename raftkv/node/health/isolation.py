@@ -4,8 +4,8 @@ A watch at an isolated member would only fall silent, and a client that waits fo
 behind it. Its streams must therefore end (`serving`). If so many processes have ended that the others cannot have a
 quorum, no member would be better, and the streams stay.
 
-The Raft core detects a cut (`raftkv.raft.connectivity`), but counts in its own election timeouts. If those of a quorum
-are much shorter, silence alone decides.
+The Raft core detects a partition (`raftkv.raft.connectivity`), but counts in its own election timeouts. If those of a
+quorum are much shorter, silence alone decides.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ from raftkv.raft.quorum import has_quorum, is_half, quorum_value
 
 
 class Isolation:
-    """Watches the contact to the leader and to a quorum. `timeout_s` is the configured election timeout."""
+    """Watches the contact to the leader and to a quorum. `timeout_s` is the configured election timeout.
+
+    With a tie-breaker (`raftkv.raft.tie_breaker`), half of the voters can serve.
+    """
 
     def __init__(self, raft: Raft, peers: PeerTable, *, timeout_s: float, has_tie_breaker: Callable[[], bool]) -> None:
         self._raft = raft
@@ -35,7 +38,7 @@ class Isolation:
         self._now_s += passed_s
         is_cut_off = self._raft.is_cut_off or (self._cut_off_s > 0 and self._is_still_alone())
         self._cut_off_s = self._cut_off_s + passed_s if is_cut_off else 0.0
-        # The core needs more than an election timeout to detect a cut.
+        # The core needs more than an election timeout to detect a partition.
         waited_s = max(self._cut_off_s and self._cut_off_s + min(self._timeout_s, PATIENCE_S), self._silence_s())
         if not waited_s:
             return NO_TROUBLE
@@ -46,7 +49,9 @@ class Isolation:
         return Trouble(NO_QUORUM, waited_s) if self._cut_off_s else NO_TROUBLE
 
     def _is_still_alone(self) -> bool:
-        """The core takes a snapshot for a new contact, although a slow disk might have held it since before the cut."""
+        """The core counts a received snapshot as a new contact, although a slow disk might have held it since before the
+        partition.
+        """
         raft = self._raft
         if raft.leader == raft.node_id:
             return False
@@ -64,6 +69,7 @@ class Isolation:
         silent_s = self._now_s - max(quorum_at, received_at.get(raft.leader, 0.0))
         if silent_s <= PATIENCE_S:
             return 0.0
+        # A follower reports its election timeout as its `wait_s`.
         timeouts_s = {node: peer.wait_s for node, peer in peers if peer.wait_s is not None}
         usual_s = quorum_value(raft.membership, timeouts_s | {raft.node_id: self._timeout_s}, unknown=max)
         return silent_s if usual_s is not None and WAIT_RATIO * usual_s < min(silent_s, self._timeout_s) else 0.0

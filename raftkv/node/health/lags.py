@@ -32,7 +32,9 @@ class Lags:
         self.applying_s = 0.0
 
     def tick(self, now_s: float, *, backlog_s: float) -> None:
-        """`backlog_s` is the pacer's estimate. It shows a long wait early, when many entries arrive at once."""
+        """`backlog_s` is the time to apply the waiting entries, as `write_throttle` estimates it. It shows a long wait
+        early, when many entries arrive at once.
+        """
         if self._raft.term != self._term:
             self._term, self._index_before_term = self._raft.term, self._commits.last_index
         self._commits.tick(self._raft.commit_index, now_s)

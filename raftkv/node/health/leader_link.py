@@ -31,7 +31,9 @@ from raftkv.raft import Raft
 from raftkv.raft.types import NO_NODE, NodeId
 
 PING_EVERY_S: Final = 0.15
-"""Minimum interval between pings to the leader while there are requests. A calm node sends one at each of its checks."""
+"""Minimum interval between pings to the leader while there are requests. A node without load sends one at each of its
+checks.
+"""
 ARRIVING_S: Final = 0.1
 """A large message counts as late for this time after each report of its progress."""
 BUSY_DELAY_S: Final = 0.5
@@ -40,6 +42,7 @@ DISTANT_PINGS: Final = 4
 DISTANT_SHARE: Final = 1 / 6
 """The leader is distant if `DISTANT_PINGS` in a row take this share of an election timeout, and at least `REMOTE_S`."""
 CHOSEN_MARGIN: Final = 1.5
+"""The round trip to a leader that an operator has chosen may grow by this factor."""
 BETTER: Final = 3.0
 TRIAL_S: Final = 0.05
 TRIAL_ROUND_TRIPS: Final = 4
@@ -50,6 +53,7 @@ TRIAL_BYTES_MAX: Final = 1 << 20
 TRIAL_SHARE: Final = 0.1
 """Failed trials occupy a link for at most this share of the time."""
 OBJECTION_S: Final = 3.0
+"""How long an objection lasts after the start of its trial."""
 TRUCE_S: Final = 30.0
 """The successor of a replaced leader is safe for this time. The time doubles if it is then replaced, too, because the
 cause seems to be the work of a leader, such as sending a snapshot, which must be able to end.
@@ -105,8 +109,8 @@ class LeaderLink:
     def tick(
         self, passed_s: float, round_trips_s: Mapping[NodeId, float], *, is_used: bool, strain: float, is_lost: bool
     ) -> None:
-        """Advance the time. `is_used` tells whether there are requests, `strain` is that of the leader, and
-        `is_lost` means that this node has stopped waiting for it.
+        """Advance the time. `is_used` tells whether there are requests, `strain` measures the leader's stalls
+        (`peer_loads`), and `is_lost` means that this node has stopped waiting for it.
         """
         now, leader = self._now(), self._leader
         is_measuring = self._ping_s is not None or self._is_ping_late or self._late_s or self._distances_s

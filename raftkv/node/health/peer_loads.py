@@ -1,12 +1,12 @@
 """Exchanges the load of busy members, so that a leader can tell a busy cluster from a fault of its own.
 
-Equally loaded members cross the limits of their watchdogs at different moments. If each of these moments moved the
-leadership, the load would cause elections without making anything better. A member therefore reports its *strain*: its
-longest recent stall, as a multiple of the watchdog's limit. A leader tells the Raft core that it is unhealthy only if
-its own stall is `STRAIN_RATIO` times as long as that of a follower.
+Equally loaded members cross the limits of their watchdogs (the checks for stalls in `health`) at different moments. If
+each of these moments moved the leadership, the load would cause elections without making anything better. A member
+therefore reports its *strain*: its longest recent stall, as a multiple of the watchdog's limit. A leader tells the Raft
+core that it is unhealthy only if its own stall is `STRAIN_RATIO` times as long as that of a follower.
 
-Calm followers report nothing, so a leader whose disk hangs beside them is replaced as soon
-as its watchdog fires. The same report carries the backlog for `raftkv.node.write_throttle`.
+Followers without stalls report nothing, so a leader whose disk hangs beside them is replaced as soon as its watchdog
+fires. The same report carries the backlog (the time to apply the waiting entries) for `raftkv.node.write_throttle`.
 """
 
 from __future__ import annotations
@@ -45,7 +45,10 @@ class PeerLoads:
         applying_s: float = 0.0,
         is_handing_over: bool = False,
     ) -> PeerLoad | None:
-        """Return this node's load if it has changed. A backlog is also repeated, because its reports expire."""
+        """Return this node's load if it has changed. A backlog is also repeated, because its reports expire.
+
+        `PeerLoad` describes the arguments.
+        """
         strain = strain if strain * STRAIN_RATIO > 1 else 0.0
         load = (backlog_s, strain, applying_s, is_handing_over)
         if (load != self._sent or backlog_s or self._is_due) and now_s - self._sent_at >= REPORT_EVERY_S:
@@ -58,7 +61,9 @@ class PeerLoads:
         self._is_due = any(self._sent)
 
     def severity_for_raft(self, severity: Severity, strain: float) -> int:
-        """Return the severity to pass to the Raft core, given this node's health and its strain at this moment."""
+        """Return the severity (the degree of bad health) to pass to the Raft core, given this node's health and its
+        strain at this moment.
+        """
         raft = self._raft
         if raft.role is not RoleName.LEADER or severity <= raft.severity or severity is Severity.FULL:
             return severity

@@ -31,11 +31,12 @@ class Peer:
         is_dead: whether its process is known to have ended.
         is_handing_over: whether it is stopping, and sends its clients to other members.
         silent_s: time since something arrived from it, without the stalls of this process; None before the first time.
-        condition: its last report on the current stream.
-        wait_s: the wait in its last report on any stream (`waits`).
-        backlog_s, backlog_member, backlog_at: the backlog that it has reported on this stream, for whom, and when.
-        strain: see `peer_loads`.
-        applying_s: see `lags`.
+        condition: its last report of its term and progress on the current stream.
+        wait_s: how long requests may wait, by its last report on any stream (`waits`).
+        backlog_s, backlog_member, backlog_at: the time to apply waiting entries that it has reported on this stream,
+            for which member, and when.
+        strain: its longest recent stall, as a multiple of the limit (`peer_loads`).
+        applying_s: for how long its committed entries wait to be applied (`lags`).
         round_trip_s, lasting_round_trip_s, has_short_link: see `RoundTripMeasured`.
         slow_snapshot_at: when it was last found to take a snapshot slowly.
         lost_at: when its last streams ended, oldest first.

@@ -33,7 +33,7 @@ NO_QUORUM: Final = "it cannot reach a quorum"
 
 
 class Trouble(NamedTuple):
-    """Why requests wait at this member, and for how long they have. No reason means no trouble."""
+    """Why requests wait at this member, and for how long they have. An empty reason means that they do not."""
 
     reason: str = ""
     waited_s: float = 0.0

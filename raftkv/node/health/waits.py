@@ -4,19 +4,19 @@ Each member measures its *wait*, which is the longest of these times, whatever t
 
 - since it has known of an entry that it has not applied;
 - since its oldest unanswered write was proposed;
-- since a write to its disk began, or since its process has had almost no processor.
+- since a write to its disk began, or since its process has had almost no CPU time.
 
 The leader reports its own wait. A follower is impaired if it waits for `PATIENCE_S`, and `WAIT_RATIO` times as long as
 the leader. If all members are slow, or the quorum needs this follower, the leader waits as well, and nobody refuses. A
 leader is not impaired.
 
-Without a processor, a member counts few ticks, and would notice very late that it is cut off. It is therefore impaired
+Without CPU time, a member counts few ticks, and would notice very late that it is cut off. It is therefore impaired
 in any role while it has lost its connections to the leader and to a quorum.
 
 Requests must survive a failure of the leader, so it reports at least the election timeout of a quorum. The other members
 report their own timeouts for this.
 
-Slowness causes no refusal during a defragmentation, or if the watchdogs of fsync, apply and loop are off.
+Slowness causes no refusal during a defragmentation, or if the checks for stalls (`health.Watchdogs`) are off.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class Waits:
     """Compares this member's wait with that of its leader. Times leave out the stalls of this process.
 
     Attributes:
-        patience_s: the longest wait that is no trouble; infinite if no other member would be better.
+        patience_s: the longest wait at which this member is not impaired; infinite if no other member would be better.
     """
 
     def __init__(self, raft: Raft, peers: PeerTable, *, timeout_s: float) -> None:
@@ -104,7 +104,7 @@ class Waits:
         return trouble
 
     def _longest_wait(self, signs: HealthSample, behind_s: float, unanswered_s: float, local_s: float) -> Trouble:
-        """Return the likely cause of the waits that are too long. `local_s` is the patience without a round trip."""
+        """Return the likely cause of the waits that are too long. `local_s` is `tolerated_wait_s` without a round trip."""
         share = 0.5 if self._trouble.reason else 1.0
         unexcused_s, distance_s = self._now_s - self._excused_at, self.patience_s - local_s
         waits_s = {}

@@ -1,13 +1,14 @@
 """Decides which voter should lead, without tasks or a clock.
 
-Elections ignore all of this. Each member reports its `Candidacy` once a second, and the leader transfers leadership if
-`better_leader` finds another voter for several seconds.
+Elections ignore all of this. Each member reports its `Candidacy` (its priority, its round trip to a quorum, and the
+voters that it reaches) once a second, and the leader transfers leadership if `better_leader` finds another voter for
+several seconds.
 
-Every doubt favours the leader. It is judged by all links that work now, at the least distance that they can have. Other
-voters are judged by the links that have worked for `STEADY_S`, at the greatest distance. A busy host, a proxy or a
+Every doubt favours the leader. It is rated by all links that work now, at the least distance that they can have. Other
+voters are rated by the links that have worked for `STEADY_S`, at the greatest distance. A busy host, a proxy or a
 member that reconnects to its peers one by one therefore moves nothing.
 
-A completed drill resets the count of transfers.
+A completed `raftkv drill` (a failover on purpose) resets the count of transfers.
 """
 
 from __future__ import annotations
@@ -29,12 +30,12 @@ NEAR_MARGIN_S: Final = 0.005
 """A voter is *near* if its round trip to a quorum is at most `NEAR_RATIO` times the best one, plus this margin."""
 STEADY_S: Final = 10.0
 WAITS_S: Final = (STEADY_S, STEADY_S, STEADY_S, STEADY_S, 20.0, 40.0, 120.0, 600.0, 1800.0, math.inf)
-"""For how long a member must have been fit, by the number of transfers to it within `WINDOW_S`. A few restarts cost
-nothing, but a member that fails whenever it leads is tried less and less often.
+"""For how long a member must have been connected and willing to lead, by the number of transfers to it within
+`WINDOW_S`. A few restarts cost nothing, but a member that fails whenever it leads is tried less and less often.
 """
 WINDOW_S: Final = 3600.0
 LASTING_LOOKS: Final = 4
-"""A reason must hold at this many looks in a row. Reports of the same event can be two seconds apart."""
+"""A reason must hold at this many polls in a row. Reports of the same event can be two seconds apart."""
 
 
 class Reason(Enum):
@@ -52,7 +53,8 @@ def better_leader(leader: Candidacy, others: Mapping[NodeId, Candidacy], *, is_c
     """Return the voter that should lead instead, if there is one.
 
     Priority counts first, then the distance to a quorum, then the voters that it reaches. These come last, so that one
-    bad link cannot pull leadership into a distant zone. A leader that an operator has chosen passes the first two tests.
+    bad link cannot pull leadership into a distant data centre. A leader that an operator has chosen passes the first
+    two tests.
     """
     everybody = [leader, *others.values()]
     priority = max(one.priority for one in everybody)
@@ -87,7 +89,7 @@ class Placement:
         self._transfers: deque[tuple[float, NodeId]] = deque()
         """Time and target of the transfers that this member has begun within `WINDOW_S`."""
         self._reasons: deque[tuple[int, Reason] | None] = deque(maxlen=LASTING_LOOKS)
-        """The term and the reason for a transfer at each of the last looks."""
+        """The term and the reason for a transfer at each of the last polls."""
 
     def poll(self, now_s: float, links: Mapping[NodeId, Distance], reports: Mapping[NodeId, Candidacy]) -> None:
         """Record the links that work, and the last report of each peer. Call it once a second."""
@@ -139,9 +141,9 @@ class Placement:
         self._transfers.clear()
 
     def successor(self, current: Collection[NodeId]) -> NodeId:
-        """Return the voter with the best place to follow a leader that steps down; 0 if all are equally good.
+        """Return the voter that is best suited to follow a leader that steps down; 0 if all are equally good.
 
-        It need not be steady: in a rolling restart, the only steady one might be distant.
+        Its links need not have worked for `STEADY_S`: in a rolling restart, the only such voter might be distant.
         """
         rivals = {self._raft.node_id: self.own, **self._candidates(current)}
 

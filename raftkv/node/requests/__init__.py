@@ -6,8 +6,8 @@
 - `cost_scheduler.py` lets costly commands into the log one after the other, and `large_batches.py` limits the bytes in flight.
   `cost_estimate.py` estimates their cost, and `measured_costs.py` measures it for txns that keep ending sooner than that.
   `reservations.py` takes the memory for their responses.
-- `early_renewals.py` answers renewals that are committed, but wait behind a backlog. `waiting_grants.py` renews the
-  leases whose grants wait there.
+- `early_renewals.py` answers lease renewals that are committed, but wait behind unapplied entries. `waiting_grants.py`
+  renews the leases whose grants wait there.
 - `reads.py` handles linearizable reads.
 - `retry_timer.py` decides when to repeat requests, and `deadlines.py` when they expire.
 """

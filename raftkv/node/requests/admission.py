@@ -90,7 +90,7 @@ class Admission:
         self._now_s = now_s
         if not (self._room or self._begins(0 if is_electing else count)):
             return
-        # The room never shrinks during an overload. On a slow network, less room would lower the rate, and so on.
+        # The limit never falls during an overload. On a slow network, a lower limit would lower the rate, and so on.
         self._room = max(self._room, COMMANDS_MIN, int(self._rate.value * WAIT_S))
         self._counts = dict(self._in_progress())
         self._share = max(1, self._room // max(1, len(self._counts)))

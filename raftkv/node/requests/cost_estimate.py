@@ -1,7 +1,11 @@
 """Estimates the cost of the writes that wait in the `cost_scheduler`, in one bounded job of the state machine.
 
-An estimate reads only what the caller has a permission for, because the wait for a turn would reveal the rest. Any other
-write will be refused, so it counts as cheap, and takes no turn from others.
+A cost is measured in keys read. `raftkv.state.machine.write_cost` defines it, the *read set* of a command (what it
+might read), and the *shape* of a txn (where it would end now). Txns of a known shape can count with their measured
+cost, up to the size of their *window* (`measured_costs`).
+
+An estimate reads only what the caller has a permission for, because the write's wait in the scheduler would reveal the
+rest. Any other write will be refused, so it counts as cheap, and delays no others.
 """
 
 from __future__ import annotations
@@ -35,12 +39,13 @@ Estimate = tuple[float, Shapes | None]
 
 @dataclass(frozen=True, slots=True)
 class EstimateJob:
-    """One look at the store. After a short one, an infinite cost means only: not known to be cheap.
+    """One job that reads the store. After a short one, which has low limits, an infinite cost means only: not known to
+    be cheap.
 
     Attributes:
         cheap_cost: a txn below this cost needs no window.
         each_max: the estimate of one command stops at this cost.
-        all_max: the whole look stops at this cost.
+        all_max: the whole job stops at this cost.
     """
 
     estimator: Estimator

@@ -5,12 +5,17 @@
               of its   │        └─► one command at a time ── long estimate ─┘                  │
               connection                                         └───► costly writes, in turns ┘
 
-Once an entry is in the log, every later one waits until it is applied. So a write counts as costly until an estimate from the
-store has shown that it is cheap (`look`). A member has only `TURN_COST` of costly writes in the log, or a single
-one. The next follows when the member has applied them. Cheap writes have their own class, and never wait for that.
-A txn that keeps ending sooner than its estimate counts with its measured cost (`measured_costs`).
+A *line* is the queue of one connection. A write's *read set* is what it might read, and its *cost* is measured in keys
+read (`raftkv.state.machine.write_cost`).
 
-A write whose response can be large also needs memory for it (`reservations`). Without room, it lets other connections pass.
+Once an entry is in the log, every later one waits until it is applied. So a write counts as costly until an estimate
+from the store has shown that it is cheap (`cost_estimate`). A member has only `TURN_COST` of costly writes in the log,
+or a single one. The next follows when the member has applied them. Cheap writes have their own class, and never wait
+for that. A txn that keeps ending sooner than its estimate counts with its measured cost (`measured_costs`, which
+defines *shapes* and *windows*).
+
+A write whose response can be large also needs memory for it (`reservations`). Without free memory, it lets other
+connections pass.
 
 The writes of a connection stay in order. Connections take turns by cost, as they do by size in `write_queue`. Turns only
 delay proposals, so they change no result, and need nothing from other members.
@@ -58,7 +63,7 @@ SHORT_ESTIMATE_COST: Final = 20_000
 ESTIMATES_MAX: Final = 256
 """Maximum number of writes in one job of the state machine."""
 UNSEEN_READS_MAX: Final = 128
-"""So many values may be read by writes in flight that had no estimate. One txn can read as many."""
+"""Number of values that writes in flight may read without an estimate. One txn can read as many."""
 UNSEEN_READ_COST: Final = TURN_COST / UNSEEN_READS_MAX
 UNSEEN_READS_EACH_MAX: Final = 4
 
@@ -366,7 +371,7 @@ class CostScheduler:
         elif shapes is not None:
             self._windows.cancel(shapes)
 
-    # Looks ------------------------------------------------------------------------------------------------------------
+    # Estimates --------------------------------------------------------------------------------------------------------
 
     def _estimate(self, writes: deque[_Write], *, is_short: bool) -> None:
         """A short estimate does not wait for the write that is being applied. A long one needs the apply thread."""

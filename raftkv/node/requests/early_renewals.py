@@ -1,10 +1,11 @@
-"""Answers committed renewals while the state machine has a backlog, so that costly writes take nobody's lock.
+"""Answers committed lease renewals while they wait behind a *backlog* of unapplied entries, so that costly writes take
+nobody's lock.
 
     tick: a renewal has waited ──► apply thread, between two steps ──► certain: a response now
                                    (`state.machine.backlog`)           uncertain: it waits for its turn
 
-The apply thread decides, because the decision needs the state. A state machine that hangs therefore answers nothing, and
-its clients go to another member.
+A renewal is *certain* if no entry of the backlog can change its result. The apply thread decides, because the decision
+needs the state. A state machine that hangs therefore answers nothing, and its clients go to another member.
 """
 
 from __future__ import annotations
@@ -52,7 +53,9 @@ class EarlyRenewals:
         """Belongs to the apply thread during a check."""
         self._is_checking = False
         self._late_index = 0
-        """A renewal has lost its patience with the entries up to this one. Until they are applied, none needs any."""
+        """A renewal has waited too long for the entries up to this one. Until they are applied, all are checked at
+        once.
+        """
 
     def tick(self) -> None:
         """Begin a check if one is due."""
@@ -114,7 +117,7 @@ def _renewal_of(submission: Submission) -> Renewal:
 
 
 def _check(backlog: Backlog, entries: list[Entry], applied_index: int, asked: Asked, machine: StateMachine) -> Found:
-    """Runs on the apply thread. The state can be ahead of `applied_index`, but a full map can set it back."""
+    """Runs on the apply thread. The state can be ahead of `applied_index`, but is rolled back if LMDB's map is full."""
     backlog.applied(applied_index)
     for entry in entries:
         backlog.add(entry)

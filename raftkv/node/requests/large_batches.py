@@ -1,7 +1,8 @@
-"""Limits the size of the batches in flight, because renewals and small writes are committed only after them.
+"""Limits the size of the batches in flight, because lease renewals and small writes are committed only after them.
 
-Two large batches keep a short link, the disks and the state machines busy. A long link holds more: the data that it
-carries during the round trips of a batch. That rate is measured, so a slow link gets no long queue.
+Two large batches keep a low-latency link, the disks and the state machines busy. A link with a long round trip holds
+more: the data that it carries during the round trips of a batch. That rate is measured, so a slow link gets no long
+queue.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
 """Charges txns their measured cost instead of their estimate, while they keep ending sooner than that.
 
-An estimate is an upper bound. It comes with the *shape* of a txn: where it would end now. But an earlier write can
-still change that: of many that compare and swap one key, only the first succeeds. So each user has a *window* for each
-shape, which is the number of txns that may be in flight at the measured cost. It opens with the first txn whose CPU time
-and response fit its shape, grows with each further one, and closes with the first that costs much more. A burst therefore
-gets about as many txns into the log as have just been cheap together.
+An estimate is an upper bound, in keys read (`raftkv.state.machine.write_cost`). It comes with the *shape* of a txn: the
+branches that it would take now, and their cost (`seen_cost`). But an earlier write can still change that: of many that
+compare and swap one key, only the first succeeds. So each user has a *window* for each shape, which is the number of
+txns that may be in flight at the measured cost. It opens with the first txn whose CPU time and response fit its shape,
+grows with each further one, and closes with the first that costs much more. A burst therefore gets about as many txns
+into the log as have just been cheap together.
 
 Source: slow start (RFC 5681), and the validation of an unused window (RFC 7661).
 """
@@ -42,11 +43,11 @@ class _Window:
 
 @dataclass(slots=True)
 class Shapes:
-    """The txns of one submission that might end sooner than their estimate.
+    """The txns of one submission (the commands of one caller) that might end sooner than their estimate.
 
     Attributes:
         other_cost: the estimate of its other commands.
-        windows: those in which the txns have their places, if they have any.
+        windows: those in which the txns have a slot, if they have any.
     """
 
     user: str
@@ -57,6 +58,9 @@ class Shapes:
 
 class MeasuredCosts:
     """The open windows of one node. An estimate may call `is_open` on any thread.
+
+    A write below `cheap_cost` counts as cheap. `turn_cost` is the most that `cost_scheduler` lets into the log at a
+    time.
 
     Attributes:
         has_room_again: whether `admit` might now accept what it has refused. The caller resets it.
@@ -76,7 +80,7 @@ class MeasuredCosts:
         return (user, shape.name) in self._windows
 
     def admit(self, shapes: Shapes) -> float | None:
-        """Give each txn a place in its window, and return the cost of the submission; or give none a place."""
+        """Give each txn a slot in its window, and return the cost of the submission; or give none a slot."""
         windows: list[_Window] = []
         cost = shapes.other_cost
         for shape in shapes.by_position.values():
@@ -112,7 +116,7 @@ class MeasuredCosts:
             self.has_room_again = True
 
     def cancel(self, shapes: Shapes) -> None:
-        """Free the places of a submission, if it still has any."""
+        """Free the slots of a submission, if it still has any."""
         _leave(shapes.windows)
         shapes.windows = ()
 

@@ -2,9 +2,10 @@
 
     read ──► waiting ──► asked (one context for all) ──► confirmed at an index ──► index applied ──► response
 
-A read cannot join a round in flight, because the round must start after the read (Raft dissertation §6.4). On a long
-link, it gets a round of its own (`window.py`). Otherwise, the next round starts only when the single-key reads of the
-previous one have their results. Starting each round at once would almost halve the responses per second under load.
+A read cannot join a round in flight, because the round must start after the read (Raft dissertation §6.4). On a link
+with a long round trip, it gets a round of its own (`window.py`). Otherwise, the next round starts only when the
+single-key reads of the previous one have their results. Starting each round at once would almost halve the responses
+per second under load.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Takes the memory for the response to a write before the write is proposed, because afterwards it is too late to wait.
 
 Only the member that has received a write builds its response, so this changes no result of the log.
+
+A write's *read set* is what it might read, and its *cost* is measured in keys read (`raftkv.state.machine.write_cost`).
+`budget.room` is the size of the memory for clients (`raftkv.system.memory_budget`).
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ class Done(Protocol):
 
 
 def response_bytes(read_sets: Mapping[int, ReadSet], cost: float) -> int:
-    """Return how large the responses to a write of this cost can be; 0 if they are small, and need no room."""
+    """Return how large the responses to a write of this cost can be; 0 if they are small, and need no reservation."""
     count = sum(map(returns_values, read_sets.values()))
     size = int(min(BYTES_PER_KEY * cost, count * RESPONSE_BYTES_MAX))
     return size if size > SMALL_BYTES * count else 0
@@ -40,7 +43,9 @@ def returns_values(read_set: ReadSet) -> bool:
 
 
 class Reservations:
-    """The memory for the responses to writes, from their turn until their caller has them. By default, it is unlimited."""
+    """The memory for the responses to writes, from their proposal until their caller has them. By default, it is
+    unlimited.
+    """
 
     def __init__(self) -> None:
         self.budget = MemoryBudget()
@@ -51,14 +56,15 @@ class Reservations:
 
     @property
     def free_bytes(self) -> int:
-        """The size of the responses for which there is room now, without a reservation."""
+        """The size of the responses for which there is memory now, without a reservation."""
         return (self.budget.room.size_bytes - self.budget.used_bytes) // RESPONSE_COPIES
 
     def try_add(self, reply: Done, user: str, size_bytes: int) -> bool:
-        """Take memory until `reply` is done, if there is room. Only a first reservation may be reduced.
+        """Take memory until `reply` is done, if enough is free. Only a first reservation may be reduced.
 
-        One modest reservation at a time may use all free memory, and passes waiting reads. Otherwise, a slow reader of a
-        large range would stop the txns of locks, whose cost is far above the size of their responses.
+        One reservation of up to `LONE_BYTES_MAX` at a time may use all free memory, and passes waiting reads.
+        Otherwise, a slow reader of a large range would stop the txns of locks, whose cost is far above the size of
+        their responses.
         """
         reservation = self._reservations.get(reply) or self.budget.reservation(Use.READS, user)
         room_bytes = int(ROOM_PART_MAX * self.budget.room.size_bytes)

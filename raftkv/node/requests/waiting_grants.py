@@ -1,7 +1,8 @@
 """Renews a new lease until its grant has a response, because its owner cannot.
 
-The replicated clock keeps running during a backlog (`lease_clock`). Without these renewals, a lease whose TTL is shorter
-than the backlog would have ended when its owner gets it. They are made in the name of the caller of the grant.
+The clock of leases keeps running during a *backlog* of unapplied entries (`lease_clock`). Without these renewals, a
+lease whose TTL is shorter than the backlog would have ended when its owner gets it. They are made in the name of the
+caller of the grant.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ RENEWALS_PER_TTL: Final = 3
 
 @dataclass(slots=True)
 class _Grants:
-    """The leases that one submission grants."""
+    """The leases that one submission (the commands of one caller) grants."""
 
     submission: Submission
     leases: list[int]
@@ -55,7 +56,9 @@ class WaitingGrants:
 
 
 def _grants_in(batch: Batch) -> Iterator[_Grants]:
-    """The TTL of a key is left alone, because a renewal would remove its expiry time."""
+    """The lease behind a key's own TTL (`countsStops`, `grantedAtMs`) is left alone, because a renewal would remove its
+    expiry time.
+    """
     for submission in batch.submissions:
         ttls_s = {}
         for command in store_pb2.BatchRequest.FromString(submission.commands).commands:

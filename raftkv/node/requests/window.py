@@ -32,7 +32,7 @@ class Window:
     """The limit for one kind of batches.
 
     Args:
-        least: the size on a busy node, and on a short link.
+        least: the size on a busy node, and on a low-latency link.
         cost_s: roughly the processor time that the members spend on one batch.
         clock: monotonic seconds. Without it, the size is always `least`.
     """

@@ -8,6 +8,8 @@
 A write gets a *turn*: the turn of its connection's previous write, or the current turn, plus its size. The lowest turn
 is next, so each connection gets the same number of bytes, and its writes stay in order.
 
+A connection is *quiet* if it has no other write in progress. Renewals are those of leases.
+
 Source: Golestani, "A self-clocked fair queueing scheme for broadband applications", 1994.
 """
 
