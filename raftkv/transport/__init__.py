@@ -28,10 +28,11 @@ A `Frame` is one message of a gRPC stream, with the Raft messages that were queu
 written. Messages that do not fit into a queue are dropped, which Raft tolerates. If a connection breaks, the transport
 posts the event `PeerLost`, and the node sends its requests again.
 
-A `Hello` identifies the sender's cluster, member ID, data and protocol version. A node whose `Hello` does not match
-what the receiver expects is refused, and is told the reason. A node that has lost its data, or was restored from an
-older copy of its data, must not vote, so its peers refuse it. Members also exchange a `LogSummary` that describes their
-logs: in the handshake, when a term begins, and once a second. Members with different histories are not connected.
+A `Hello` identifies the sender's cluster, member ID, data ID (a random ID of its data directory) and protocol version.
+A node whose `Hello` does not match what the receiver expects is refused, and is told the reason. A node that has lost
+its data, or was restored from an older copy of its data, must not vote, so its peers refuse it. Members also exchange a
+`LogSummary` that describes their logs: in the handshake, when a term begins, and once a second. Members with different
+histories (diverged logs; see `raftkv.lineage`) are not connected.
 
 Anyone can connect to the peer port. An invalid message closes its connection, but never stops the node. A member table
 from an unverified caller usually only makes the node ask its known members for theirs.

@@ -2,7 +2,7 @@
 
 The data cannot show the difference, because a clone looks like the member after a restart. The address does: **a member
 is the process that answers at its peer URL.** A peer that this node has dialed is therefore the member. A caller with a
-new run ID is checked by a call to the member's address:
+new run ID (a random ID of its process) is checked by a call to the member's address:
 
     this run answers        it is the member
     another run answers     it is a clone
@@ -13,6 +13,9 @@ The last row is for networks in which only one side can open connections, and fo
 moved if its address has not answered for `MOVED_AFTER_S`, and the caller has all entries that the member last reported
 as committed.
 A caller without an address of its own does not wait if the member has a host name: pods move faster than their names.
+
+In the messages, `claim` is the summary of a member's log. Its *founder* tells apart two clusters with the same IDs
+(`raftkv.lineage`). A `Roster` is a member table with the identity of its sender (`discovery`).
 
 A clone is refused before its data is compared or recorded, so the member stays valid. A clone that finds out what it is
 marks its directory and stops (`CloneError`), so that it cannot count as moved when the member is down later.
@@ -78,7 +81,7 @@ class CloneCheck:
         `is_stream` is False for a snapshot, and for a stream that replaces one which this node has opened.
         """
         if self._histories.is_recorded(hello):
-            # A clone of a machine's memory has the member's run ID. The member never opens a second stream.
+            # A clone of a host's memory has the member's run ID. The member never opens a second stream.
             if is_stream and await _is_alive(link):
                 raise PeerError(_another_runs(link))
             return

@@ -2,7 +2,7 @@
 
 TCP would repeat them for minutes, although a new connection works. A peer that is only stalled or slow keeps its stream,
 because its kernel still acknowledges. `TCP_USER_TIMEOUT` cannot tell these apart: it also ends a connection whose
-receiver has no room. Behind a proxy, and outside Linux, only the slower ping of `streams.py` notices the loss.
+receive window is full. Behind a proxy, and outside Linux, only the slower ping of `streams.py` notices the loss.
 """
 
 from __future__ import annotations

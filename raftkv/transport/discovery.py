@@ -5,13 +5,17 @@
     a node that has started ─────── Meet ───────────► the members that connect to it: connect now
     a node that got a request ───── ChangeMembers ──► the leader
 
+A `Roster` is a member table, with its log index, the random ID of the sender's process (its *run*), and a `claim`: the
+summary of its log, by which members detect a diverged *history* or another cluster's *founder* (`raftkv.lineage`).
+`to_clone` tells a caller that it is a second process with a member's data (`clones`).
+
 A node that was down may know none of the current members, or only their old addresses, and would refuse their
 connections. It therefore uses a newer member table from another node until its own log has caught up. Such a table also
 shows whether the node was removed in the meantime.
 
 Anyone who can connect to the peer port can call these methods. If an unverified caller sends a newer table, the node
 asks its known members for their tables. It uses the unverified table only while some known member is not connected. It
-accepts the news of its own removal only from a known member that it has asked. A forwarded change counts as a
+accepts a report of its own removal only from a known member that it has asked. A forwarded change counts as a
 member's only if it has the ID of that member's data.
 """
 
@@ -362,8 +366,9 @@ class Discovery:
 def _is_survivor(theirs: peer_pb2.Roster, own: peer_pb2.Roster, link: PeerLink) -> bool:
     """Whether the node at a peer's address seems to continue this cluster after `--force-new-cluster`.
 
-    It is the peer itself or a new member in its place, and its cluster has none of the other members. A forced copy of
-    the peer is the same, except that the real peer is still connected, or has committed entries that the copy lacks.
+    It is the peer itself or a new member in its place, and its cluster has none of the other members. A copy of the
+    peer's data that was started with this flag is the same, except that the real peer is still connected, or has
+    committed entries that the copy lacks.
     """
     members = {one.ID for one in own.table.members}
     kept = members & {one.ID for one in theirs.table.members}

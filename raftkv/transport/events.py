@@ -50,7 +50,7 @@ class RoundTripMeasured:
     lasting_s: float = 0.0
     """The shortest round trip of several seconds of pings, which a busy host does not lengthen; 0 until it is known."""
     is_short: bool = False
-    """Whether the round trip is known to be negligible; see `pace.SHORT_S`."""
+    """Whether the round trip is known to be negligible; see `link_monitor.SHORT_S`."""
 
 
 @immutable
@@ -75,13 +75,15 @@ class PeerLoad:
 
     node: NodeId
     backlog_s: float
+    """The time that the member needs to apply its committed entries."""
     strain: float
+    """Its longest recent stall, as a multiple of the limit for a healthy member."""
     member: NodeId = 0
     """The follower that has the backlog, if it is not the sender."""
     applying_s: float = 0.0
-    """See `raftkv.node.health.lags`."""
+    """For how long committed entries wait to be applied."""
     is_handing_over: bool = False
-    """See `raftkv.node.health.serving`."""
+    """Whether the member is stopping, and sends its clients to the others."""
 
 
 @immutable
@@ -92,9 +94,13 @@ class PeerCondition:
     term: int
     commit_index: int
     wait_s: float = 0.0
+    """A leader's longest recent wait, or another member's election timeout (`raftkv.node.health.waits`)."""
     objects: bool = False
+    """Whether it has much better links to a quorum than to its leader, and wants another one."""
     speed: float = 0.0
+    """Bytes that it applies per second; 0 unless entries wait."""
     is_chosen: bool = False
+    """Whether an operator has chosen the leader of `term`."""
 
 
 @immutable

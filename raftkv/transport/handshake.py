@@ -1,4 +1,9 @@
-"""The handshake between two members, which checks their cluster, member ID, data and version."""
+"""The handshake between two members, which checks their cluster, member ID, data and version.
+
+Each side sends a `Hello` (`peer.proto`). It has the *data ID*, a random ID of the data directory, and the ID of the
+*run*, which is the current process. Its `claim` is a summary of the log, which shows whether two members have the same
+*history* (`raftkv.lineage`). A peer is *verified* if it answers at an address from this node's member table.
+"""
 
 from __future__ import annotations
 
@@ -79,7 +84,7 @@ class Histories(Protocol):
         """Report the member table of any caller or peer with this cluster's ID, which might serve another history."""
 
     def removal(self, source: str, summary: peer_pb2.Claim, *, is_survivor: bool = False) -> Removed | None:
-        """Judge the report of a verified peer that this member was removed. Returns the event if the report counts.
+        """Evaluate the report of a verified peer that this member was removed. Returns the event if the report counts.
 
         `is_survivor`: the peer continues this member's cluster after `--force-new-cluster`.
         """

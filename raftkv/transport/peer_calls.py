@@ -40,7 +40,7 @@ async def call_peer(
     """Call a method of the peer service at `host:port`.
 
     Raises:
-        NotConnected: no response arrived, for the reason in the exception's message.
+        NotConnected: no response arrived. The message has the reason, and `because` adds its kind.
         RequestError: the peer refused, or its response is malformed.
     """
     return await call_method(address, PEER[name], request, timeout_s=timeout_s, tls=tls)
@@ -103,7 +103,9 @@ def hash_rpc(method: HashMethod, hash_kv: HashKV) -> Rpc:
 
 
 def shared_rpc(path: str, local: LocalMethod) -> Rpc:
-    """Return an `Rpc` with which other members call a method of this node's client API, for example for `doctor`."""
+    """Return an `Rpc` with which other members call a method of this node's client API, for example for `raftkv
+    doctor`.
+    """
 
     async def serve(request: Message, call: Call) -> Any:
         return await local(path, request, remaining_s(call, SHARED_CALL_S))

@@ -76,7 +76,8 @@ async def send_snapshot(
     """Send a snapshot to a member. Returns the index up to which both logs then match.
 
     After the last chunk, the result may take `result_timeout_s`, plus a second per `STORED_BYTES_PER_S` bytes.
-    `on_slow` is called every `SLOW_POLL_INTERVAL_S` while data waits, and the member takes less than `SLOW_BYTES_PER_S`.
+    `small_packets` is that of `dial`. `on_slow` is called every `SLOW_POLL_INTERVAL_S` while data waits, and the member
+    takes less than `SLOW_BYTES_PER_S`.
 
     Raises:
         PeerError: the peer refused the snapshot or stopped reading, or the stream broke.

@@ -1,4 +1,9 @@
-"""Connects to peers, accepts their connections, checks their identity, and reconnects after a failure."""
+"""Connects to peers, accepts their connections, checks their identity, and reconnects after a failure.
+
+A peer's `claim` is the summary of its log, which shows whether it has the same *history* (`raftkv.lineage`). Its
+`profile` has its limits, flags and clock, and its `run_id` identifies its process. `peer.proto` describes all fields of
+a `Frame`. A *clone* is a second process with a member's data (`clones`).
+"""
 
 from __future__ import annotations
 
