@@ -4,5 +4,5 @@
 |---|---|
 | `doctor/` | What would the next failure do? |
 | `why/` | Why did leadership change, and how long did it take? |
-| `drill_result.py` | What did the last drill measure? |
+| `drill_result.py` | What did the last drill (a failure on purpose) measure? |
 """

@@ -1,7 +1,9 @@
-"""The result of the last drill. `raftkv drill` stores it under one key, where nodes and the status page read it.
+"""The result of the last *drill*: a fault that `raftkv drill` injects to test a failover. It is stored under one key,
+where nodes and the status page read it.
 
-Drills of the leader and of zones have separate results. The outer one is the last that failed, or else the last one, and
-contains the other. Metrics read only the outer one, so neither kind hides a failure from them.
+Drills of the leader and of whole zones (failure domains) have separate results. The outer one is the last that failed,
+or else the last one, and contains the other. Metrics read only the outer one, so neither kind hides a failure from
+them.
 
 Any client with permission can write this key, so readers accept the valid parts of its value and ignore the rest.
 """

@@ -1,4 +1,8 @@
-"""Reports each continuous backup that is behind, has a problem, or has not proven a restore for long."""
+"""Reports each continuous backup that is behind, has a problem, or has not proven a restore for long.
+
+For `raftkv doctor`. An *archive* is the directory or S3 location of a backup. It has a *base* (a snapshot) and the log
+after it. The backup process *proves* a restore by carrying one out as a test.
+"""
 
 from __future__ import annotations
 

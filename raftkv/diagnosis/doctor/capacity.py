@@ -1,4 +1,6 @@
-"""Finds members whose memory is becoming too small for the index or for clients, and quotas that differ from the cluster's."""
+"""Finds members whose memory is becoming too small for the index of keys or for clients, and quotas that differ from
+the cluster's.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A problem that the doctor has found, and its severity."""
+"""A problem that `raftkv doctor` has found, and its severity."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Finding:
         what: the problem.
         why: the consequence of the problem.
         mend: the command or action that fixes the problem.
-        headline: a few words for the top of the page, if requests fail or are unsafe now.
+        headline: a few words for the top of the status page, if requests fail or are unsafe now.
     """
 
     check: str

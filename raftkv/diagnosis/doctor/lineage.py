@@ -1,5 +1,9 @@
 """Reports a split brain, flags that could cause one, members whose data the others refuse, and a sole voter that does not
-become the leader because its data might be an older copy. See `raftkv.lineage`.
+become the leader because its data might be an older copy. Members have different *histories* if their logs have
+diverged (`raftkv.lineage`).
+
+For `raftkv doctor`. `NodeReport.held` is why a sole voter does not elect itself. A *clone* is a second process with a
+copy of a member's data. The *secret* is the shared key from which members derive their certificates.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
-"""Checks the members' hosts for slow or full disks, wrong clocks, expiring certificates and low limits. `quorum.py`
-checks whether members share a host.
+"""The checks of `raftkv doctor` for the members' hosts: slow or full disks, wrong clocks, expiring certificates and low
+limits. `quorum.py` checks whether members share a host.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from raftkv.wording import listed
 SYNC_SLOW_S: Final = 0.1
 """A healthy disk under full load needs at most this time for a sync, and usually about 10 ms."""
 SYNCS_MIN: Final = 100
-"""Minimum number of syncs that are needed to judge the speed of a disk."""
+"""Minimum number of syncs that are needed to rate the speed of a disk."""
 QUOTA_FULL: Final = 0.9
 KEYS_FILL: Final = 0.85
 """With more current data, a compaction alone might not get the database below `QUOTA_FULL`, where the alarm ends."""
@@ -110,7 +110,7 @@ def space_remedy(report: NodeReport) -> str:
 def _space(report: NodeReport) -> Iterator[Finding]:
     storage = report.storage
     size = storage.database_bytes_in_use
-    # Below the quota, history that gives way to writes is no reason to act.
+    # Below the quota, old revisions that are compacted automatically are no reason to act.
     lasting = size * (1 - storage.history_share) if report.settings.compacts and size < storage.quota_bytes else size
     if storage.quota_bytes and lasting > QUOTA_FULL * storage.quota_bytes:
         yield Finding(
@@ -130,6 +130,7 @@ def _space(report: NodeReport) -> Iterator[Finding]:
 
 
 def _set_aside(report: NodeReport) -> Iterator[Finding]:
+    """Report the old data that a member has moved out of the way before it copied the data of the others."""
     for one in report.storage.set_aside:
         yield Finding(
             check="set-aside",

@@ -1,5 +1,8 @@
 """Checks for members that are unavailable, lagging, unhealthy, outdated, badly connected, or configured differently
 from the others. `quorum.py` checks what the problems of single members mean for the quorum.
+
+For `raftkv doctor`. `cluster.spare` is the number of further failures that the cluster tolerates. A `Hindrance` is the
+kind of a connection error, and `trouble` is its text.
 """
 
 from __future__ import annotations

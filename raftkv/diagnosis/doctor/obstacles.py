@@ -1,4 +1,8 @@
-"""Names the links and permissions that would prevent an election, although enough voters remain."""
+"""Names the links and permissions that would prevent an election, although enough voters remain.
+
+For `raftkv doctor`. The permissions are those for the tie-breaker's *record*, which lets half of the voters continue
+(`raftkv.raft.tie_breaker`). `writers` are the members that can write it. A zone is *fatal* if its loss ends the quorum.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,6 @@
-"""Reports an overdue backup or failure drill. A new cluster needs neither during its first days, which are counted from
-the first event in the flight records.
+"""Reports an overdue backup or drill (a failover test by `raftkv drill`), for `raftkv doctor`. A new cluster needs
+neither during its first days, which are counted from the first event in the members' event logs. `NodeReport.memories`
+is the summary of such a log.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
     now = max(one.clock for one in on_time)
     since = min(one.memories.since for one in on_time)
     backup_at = max(one.memories.backup_at for one in reports)
-    has_archive = any(one.backups for one in reports)  # `backups.py` checks it.
+    has_archive = any(one.backups for one in reports)  # `backups.py` checks a continuous backup.
     if not has_archive and now - max(since, backup_at) > BACKUP_S:
         yield Finding(
             check="backup",
@@ -32,7 +33,7 @@ def findings(cluster: Cluster) -> Iterator[Finding]:
             mend="raftkv snapshot save FILE" + ("" if cluster.has_quorum else " --allow-stale"),
         )
     if len(cluster.membership.voters) < 3 and not cluster.successors:
-        return  # The cluster has no failover to test.
+        return  # No failover to test, not even with a tie-breaker (`Cluster.successors`).
     drill = max((one.drill for one in reports), key=lambda one: one.at)
     failed = [one for one in (drill, drill.other) if one.at and not one.passed]
     for one in failed:

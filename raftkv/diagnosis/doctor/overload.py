@@ -1,4 +1,7 @@
-"""Checks whether writes are being slowed down or refused, and which member is the reason."""
+"""Checks whether writes are being slowed down or refused, and which member is the reason.
+
+For `raftkv doctor`. `NodeReport.pacing` is the state of a member's `raftkv.node.write_throttle`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Finds nodes that serve different histories under one cluster ID, and keeps the reports of the two sides apart."""
+"""Finds nodes that serve different histories under one cluster ID, and keeps the reports of the two sides apart.
+
+For `raftkv doctor`. A *history* is a cluster's sequence of committed entries. A report's `claim` is the summary of its
+member's log, by which histories are compared (`raftkv.lineage`).
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ class SplitBrain:
     """Two histories that both serve.
 
     Attributes:
-        ours: the name of a member with the history that the doctor examines.
+        ours: the name of a member with the history that is examined.
         theirs: for each known node with the other history, by ID, its name and peer URLs.
     """
 

@@ -1,5 +1,9 @@
-"""Runs all checks, and summarizes the state of a cluster for programs, the page and the terminal. Durations are in
-milliseconds, and times are in seconds since 1970.
+"""Runs all checks of `raftkv doctor`, and summarizes the state of a cluster for programs, the status page and the
+terminal. Durations are in milliseconds, and times are in seconds since 1970.
+
+`spare` is the number of further failures that the cluster tolerates, but `spares` are learners that can replace a
+voter. A drill is a failover test by `raftkv drill`. The tie-breaker lets half of the voters continue
+(`raftkv.raft.tie_breaker`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Names the members that continue without their name servers, their certificate files or their log."""
+"""Names the members that continue without their name servers, their certificate files or their log output.
+
+For `raftkv doctor`. `NodeReport.surroundings` has the state of these, and `trouble` is the text of an error.
+"""
 
 from __future__ import annotations
 

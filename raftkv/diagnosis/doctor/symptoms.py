@@ -1,4 +1,8 @@
-"""Names what is wrong with a member that runs, in the same words for the doctor, `raftkv top` and the page."""
+"""Names what is wrong with a member that runs, in the same words for `raftkv doctor`, `raftkv top` and the status page.
+
+In a member's report, `reasons` are its own health problems, `pacing` is the state of its `raftkv.node.write_throttle`,
+and `memories` summarizes its event log.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Checks which members can reach the tie-breaker record, and which could use it to continue with half of the voters."""
+"""Checks which members can reach the tie-breaker record, and which could use it to continue with half of the voters.
+
+For `raftkv doctor`. The record is stored outside the cluster, and has a term and the half that won it
+(`raftkv.raft.tie_breaker`). `trouble` is why a member cannot read it. `cluster.successors` could take over with it.
+"""
 
 from __future__ import annotations
 

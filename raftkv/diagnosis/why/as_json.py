@@ -1,4 +1,8 @@
-"""Converts failovers and their causes to JSON, for `raftkv why --json` and for the page that the server shows."""
+"""Converts failovers and their causes to JSON, for `raftkv why --json` and for the status page that the server shows.
+
+`explanation.Failover` and `incidents.Absence` describe the fields. The events are those of
+`raftkv.node.health.flight_record`.
+"""
 
 from __future__ import annotations
 

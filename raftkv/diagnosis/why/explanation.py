@@ -4,6 +4,10 @@
     knew
                         (its own record, if available, or else what the others observed)
 
+A node's *flight record* is its log of elections and failures; `raftkv.node.health.flight_record` lists the kinds of
+events and their fields. The `Timeline` has the events of all nodes in order. The *tie-breaker* is a record outside the
+cluster that lets half of the voters continue (`raftkv.raft.tie_breaker`).
+
 A duration is measured on one node's clock if this node observed its beginning and its end. The new leader, for example,
 knows when it received the old leader's last message, and when it won the election. Missing flight records are not
 replaced by guesses. If a leader stopped responding, and its record is unavailable, the leader is described as "hung or
@@ -57,7 +61,9 @@ class Cause(Enum):
     SICK = "sick"
     """The old leader was unhealthy, and transferred leadership, resigned or was replaced."""
     MOVED = "moved"
-    """A client requested a leadership transfer, or another voter was in a better place."""
+    """A client requested a leadership transfer, or another voter was better suited
+    (`raftkv.node.membership.placement`).
+    """
     HUNG = "hung"
     """The old leader's process hung and continued later."""
     CUT_OFF = "cut off"
@@ -520,6 +526,7 @@ class _Explanation:
         return [*before, *after]
 
     def _is_sign(self, event: Placed) -> bool:
+        """Return whether an event is a sign that the failover has begun."""
         match event.kind:
             case "peer" if self._last_loss:  # Earlier losses of connections did not end the service.
                 return self._is_loss(event, "lost") and event.at >= self._last_loss.at - TOGETHER_S
@@ -581,7 +588,7 @@ class _Explanation:
         return [event for event in self._of_old(kind) if self._had_quorum(event.at)]
 
     def _had_quorum(self, at: float) -> bool:
-        """What happens to a leader after it has lost its quorum is not the cause."""
+        """Events at a leader after it has lost its quorum are not the cause."""
         return self._quorum_loss is None or at < self._quorum_loss.at
 
     def _campaigns(self, cause: str) -> Sequence[Placed]:

@@ -1,7 +1,8 @@
-"""Finds every change of the leader, and every member that was down, in a timeline of events.
+"""Finds every change of the leader, and every member that was down, in the merged events of all nodes (`timeline`).
 
 A failover is recognized by its end, at which a node becomes the leader of a new term. A failover is still in progress
-if, at the end of all flight records, no node knows a leader.
+if, at the end of all flight records (the nodes' event logs; see `raftkv.node.health.flight_record`), no node knows a
+leader.
 """
 
 from __future__ import annotations

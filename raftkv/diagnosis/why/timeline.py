@@ -1,5 +1,7 @@
 """Merges the flight records of several nodes into one timeline that agrees with the order of all messages.
 
+A flight record is a node's log of elections and failures (`raftkv.node.health.flight_record`).
+
 Clocks can differ by more than a failover takes, so they cannot decide the order of events. Three facts are certain:
 the events of one node are in their recorded order; a vote is requested, then granted, then counted; and other nodes
 follow a leader only after its election.
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
 CONTRADICTION_S = 0.0005
 """An event is marked as contradictory if its time is this much earlier than that of an event placed before it."""
 NEIGHBOURS = 8
+"""Number of measurements on each side of a time that `_nearest` compares."""
 _at = attrgetter("at")
 READER = ""
 """Measurements of clock differences use this empty name for the program that collects the flight records."""
