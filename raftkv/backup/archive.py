@@ -10,6 +10,10 @@
     retention                                Retention, which is replaced
 
 Numbers begin at 1 and have no gaps, so the next object is found without a list, and a missing one is noticed.
+
+A *timeline* is an unbroken stretch of one cluster's Raft log, stored in *segments* of about a second. A *base* is a
+snapshot, and a *pack* is a merged copy of segments. A *stamp* gives the log index and the revision at a time of day.
+proto/raftkv/pb/backup.proto defines these messages.
 """
 
 from __future__ import annotations
@@ -46,6 +50,7 @@ PARALLEL: Final = 8
 PACK_SEGMENTS: Final = 200
 """Part of the format: a reader finds the pack of a segment without a list."""
 TICK_S: Final = 0.1
+"""Interval between two calls of a `Progress` while an object is awaited."""
 DAMAGED_TAIL_MAX: Final = 100
 """Number of segments at the end of a timeline among which the last readable one is searched."""
 
@@ -92,13 +97,13 @@ def expired_name(timeline: int, base: int) -> str:
 
 @dataclass(frozen=True, kw_only=True)
 class Span:
-    """The extent of one timeline.
+    """The extent of one timeline: its bases, and how far its log reaches.
 
     Attributes:
         bases: the readable bases that have not expired, oldest first.
         base_count, segment_count: the highest numbers that were used.
         end, stamp, log_bytes, set_back_in: of the last readable segment. After a gap, a base can be beyond the
-            log, and `stamp` is then that of the base.
+            log, and `stamp` is then that of the base. `set_back_in` is the last segment in which a clock was set back.
         status: the last report of a backup process.
         damage: describes the objects that should have been read for this span, but are missing or damaged.
     """
@@ -140,7 +145,8 @@ class Span:
 class Archive:
     """Reads and writes the objects of an archive. Thread-safe.
 
-    All methods raise BackupError if the place fails, and Damage if an object that they need is missing or altered.
+    All methods raise BackupError if `place` (the directory or bucket) fails, and Damage if an object that they need is
+    missing or altered.
     """
 
     def __init__(self, place: ArchiveStore, keys: Sequence[bytes] = (), *, compresses: bool = True) -> None:
@@ -367,7 +373,9 @@ class Archive:
 
 
 def origin_of(timeline: Timeline) -> int:
-    """Return the founder, which a restore keeps. Only a cluster from before the marks of leaders has none."""
+    """Return the founder: a random number from the cluster's first leader, which a restore keeps. A cluster that is
+    too old to have one is identified by its ID.
+    """
     return timeline.founder or timeline.cluster_id
 
 

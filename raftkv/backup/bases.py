@@ -1,4 +1,9 @@
-"""Stores snapshots of the cluster as bases, and restores them."""
+"""Stores snapshots of the cluster in the archive, where they are called *bases*, and restores them.
+
+`raftkv.backup.archive` defines timelines, segments, stamps and `Span`. `raftkv.backup.board` defines the state that the
+threads share (`Board`), and the cluster's last response (`Contact`). A *gap* is a loss of log entries that were
+compacted before they were read.
+"""
 
 from __future__ import annotations
 
@@ -29,10 +34,12 @@ from raftkv.system.host import machine_id
 PART_BYTES: Final = 8 << 20
 LOG_BYTES_MIN: Final = 256 << 20
 """A new base is due when the log since the last one is larger than this and than that base. This bounds the time of a
-restore, and the bases take no more room than the log.
+restore, and the bases take no more space than the log.
 """
 IMPORT_BYTES: Final = 16 << 20
-"""If the log grows by this much within `POLL_INTERVAL_S`, an import is running. A base would delay the upload of its writes."""
+"""If the log grows by this much within `POLL_INTERVAL_S`, a bulk import is running. A base would delay the upload of
+its writes.
+"""
 IMPORT_WAIT_MAX_S: Final = 600.0
 """Maximum time for which a base that is due only for the size of the log waits for the end of an import."""
 POLL_INTERVAL_S: Final = 10.0
@@ -44,12 +51,14 @@ RETRY_MAX_S: Final = 3600.0
 RETRY_FACTOR: Final = 10
 """After a failure, the pause is at least this many times as long as the download, which is work for a member."""
 FUTURE_S: Final = 60.0
+"""A base whose time is this far ahead of the cluster's clock is replaced."""
 CONFIRM_S: Final = 60.0
+"""Maximum wait, beyond the upload interval, for the log to reach a new base or for the cluster to respond."""
 PAUSE_S: Final = 0.05
 
 
 def open_base(archive: Archive, timeline: Timeline, base: Base, state: Path, progress: Progress) -> StateMachine:
-    """Restore a base to the empty directory `state`, and open it. The download needs as much room again, beside it.
+    """Restore a base to the empty directory `state`, and open it. The download needs as much space again, beside it.
 
     Raises:
         Damage, BackupError, StorageError
@@ -95,7 +104,7 @@ class BaseKeeper:
     """Stores a new base whenever one is due. It owns `board.base`.
 
     Args:
-        connect: returns a new caller for the cluster.
+        connect: returns a new blocking gRPC client for the cluster.
         path: a file for the snapshot while it is uploaded.
     """
 
@@ -247,7 +256,7 @@ class BaseKeeper:
     def _index_of_snapshot(self, span: Span, *, index_min: int) -> int:
         """Return the index of the snapshot, whose file is unusable afterwards. Raises unless it fits the timeline."""
         os.truncate(self._path, read_export(self._path, skip_hash_check=True).data_bytes)
-        seal = read_seal(self._path)
+        seal = read_seal(self._path)  # The metadata at the end of the file.
         if seal.cluster_id != span.timeline.cluster_id or seal.meta.index < index_min:
             raise BackupError("it is from another cluster, or the member is behind")
         return seal.meta.index

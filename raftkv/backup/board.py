@@ -1,4 +1,8 @@
-"""The settings of a backup process, and the state that its threads share."""
+"""The settings of a backup process, and the state that its threads share.
+
+`raftkv.backup.archive` defines timelines, segments, bases, stamps and `Span`. The *standby* is the local database that
+is restored from the archive all the time, and a *take-over* turns it into a new cluster.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +54,8 @@ class Board:
     Attributes:
         span: the timeline that is being written, up to the last segment that is stored, and whose end the cluster has
             confirmed. The standby follows it.
-        gapped: the numbers of the last timelines of which this process knows that only gaps separate them.
+        gapped: the numbers of the last timelines of which this process knows that only gaps separate them. In
+            a gap, the cluster has compacted entries before they were read.
         base: the newest base of a timeline.
         needs_base: set if the archive cannot be restored beyond some damage, until a new base is stored.
         needs_check: set if damage was found, until the next check of all objects.

@@ -1,7 +1,10 @@
-"""Judges what an archive can restore, by looking for the objects that the restores would read.
+"""Determines what an archive can restore, by checking the objects that the restores would read.
 
-`raftkv backup status` and `verify` ask this module directly. The doctor, the page and the alerts get its verdict on the
-latest state through the `Inspector` of the backup process.
+`raftkv backup status` and `verify` ask this module directly. `raftkv doctor`, the members' web page and the alerts get
+its result for the latest state through the `Inspector` of the backup process.
+
+`raftkv.backup.archive` defines timelines, segments, bases, stamps and `Span`. `Board` is the state that the threads of
+the backup process share.
 """
 
 from __future__ import annotations
@@ -27,11 +30,11 @@ NAMES_PER_REQUEST: Final = 1000
 
 @dataclass(frozen=True)
 class Health:
-    """What an archive can restore.
+    """The states that an archive can restore.
 
     Attributes:
         spans: all timelines, as the archive describes them.
-        restorable: the parts of the timelines that can be restored, each from a whole base to the next hole in the log.
+        restorable: the parts of the timelines that can be restored, each from a whole base to the next missing segment.
         problems: not empty if a state that was stored cannot be restored.
     """
 
@@ -138,9 +141,10 @@ def _first_damage(archive: Archive, span: Span, base: Base, progress: Progress, 
 
 
 class Inspector:
-    """Looks for the newest base and the later segments at intervals, and asks for a new base if one is missing.
+    """Checks at intervals that the newest base and the later segments exist, and asks for a new base otherwise.
 
-    The standby has read them only once. Those of an earlier process are therefore also read again, at the start.
+    The standby (the continuously restored database) has read them only once. Those of an earlier process are
+    therefore also read again, at the start.
     """
 
     def __init__(self, archive: Archive, board: Board) -> None:

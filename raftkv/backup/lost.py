@@ -1,4 +1,8 @@
-"""Lists the writes that the disks of a lost site contain, and that a take-over or a restore lacks."""
+"""Lists the writes that the disks of a lost site contain, and that a take-over or a restore lacks.
+
+A take-over is a restore from the standby database (`raftkv.backup.take_over`). `raftkv.backup.archive` defines
+timelines, bases, stamps and `Span`. `Skips` are the log entries of `--skip-entry`, which are treated as empty.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +45,7 @@ class LostWrite:
 
 @dataclass(frozen=True, kw_only=True)
 class Loss:
-    """What the old disks have after a revision.
+    """The changes that the old disks have after a revision.
 
     Attributes:
         after_revision: the last revision that the new cluster has.
@@ -75,8 +79,9 @@ def find_loss(
 ) -> Loss:
     """Compare the data of stopped members with the archive, without changing either.
 
-    `after_revision` is the revision that was restored; 0 stands for that of the take-over. `scratch` is an empty directory with room for three copies of the database. The empty stack `opened`
-    receives what must stay open while the writes are read.
+    `after_revision` is the revision that was restored; 0 stands for that of the take-over. `scratch` is an empty
+    directory with space for three copies of the database. The empty stack `opened` receives what must stay open while
+    the writes are read.
 
     Raises:
         BackupError, StorageError
@@ -85,7 +90,7 @@ def find_loss(
     old = disk.machine
     found = archive.spans()
     spans = [span for span in found if isinstance(span, Span)]
-    founder = old.records.lineage.founder
+    founder = old.records.lineage.founder  # A random number from the cluster's first leader; 0: unknown.
     own = [
         span
         for span in spans
@@ -118,7 +123,7 @@ def find_loss(
             "not listed"
         )
     else:
-        # A take-over also uses the spool, so it can reach further than the archive.
+        # A take-over also uses the segments that await their upload, so it can reach further than the archive.
         is_beyond = target.index > span.end.index or target.revision > span.last_revision
         replay = restored(archive, span, Target() if is_beyond else target, scratch / "new", progress, skips)
         new = opened.enter_context(replay).machine
@@ -190,6 +195,7 @@ def _differences(
 
 
 def _reader(machine: StateMachine) -> Callable[[rpc_pb2.RangeRequest], rpc_pb2.RangeResponse]:
+    """Return a function that reads keys with the node's own identity, which needs no permission."""
     return lambda request: machine.range(request, THE_NODE)
 
 

@@ -3,6 +3,9 @@
 A pack only adds a copy, and readers take whichever copy exists. The single segments are deleted later, after their pack
 was read back, so a kill at any step loses nothing. Those after the newest base stay, because a writer that finds the name
 of a segment free takes it for the end of the log.
+
+`raftkv.backup.archive` defines timelines, segments, bases and `Span`. `Board` is the state that the threads of the
+backup process share.
 """
 
 from __future__ import annotations
@@ -64,7 +67,7 @@ class Merger:
             done.next_pack = number + 1
         try:
             self._delete_singles(span, done)
-        except BackupError as error:  # They cost only room, and expire with their pack.
+        except BackupError as error:  # They cost only space, and expire with their pack.
             log.warning("cannot delete segments that were merged: %s", error)
 
     def _store_pack(self, span: Span, number: int) -> bool:

@@ -1,8 +1,10 @@
-"""Finds the places in a timeline at which the stamps pass a time of day.
+"""Finds the positions in an archived log at which its timestamps (*stamps*) pass a time of day.
 
 There is usually one such *crossing*. A clock that jumps ahead and back, or back and ahead, passes the time twice: once by
 the jump, and once while it runs. The stamps on both sides are close together only in the second case, so that crossing is
 the real one, whichever of the two clocks was wrong.
+
+`raftkv.backup.archive` defines timelines, segments, packs, bases, stamps and `Span`.
 """
 
 from __future__ import annotations
@@ -45,6 +47,7 @@ class Crossing:
 
     @property
     def is_narrow(self) -> bool:
+        """Whether the two stamps are so close that the clock has run between them, and not jumped."""
         return self.after is not None and self.after.end - self.before.begin <= NARROW_S
 
     def answers(self, moment: float) -> bool:
@@ -110,7 +113,8 @@ def _crossings_in(
                 has_crossed = False
                 rival = copy_of(previous) if rival.end < previous.end <= moment else rival
             elif previous is not None and previous.end <= moment < stamp.end and not has_crossed:
-                has_crossed = True  # The clocks of two members differ a little, which must not count as a second one.
+                # The clocks of two members differ a little, which must not count as a second crossing.
+                has_crossed = True
                 is_closer = is_set_back(rival, previous, is_first=False)
                 yield Crossing(copy_of(previous), copy_of(stamp), damage, rival if is_closer else None)
             previous, damage = stamp, ""

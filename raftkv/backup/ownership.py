@@ -1,5 +1,9 @@
 """Decides whether an archive or a standby may pass to another cluster. A live cluster keeps both, unless a person
 confirms.
+
+The standby is the continuously restored database, and its *note* describes it. The *spool* has the segments that await
+their upload (`raftkv.backup.work_directory`). `raftkv.backup.archive` defines timelines, segments, stamps, `Span`, and
+the *origin* that identifies a cluster across restores.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The places that can hold the objects of an archive: a directory, or a bucket of S3."""
+"""The two kinds of storage for the objects of a backup archive: a directory, or a bucket of S3."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from raftkv.net.s3 import Response, S3Client
 
 DRAFTS: Final = ".drafts"
+"""Folder for *drafts*: temporary files that get their final name when they are complete."""
 DRAFT_AGE_MAX_S: Final = 3600.0
 S3_TIMEOUT_S: Final = 10.0
 UPLOAD_TIMEOUT_S: Final = 120.0
@@ -31,6 +32,7 @@ S3_ATTEMPTS: Final = 7
 """If one request in 20 fails, one object in 10⁹ fails this often. The pauses add up to about 30 s."""
 OBJECT_BYTES_MAX: Final = 1 << 30
 _OF_ONE_FILE: Final = (errno.EACCES, errno.EPERM, errno.EIO, errno.EISDIR, errno.EBADMSG)
+"""Errors that can concern a single file while the rest of the directory works."""
 _S3: Final = re.compile(r"s3://([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])(?:/(.*))?")
 
 
@@ -38,10 +40,10 @@ class ArchiveStore(Protocol):
     """Stores objects by name. `str()` returns its address. All methods are thread-safe, and raise BackupError."""
 
     def prepare(self) -> None:
-        """Make the place ready for writes."""
+        """Make the storage ready for writes."""
 
     def get(self, name: str) -> bytes | None:
-        """Return an object; None if it does not exist. Raises Unreadable if the place works, except for this object."""
+        """Return an object; None if it does not exist. Raises Unreadable if only this object cannot be read."""
 
     def put(self, name: str, data: bytes, *, replaces: bool = False) -> bool:
         """Store a whole object durably. Returns False if it exists, unless `replaces` is set. The existing object can
@@ -59,7 +61,7 @@ class ArchiveStore(Protocol):
 
 
 def place_at(address: str) -> ArchiveStore:
-    """Return the place with this address, without accessing it. Raises ConfigError if the address is malformed."""
+    """Return the storage with this address, without accessing it. Raises ConfigError if the address is malformed."""
     if (found := _S3.fullmatch(address)) and address.isprintable():
         return Bucket(found[1], (found[2] or "").strip("/"))
     path = address.removeprefix("file://") if address.startswith("file:///") else address
@@ -173,7 +175,7 @@ def _make_directory(path: Path) -> bool:
 
 
 class Bucket:
-    """Implements `ArchiveStore` with S3. The server and the credentials are found as for a tie-breaker."""
+    """Implements `ArchiveStore` with S3. `raftkv.net.s3` finds the server and the credentials."""
 
     def __init__(self, bucket: str, prefix: str) -> None:
         self._bucket = bucket

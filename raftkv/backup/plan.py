@@ -1,4 +1,8 @@
-"""Decides what a restore replays. It gives the state that was asked for, or fails and names the nearest ones."""
+"""Decides what a restore replays. It gives the state that was asked for, or fails and names the nearest ones.
+
+`raftkv.backup.archive` defines timelines, segments, bases, stamps and `Span`. A *crossing* is a pair of stamps around a
+time of day (`raftkv.backup.moments`). `Skips` are the log entries of `--skip-entry`, which are treated as empty.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +38,7 @@ class Plan:
 
     Attributes:
         spans: all timelines.
-        span: the one that has the state.
+        span: the timeline that contains this state.
         target: a revision, a log index, or the end; never a time.
         complete_at: if a time was asked for, the state has every write that was acknowledged before this one.
     """

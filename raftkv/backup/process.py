@@ -1,4 +1,8 @@
-"""The process of `raftkv backup run`. Each of its tasks has a thread, and continues by itself after a failure."""
+"""The process of `raftkv backup run`. Each of its tasks has a thread, and continues by itself after a failure.
+
+The docstring of `raftkv.backup` describes the tasks, and defines shipping, bases, the spool and the standby. The
+threads share their state in a `Board`.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +37,7 @@ PAUSE_S: Final = 0.1
 REPORT_S: Final = 2.0
 REPORT_TIMEOUT_S: Final = 1.0
 STATUS_S: Final = 60.0
-"""Interval between two writes of the status object, unless it has important news."""
+"""Interval between two writes of the status object, unless something important has changed."""
 END_S: Final = 10.0
 """Time for storing the last writes, and for work that is overdue, at an orderly end."""
 END_FAILING_S: Final = 5.0
@@ -43,7 +47,7 @@ STOP_S: Final = 10.0
 
 
 def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, options: Options, board: Board) -> None:
-    """Back up a cluster until `board.is_ending` or `board.stopping` is set. `connect` returns a new caller for the cluster.
+    """Back up a cluster until `board.is_ending` or `board.stopping` is set. `connect` returns a new gRPC client.
 
     Raises:
         BackupError: another process uses the work directory.
@@ -65,7 +69,7 @@ def run(archive: Archive, connect: Callable[[], Caller], work_path: Path, option
 
         def ship() -> None:
             board.repeat(shipping.TASK, shipper.run, pause_s=PAUSE_S, retry_s=2.0)
-            with suppress(BackupError):  # The status object only repeats what the log and the members were told.
+            with suppress(BackupError):  # The status object only repeats what was logged and sent to the members.
                 status.step(is_forced=True)
             source.release()
 

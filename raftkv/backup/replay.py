@@ -1,4 +1,8 @@
-"""Applies the segments of a timeline to a restored base, up to a target, and compares the result with the stamps."""
+"""Applies the segments of a timeline to a restored base, up to a target, and compares the result with the stamps.
+
+`raftkv.backup.archive` defines timelines, segments, bases (snapshots), stamps and `Span`. `Skips` are the log entries
+of `--skip-entry`, which are treated as empty.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ from raftkv.wire import decode_entry
 
 @dataclass(frozen=True, kw_only=True)
 class Target:
-    """Where a replay ends: at a revision or a log index, or never. `plan.py` turns a time into an index."""
+    """The end of a replay: a revision, a log index, or none. `plan.py` turns a time into an index."""
 
     revision: int = 0
     index: int = 0
@@ -96,6 +100,7 @@ class Replay:
             )
 
     def connects(self, segment: Segment) -> bool:
+        """Return whether a segment continues this replay without missing entries."""
         return segment.timeline_id == self.timeline.id and segment.start.index <= self._last_index
 
     def apply(self, segment: Segment, target: Target, name: str) -> bool:
@@ -189,7 +194,7 @@ def _replay_to(target: Target, replay: Replay, archive: Archive, span: Span, pro
         return Damage(f"{error}. After the damage, a snapshot has revision {later.stamp.revision}") if later else error
     if replay.machine.revision < target.revision or replay.machine.applied_index < target.index:
         return BackupError(f"timeline {span.number} ends at revision {replay.machine.revision}")
-    for before, after, _ in replay.machine.gaps.all:
+    for before, after, _ in replay.machine.gaps.all:  # Revisions that were skipped, as after an earlier restore.
         if before < target.revision < after:
             return BackupError(f"timeline {span.number} jumps from revision {before} to {after}; allowed: one of them")
     return None

@@ -6,6 +6,9 @@ process with exactly that `--keep` confirms it.
 
 A clock can jump, so the age of a base is not the difference of two times of day. It is the sum of the intervals between
 the later bases, measured by the uptime of a host wherever that is possible (`proven_age_s`).
+
+`raftkv.backup.archive` defines timelines, segments, packs, bases (snapshots), stamps and `Span`. `Board` is the state
+that the threads of the backup process share.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ NEW_KEEP_S: Final = 7 * DAY_S
 """The retention of an archive that is created without `--keep`."""
 POLL_INTERVAL_S: Final = 10.0
 PROPOSAL_S: Final = 2.5 * POLL_INTERVAL_S
-"""A shorter retention counts after this time, in which every other process has looked twice."""
+"""A shorter retention counts after this time, in which every other process has read it twice."""
 ABANDONED_S: Final = PROPOSAL_S + POLL_INTERVAL_S
 """After this time, any other process withdraws a proposal, because its author has ended."""
 REPEATED_S: Final = ABANDONED_S + 1.5 * POLL_INTERVAL_S
@@ -160,7 +163,7 @@ def first_needed(spans: Sequence[Span], keep_s: float, now: float) -> tuple[Span
     found = [(span, base) for span in spans for base in span.bases]
     for at, (span, base) in reversed(list(enumerate(found))):
         age_s = min(now - base.stamp.end, proven_age_s([later for _, later in found[at:]], keep_s))
-        # An earlier timeline can have later writes, if its cluster kept running after a take-over.
+        # An earlier timeline can have later writes, if its cluster kept running after a restored one replaced it.
         ends = (earlier.stamp.end for earlier in spans if earlier.number < span.number)
         if age_s >= keep_s and not any(base.stamp.end + age_s - keep_s < end <= now for end in ends):
             return span, base

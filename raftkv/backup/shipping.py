@@ -1,6 +1,10 @@
 """Copies the cluster's log to the archive: one thread receives entries into the spool, and another one ships them.
 
 Entries are treated as bytes, so shipping continues even if this version of raftkv cannot apply them.
+
+The *spool* is a queue on the local disk, and *shipping* is the upload. `raftkv.backup.archive` defines timelines,
+segments, packs, stamps and `Span`. `raftkv.backup.board` defines the state that the threads share. A *gap* is a loss of
+entries that the cluster has compacted before they were read.
 """
 
 from __future__ import annotations
@@ -138,6 +142,7 @@ class Shipper:
                     return True
 
     def _end_of_spool(self) -> Span | None:
+        """Return where the spool ends; None unless it belongs to the timeline in the standby database's description."""
         note, last = self._work.note(), deque(self._work.spooled(), maxlen=1)
         if note is None or not last or last[0].timeline_id != note.timeline.id:
             return None
@@ -318,15 +323,15 @@ class Receiver:
         if found.stamp.index == segment.end.index:
             is_steady = abs(found.stamp.begin - stamps[-1].end) <= CLOCK_ERROR_MAX_S
             if len(stamps) > 1 and stamps[-2].index == found.stamp.index and is_steady and self._was_steady:
-                del stamps[
-                    -1
-                ]  # Of the stamps at one index, only the first, the last and those around a jump are useful.
+                # Of the stamps at one index, only the first, the last and those around a clock change are useful.
+                del stamps[-1]
             stamps.append(found.stamp)
             self._was_steady = is_steady
         stamp = copy_of(found.stamp)
         self._board.contact = Contact(self._timeline.id, self._source.endpoint, stamp, found.cluster_version)
 
     def _cut(self) -> None:
+        """Add the current segment to the spool, unless it has nothing new, and begin the next one."""
         segment = self._segment
         if segment.entries or len(segment.stamps) > 1:
             self._spool.add(segment)

@@ -1,4 +1,9 @@
-"""Reads committed log entries from any member, and checks that they continue the history in the archive."""
+"""Reads committed log entries from any member, and checks that they continue the history in the archive.
+
+A *timeline* is an unbroken stretch of that history. Its *founder* is a random number from the cluster's first leader,
+and a *term mark* is one from the leader of a term. They tell apart clusters with equal IDs and terms.
+proto/raftkv/pb/backup.proto defines timelines, segments and stamps.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,10 @@ cluster had. For each new base, *old base + log* must equal *new base + log* in 
 continues from the new base.
 
 It never passes `board.span`, because later objects might be from a copy of the cluster.
+
+`raftkv.backup.archive` defines timelines, segments, bases (snapshots), stamps and `Span`. `Board` is the state that the
+threads of the backup process share. A *take-over* turns the standby into a new cluster (`raftkv.backup.take_over`).
+`Skips` are the log entries of `--skip-entry`.
 """
 
 from __future__ import annotations
@@ -240,6 +244,7 @@ class StandbyKeeper:
 
 
 def _contents(machine: StateMachine) -> dict[str, object]:
+    """Return what is compared. `THE_NODE` reads with the node's own identity, which needs no permission."""
     requests = (rpc_pb2.LeaseTimeToLiveRequest(ID=one.ID, keys=True) for one in machine.leases.list(THE_NODE).leases)
     return {
         "keys": machine.hash_kv(),

@@ -1,6 +1,10 @@
-"""Turns the standby of a second site into the data directory of a new cluster.
+"""Turns the standby (the continuously restored database) of a second site into the data directory of a new cluster.
 
-This is a restore that begins with the local database instead of a base, so it takes seconds.
+This is a restore that begins with the local database instead of a snapshot, so it takes seconds.
+
+`raftkv.backup.archive` defines timelines, segments, bases, stamps and `Span`. `raftkv.backup.work_directory` describes
+the spool and the standby's *note*. `Fencing` has the options for the revision bump after a restore, and `Skips` the log
+entries of `--skip-entry`.
 """
 
 from __future__ import annotations
@@ -178,7 +182,7 @@ def _begin_timeline(archive: Archive | None, note: backup_pb2.Standby, cluster_i
         return "the archive was not used"
     timeline = Timeline(
         cluster_id=cluster_id,
-        founder=note.timeline.founder,
+        founder=note.timeline.founder,  # A random number from the first leader, which a restore keeps.
         start=Position(index=note.stamp.index),
         stamp=Stamp(begin=note.stamp.begin, end=time.time(), index=note.stamp.index, revision=note.stamp.revision),
         reason="a take-over",

@@ -1,4 +1,8 @@
-"""Reads and checks every object of an archive, which must precede each deletion."""
+"""Reads and checks every object of an archive, which must precede each deletion.
+
+`raftkv.backup.archive` defines timelines, segments, bases (snapshots) and `Span`. `Board` is the state that the threads
+of the backup process share.
+"""
 
 from __future__ import annotations
 

@@ -6,9 +6,10 @@
     standby.note     describes this database; without the note, the database is incomplete
     standby.lock     locked by the process while it uses the database, or by a take-over
     take-over.lock   locked by a take-over, which makes the process release `standby.lock`
-    next/, *.db      a base while it is downloaded and compared
+    next/, *.db      a snapshot while it is downloaded and compared
 
-Nothing here is encrypted, like the data directory of a member.
+A *segment* has about a second of the Raft log, and is *shipped* when the archive has it. A *take-over* turns the
+standby into a new cluster. Nothing here is encrypted, like the data directory of a member.
 """
 
 from __future__ import annotations
@@ -44,9 +45,8 @@ class WorkDirectory:
     def __init__(self, path: Path) -> None:
         self.path = path.absolute()
         self.standby = self.path / "standby"
-        self.files = Archive(
-            Directory(self.path), compresses=False
-        )  # The thread that reads the log has no time for it.
+        # The thread that reads the log has no time for compression.
+        self.files = Archive(Directory(self.path), compresses=False)
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         if foreign := sorted(set(os.listdir(self.path)) - _OURS - {"lost+found"}):
             raise ConfigError(f"{path} holds {foreign[0]}; allowed: a work directory of a backup, or an empty one")
