@@ -2,7 +2,8 @@
 
 The backup has a process of its own, so that its replay does not slow the member. It stops when its standard input ends,
 and therefore also when the member is killed. Every host runs one: they can share an archive, or have one each. The process
-writes its log records as JSON, and the problems in them are passed on to the workers.
+writes its log records as JSON, and the problems in them are passed on to the *workers*, the application's processes.
+`Home` is the member's directory.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ Every host has the same list of hosts. The host with the lowest URL creates a cl
 have answered that they have no data. The others then join this cluster. As long as one host has the data, hosts that
 have lost theirs join it or wait, and never create a second cluster.
 
-A member without data serves only the RPC `Meet` on its peer port. `Meet` exchanges member tables, and this member
-returns an empty table.
+A member without data serves only the RPC `Meet` on its peer port. `Meet` exchanges member tables (*rosters*), and this
+member returns an empty table.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
 """The directory of the cluster member that an application runs.
 
 `start.lock`     is locked by the process that starts the member, and then by the member until it ends.
-`member.sock`    has one connection for each worker.
+`member.sock`    has one connection for each *worker*: a process of the application that uses the member.
 `kv.sock`        is the member's socket for clients.
 `member.log`     is the member's log; `member.log.1` and `member.log.2` are older logs.
-`member.version` has the highest cluster version that the member supports, and was modified at its last upgrade.
+`member.version` has the highest cluster version (level of features) that the member supports, and was modified at its
+                 last upgrade.
 `member.ready`   names the last member process that became ready and sends heartbeats.
 `member.standby` is the work directory of the backup, if there is one.
 `node/`          is the data directory.
@@ -48,7 +49,8 @@ class Settings:
         linger_s: seconds for which the member keeps running after its last worker has disconnected.
         flags: additional flags of `raftkv serve`.
         backup: archive and flags of `raftkv backup run`; empty: no backup.
-        secret_fingerprints: identify the lines of the secret, whose text is only in the environment; empty: no secret.
+        secret_fingerprints: identify the lines of the cluster's shared secret (`raftkv.net.secret`), whose text is only
+            in the environment; empty: no secret.
         insecure: whether ports may be open to the network.
     """
 

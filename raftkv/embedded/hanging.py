@@ -1,4 +1,7 @@
-"""Kills a member that hangs, so that a worker starts a new one. Acknowledged writes survive this like any crash.
+"""Kills an embedded member that hangs, so that a worker starts a new one.
+
+Workers are the application's processes, and `Home` is the member's directory. Acknowledged writes survive the kill like
+any crash.
 
 The member's event loop sends heartbeats to the workers. Silence proves nothing about a member that is still starting.
 A worker therefore kills only the process that is named in the file `member.ready`.

@@ -1,4 +1,8 @@
-"""The public functions `raftkv.member` and `raftkv.aio.member`, which run a cluster member for an application."""
+"""The public functions `raftkv.member` and `raftkv.aio.member`, which run a cluster member for an application.
+
+A `Supervisor` starts the member's process in its directory (`Home`), and restarts it. The *secret* is the line of text
+from which members derive their certificates (`raftkv.net.secret`).
+"""
 
 from __future__ import annotations
 

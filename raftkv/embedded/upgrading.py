@@ -1,4 +1,4 @@
-"""Decides when to replace a member that an older version of the application has started.
+"""Decides when to replace an embedded member that an older version of the application has started.
 
 The hosts replace their members one after the other. The host that replaces its member holds a key in the store, and
 this key expires if the host fails. A member is only stopped if the other members can continue without it.
