@@ -10,8 +10,8 @@ printer (`answers.py`). `etcdctl/requests.py`, `goformat.py` and `printers/` con
 tested without a server. The tests in `tests/cli` run the same command lines with raftkv and with etcdctl, which uses a
 real etcd, and compare the outputs.
 
-Commands that keep running, such as `watch`, `lock` and `lease keep-alive`, use the Python client instead of a caller.
-It has the rules for failovers, resumed watches and other clusters, but takes longer to import.
+Commands that keep running, such as `watch`, `lock` and `lease keep-alive`, use the Python client instead of the
+blocking `net/caller.py`. It handles failovers, resumes watches and detects a wrong cluster, but takes longer to import.
 
 Commands start fast, because each command imports only what it needs. For example, `raftkv version` imports only click,
 and `raftkv put` imports click and protobuf. Only commands that start nodes, such as `raftkv serve`, import the server's

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def call(settings: Settings, path: str, request: Message | None = None, /, **fields: Any) -> Any:
-    """Send one request like `Caller.call`, on a connection of its own."""
+    """Send one request to the gRPC method `path`, on a connection of its own. See `raftkv.net.caller.Caller.call`."""
     with calling(settings, path, fields.get("key", getattr(request, "key", b""))) as send:
         return send(request, **fields)
 

@@ -1,4 +1,8 @@
-"""`raftkv bench`: measures the rate and latency of a running cluster. `raftkv.lab.bench` does the work."""
+"""`raftkv bench`: measures the rate and latency of a running cluster. `raftkv.lab.bench` does the work.
+
+A run has *callers*, which each make one call at a time. It first inspects the store, and gets an *allowance*: how much
+it may write (`raftkv.lab.bench.allowance`).
+"""
 
 from __future__ import annotations
 
@@ -170,7 +174,7 @@ def _get_consent(target: Target, plan: Plan, inspection: Inspection, *, is_confi
     if inspection.might_have_other_keys and not (plan.rate or is_confirmed):
         risks.append("An application might use this store, and full speed would slow it down. --rate limits the load.")
     if inspection.allowance.retained_revisions:
-        # The retention still holds, so this is no question. One would stop a script that runs in a terminal.
+        # The retention still holds, so only warn. A question would stop a script that runs in a terminal.
         click.echo(revisions_warning(inspection.allowance.retained_revisions), err=True)
     if risks:
         cluster = summary.cluster_text(len(inspection.member_names), target.endpoints)

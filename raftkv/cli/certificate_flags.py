@@ -1,5 +1,8 @@
 """Loads the certificates that the global flags name. All clients of a command share them, because a pipe can be read
 only once.
+
+A *login* is a file with one application's certificate (`raftkv.net.login_file`). The *secret* is the text from which
+members derive their certificates (`raftkv.net.secret`).
 """
 
 from __future__ import annotations

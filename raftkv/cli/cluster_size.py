@@ -1,4 +1,8 @@
-"""`raftkv cluster-size`: shows or sets the number of voters, and when a spare replaces a lost one."""
+"""`raftkv cluster-size`: shows or sets the number of voters, and when a spare replaces a lost one.
+
+A *spare* is a learner that is promoted automatically. Its vote is *held back* if the promotion would let the loss of
+one availability zone stop the cluster.
+"""
 
 from __future__ import annotations
 
@@ -72,7 +76,7 @@ def _held_back(settings: Settings) -> tuple[list[str], str]:
     from raftkv.cli.diagnosis.reports import Reports
     from raftkv.diagnosis.doctor.spares import WHY_HELD_BACK, held_back, spares_of
 
-    # The command has succeeded, even if this user may not read the reports.
+    # The command has succeeded, even if this user may not read the members' status reports.
     with suppress(Failure), Reports(settings) as reports:
         cluster = reports.ask()
         return cluster.names(spares_of(cluster).held_back), f"{held_back(cluster)}; {WHY_HELD_BACK}"

@@ -1,4 +1,8 @@
-"""Describes many locks or queues at once. Each needs several requests, which then share batches and round trips."""
+"""Reads the state of many locks or job queues at once.
+
+Each needs several requests, which then share batches and round trips. A `Requester` sends a client's requests, and its
+`Engine` has the connections (`raftkv.client.transport.engine`).
+"""
 
 from __future__ import annotations
 

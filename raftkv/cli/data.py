@@ -1,4 +1,8 @@
-"""`raftkv data status|set-aside|put-back`: shows and exchanges the data in the directory of a stopped member."""
+"""`raftkv data status|set-aside|put-back`: shows and exchanges the data in the directory of a stopped member.
+
+To *set data aside* is to move it to a subdirectory, so that the member starts empty (`raftkv.storage.set_aside`). The
+*founder* is a random number from a cluster's first leader.
+"""
 
 from __future__ import annotations
 
@@ -107,6 +111,7 @@ def put_back(ctx: click.Context, arguments: tuple[str, ...], data_dir: Path) -> 
 
 @contextmanager
 def _locked(data_dir: Path) -> Iterator[None]:
+    """Lock the data directory. If root runs the command, the files keep their owner."""
     from raftkv.storage import DataDir
     from raftkv.storage.data_dir import FORMAT_FILE, LOCK_FILE, SET_ASIDE
     from raftkv.storage.owners import owner_kept
@@ -121,6 +126,7 @@ def _described(data_dir: Path) -> dict[str, Any] | None:
     from raftkv.offline.stored_data import read_stored_data
     from raftkv.storage.refusal import recorded_refusal
 
+    # A refusal is the recorded reason for which the member would not run with this data.
     found, refusal = read_stored_data(data_dir), recorded_refusal(data_dir)
     identity, founder = found.identity, found.summary.lineage.founder
     if identity is None and not found.summary.last_index:

@@ -1,4 +1,7 @@
-"""`raftkv locks`: lists locks, semaphores and elections with their holders and waiters, and frees a holder."""
+"""`raftkv locks`: lists locks, semaphores and elections with their holders and waiters, and frees a holder.
+
+`MemberInfo` describes a holder or a waiter, not a member of the cluster. `kv.sender` sends the requests of a client.
+"""
 
 from __future__ import annotations
 

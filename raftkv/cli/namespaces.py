@@ -1,4 +1,4 @@
-"""Decides which commands take --namespace. Their connections translate the keys; see `raftkv.net.namespace`."""
+"""Decides which commands take --namespace, a prefix that their connections add to all keys (`raftkv.net.namespace`)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ FOLLOWING: Final = (
 
 
 def check_namespace(ctx: click.Context, command_path: str) -> None:
-    """Raise UsageError if --namespace is given for a command, such as "raftkv backup run", that cannot follow it."""
+    """Raise UsageError if --namespace is given for a command, such as "raftkv backup run", that does not support it."""
     name = command_path.partition(" ")[2]
     if "namespace" in given(ctx) and name not in FOLLOWING and name.partition(" ")[0] not in FOLLOWING:
         raise click.UsageError(

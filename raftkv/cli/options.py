@@ -290,7 +290,7 @@ class Settings:
 
     Attributes:
         endpoints: one or more addresses such as `HOST:PORT`, with or without http:// or https://.
-        discover: whether long commands follow the members to their advertised URLs.
+        discover: whether long-running commands also use the members' advertised URLs.
         namespace: the prefix of all keys; empty: the whole store.
         write_out: output format, which is one of FORMATS.
         hex: whether to print the bytes of keys and values as `\xNN`.
@@ -298,8 +298,8 @@ class Settings:
         dial_timeout: seconds in which a server must accept a connection.
         keepalive_time: seconds without data after which the client pings the server.
         keepalive_timeout: seconds in which the server must answer a ping.
-        login: path of a login file, or empty. It is used instead of the secret.
-        secret_file: path of the cluster's secret, or empty.
+        login: path of a login file (an application's certificate and endpoints), or empty. It replaces the secret.
+        secret_file: path of the cluster's secret, from which all its certificates are derived; or empty.
         has_secret: whether there is such a file, or `$RAFTKV_SECRET`.
         cacert, cert, key: paths of PEM files, or empty.
         insecure_transport: if False, use TLS for every endpoint.
@@ -308,7 +308,7 @@ class Settings:
         auth_jwt_token: token to use instead of a login; empty: no token.
         debug: whether to log failed attempts on stderr.
         chosen: the names of the attributes that the user has set.
-        order: not a flag, but the order of endpoints that all callers of the command share.
+        order: not a flag, but the order of endpoints that all connections of the command share.
     """
 
     endpoints: tuple[str, ...] = ("127.0.0.1:2379",)

@@ -74,7 +74,7 @@ def changes_of_range(caller: Caller, key: bytes, end: bytes) -> Iterator[mvcc_pb
 
 
 def _responses(caller: Caller, request: rpc_pb2.WatchCreateRequest, cluster_id: int) -> _Responses:
-    """Yield the responses with events, progress or a compaction. `request` is moved behind each event.
+    """Yield the responses with events, progress or a compaction. `request.start_revision` advances with each event.
 
     Raises:
         RequestError: no member answers.

@@ -1,4 +1,8 @@
-"""`raftkv queue`: lists, shows, retries and deletes the jobs of a Python program's queue, and lists its schedules."""
+"""`raftkv queue`: lists, shows, retries and deletes the jobs of a Python program's queue, and lists its schedules.
+
+`kv.queue` is the Python client's job queue, and a *schedule* is a function that `kv.every` runs periodically
+(`raftkv.client.scheduling`).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Deletes or retries all jobs in a state, for `raftkv queue`. One transaction changes several of the listed jobs."""
+"""Deletes or retries all jobs in a state, for `raftkv queue`. One transaction changes several of the listed jobs.
+
+`raftkv.client.scheduling.job_store` defines a job's `Notes` (its history of attempts), and the *areas*: the key
+prefixes of a queue.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Flags that the commands for restores share (`raftkv.state.machine.jumps` and `skipping`)."""
+"""Flags that the commands for restores share.
+
+`raftkv.state.machine.jumps` explains why a restore raises the revision and stops renewals, and
+`raftkv.state.machine.skipping` how a log entry is skipped.
+"""
 
 from __future__ import annotations
 

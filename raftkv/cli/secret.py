@@ -1,4 +1,9 @@
-"""`raftkv secret create|add|retire`: writes the file with the secret of a cluster."""
+"""`raftkv secret create|add|retire`: writes the file with the secret of a cluster.
+
+The *secret* is a line of random text from which the members derive their certificates (`raftkv.net.secret`). During a
+rotation, the file has two such lines (`seeds`). A *login* is an application's certificate file, which is signed with
+it.
+"""
 
 from __future__ import annotations
 

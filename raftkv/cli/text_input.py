@@ -19,7 +19,7 @@ _LIKELY_CAUSES: Final = {
 
 
 def as_text(stream: BinaryIO) -> io.TextIOWrapper:
-    """Decode a stream. Bytes that are not UTF-8 are kept, so that `bad_line` can name their place."""
+    """Decode a stream. Bytes that are not UTF-8 are kept, so that `bad_line` can name their line."""
     return io.TextIOWrapper(stream, "utf-8-sig", errors="surrogateescape")
 
 

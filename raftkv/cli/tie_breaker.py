@@ -44,7 +44,7 @@ def show(ctx: click.Context, settings: Settings) -> None:
     from raftkv.diagnosis.doctor.tie_breaker import described, described_as_json
 
     with Reports(settings) as reports:
-        cluster = reports.ask()
+        cluster = reports.ask()  # The status of all members, as `raftkv doctor` gets it.
     state = described_as_json(cluster)
     click.echo(json.dumps(state) if is_json else "\n".join(described(cluster)))
     is_usable = state["address"] and not state["troubles"] and not state["is_of_later_term"]

@@ -1,4 +1,8 @@
-"""The group `raftkv backup`, and its commands that write and inspect an archive."""
+"""The group `raftkv backup`, and its commands that write and inspect an archive.
+
+The docstring of `raftkv.backup` defines timelines, bases (snapshots), stamps, the standby and the take-over. A `Span`
+is the extent of one timeline, and the `Board` is the state that the threads of the backup process share.
+"""
 
 from __future__ import annotations
 
@@ -36,6 +40,7 @@ STALE_S = 180.0
 """`raftkv backup status` fails if the archive is older. An idle cluster writes to it once a minute."""
 
 STORED = "stored"
+"""The value of --keep that stands for the retention in the archive."""
 
 RUN_EXAMPLES = """
 raftkv --endpoints 10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379 backup run /mnt/backups/raftkv

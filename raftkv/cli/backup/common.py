@@ -1,4 +1,8 @@
-"""The flags and the output that the backup commands share."""
+"""The flags and the output that the backup commands share.
+
+The *archive* is the directory or S3 location of the backup. The *standby* is a local database that is restored from it
+all the time.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""`raftkv backup restore`, `take-over` and `lost`: the commands for the day of a disaster."""
+"""`raftkv backup restore`, `take-over` and `lost`: the commands for the day of a disaster.
+
+The docstring of `raftkv.backup` defines timelines, stamps, the standby and the take-over. The revision *jumps* after a
+restore, as with etcd's `--bump-revision`, and `Fencing` has the options for that (`raftkv.state.machine.jumps`).
+"""
 
 from __future__ import annotations
 
@@ -258,7 +262,7 @@ def _show(result: Restored, config: ServerConfig, is_json: bool, serve_flags: Se
         f"restored revision {reached.revision} to {config.data_dir}, with every write from before {shown(reached.begin)}"
     )
     click.echo(f"the new cluster {result.cluster_id:x} begins at revision {result.revision} or later")
-    if config.data_dir.name == "node" and config.name.endswith("@local"):
+    if config.data_dir.name == "node" and config.name.endswith("@local"):  # The names of `raftkv.member`.
         home = config.data_dir.absolute().parent
         click.echo(f"to run it: raftkv.member({str(home)!r}), whose endpoint is unix://{home / 'kv.sock'}")
     else:

@@ -1,4 +1,8 @@
-"""`raftkv doctor`: finds problems that would turn the next failure into an outage, or checks if a member may stop."""
+"""`raftkv doctor`: finds problems that would turn the next failure into an outage, or checks if a member may stop.
+
+Each member sends a *report* of its state, and `Cluster` combines them. A `Finding` has a problem (`what`), its
+consequence (`why`) and a fix (`mend`). A *zone* is an availability zone.
+"""
 
 from __future__ import annotations
 
@@ -76,6 +80,7 @@ def doctor(
         except Failure as failure:
             raise Failure(failure.message, CANNOT_TELL) from None
         if any(member.answer is None and not member.is_voter for member in cluster.members):
+            # The members' event logs show whether a learner has automatically replaced the silent member.
             cluster = replace(cluster, replaced=replacements(merge(reports.records()), time.time()))
         of_grpcio = through_grpcio.findings(settings, reports.reached)
     ctx.exit(_examine(cluster, of_grpcio, as_json))
@@ -95,6 +100,7 @@ def _examine(cluster: Cluster, of_grpcio: list[Finding], as_json: bool) -> int:
             )
         )
     elif is_healthy(findings):
+        # `spare` is the number of further voters that may fail.
         more = "1 more may fail" if cluster.spare == 1 else f"{cluster.spare} more may fail"
         if zones := zone_loss.in_words(cluster):
             more += f"; {zones}"

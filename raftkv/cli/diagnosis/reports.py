@@ -1,5 +1,8 @@
 """Asks all members for their reports or flight records: first the given endpoints, then the other members that are
 listed in the responses.
+
+A *report* is a member's current state. A *flight record* is its log of elections and failures. For a member without a
+report, `Trouble` has the error, and `Hindrance` its kind. A `Caller` is a blocking gRPC client.
 """
 
 from __future__ import annotations
@@ -215,7 +218,7 @@ def _members_of_newest(reports: list[report_pb2.NodeReport]) -> Iterable[rpc_pb2
             "one, as after a restore, stop the nodes of the other one, run raftkv data set-aside there, and start them "
             "with --join"
         )
-    foreign = other_side(reports)
+    foreign = other_side(reports)  # After a split brain: the members with another history.
     return max((one for one in reports if one not in foreign), key=lambda report: report.applied_index).members
 
 

@@ -35,7 +35,10 @@ _MEND_PLAIN = "let a proxy in front of it pass on gRPC unchanged: HTTP/2 on both
 
 
 def findings(settings: Settings, reached: Sequence[Caller]) -> list[Finding]:
-    """Return a finding for each endpoint that raftkv can call but grpcio cannot. Skipped checks are noted on stderr."""
+    """Return a finding for each endpoint that raftkv can call but grpcio cannot. Skipped checks are noted on stderr.
+
+    `reached` has raftkv's own client for each endpoint that has answered. A finding's `mend` is the suggested fix.
+    """
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # grpcio would log what the finding says.
     try:
         import grpc  # noqa: F401
@@ -49,7 +52,8 @@ def findings(settings: Settings, reached: Sequence[Caller]) -> list[Finding]:
         if target.is_secure and settings.insecure_skip_tls_verify:
             click.echo(f"note: {endpoint} was not checked with grpcio, which always verifies certificates", err=True)
             return None
-        if target.host in remembered_names():  # grpcio has its own resolver, which would time out.
+        # raftkv uses a cached address for this name. grpcio has its own resolver, which would time out.
+        if target.host in remembered_names():
             click.echo(f"note: {endpoint} was not checked with grpcio: a name server is slow or fails", err=True)
             return None
         trouble = _trouble(target, settings, caller.token)
@@ -77,7 +81,8 @@ def _trouble(target: Target, settings: Settings, token: str) -> str:
         cas, cert, key = (None, None, None) if tls is None else tls.pem
         credentials = grpc.ssl_channel_credentials(cas or _system_cas(), key, cert)
         # For a Unix socket, grpcio would otherwise expect its path in the certificate.
-        # With a secret, raftkv's clients may use any name, and every member's certificate has this one.
+        # With a cluster secret (`raftkv.net.secret`), raftkv's clients may use any name, and every member's
+        # certificate has this one.
         name = "localhost" if settings.login or settings.has_secret else target.authority
         channel = grpc.secure_channel(address, credentials, (*_OPTIONS, ("grpc.default_authority", name)))
     else:

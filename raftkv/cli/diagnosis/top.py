@@ -1,4 +1,7 @@
-"""`raftkv top`: a live view in the terminal: leader, failure tolerance, rates, risks, last failovers."""
+"""`raftkv top`: a live view in the terminal: leader, failure tolerance, rates, risks, last failovers.
+
+It polls the members' *reports* (their current state), and their *records* (their logs of elections and failures).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Formats the members' reports for `raftkv top`."""
+"""Formats the members' status reports for `raftkv top`.
+
+`raftkv.diagnosis.doctor.summary` builds the dictionary that is shown. In it, `trouble` is why a member or a link does
+not answer, `spare` is the number of voters that may still fail, and `mend` is the fix for a finding. A *flight record*
+is a member's log of elections and failures. A *drill* is a failover test by `raftkv drill`.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +63,7 @@ class Screen:
         self._now, self._at = summary(cluster), time.monotonic()
         if self._before:
             self._writes.append(max(map(self._write_rate, self._now["members"]), default=0.0))
-        events = tuple(report.memories.events for report in cluster.reports)
+        events = tuple(report.memories.events for report in cluster.reports)  # Counters of the flight records.
         self.has_changed |= events != self._events
         self._events = events
 

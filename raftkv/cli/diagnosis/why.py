@@ -1,5 +1,8 @@
 """`raftkv why`: explains changes of the leadership from the nodes' flight records.
 
+A *flight record* is a node's log of elections and failures. All records are merged into one *timeline*. An *absence* is
+a period in which a member was down, and an *exchange* is an automatic repair, such as the replacement of a voter.
+
 The output names the members that do not answer. With --data-dir, records are read from disk, which also works for
 nodes that are down.
 """

@@ -1,4 +1,9 @@
-"""Prints the failovers and the absences of members that `raftkv why` has found, as sentences, JSON, a table or fields."""
+"""Prints the failovers and the absences of members that `raftkv why` has found, as sentences, JSON, a table or fields.
+
+A *flight record* is a node's log of elections and failures. The `Timeline` merges the events of all records, each
+`Placed` at its corrected time (`raftkv.diagnosis.why.timeline`). An event that `contradicts` the order of the others is
+marked with `~`.
+"""
 
 from __future__ import annotations
 

@@ -6,6 +6,10 @@ of the latency is at most 100 ms.
 
 Unlike in etcdctl, the clients share one connection, which batches requests. `--duration` exists only in raftkv,
 and so does the early end of a test that could fill the database, or make the store evict keys.
+
+The load comes from `raftkv.lab.bench`: a `Generator` makes the calls, a `Tally` counts them, and an `Observer` reads
+the database's size and limit. Near that limit, raftkv drops old history, and *evicts* keys that clients have marked as
+a cache.
 """
 
 from __future__ import annotations
@@ -134,7 +138,7 @@ async def _run(
     *,
     may_evict: bool,
 ) -> tuple[Tally, float, bool]:
-    """Return the puts of a test, the seconds that they took, and whether there was room for all."""
+    """Return the puts of a test, the seconds that they took, and whether there was space for all."""
     value = bytes(VALUE_BYTES)
     puts_left = 0
 
@@ -158,20 +162,20 @@ async def _run(
         if not is_complete:
             click.echo(f"The test ended after {seconds:.1f} s, {reason}.", err=True)
         await free_space(kv, settings, deleted.revision, auto_compact, auto_defrag)
-    return generator.take_lap().total(), seconds, is_complete
+    return generator.take_lap().total(), seconds, is_complete  # The only lap has all calls of the test.
 
 
 async def _puts_that_fit(settings: Settings, prefix: bytes, planned: float, *, may_evict: bool) -> tuple[int, str]:
     """Return their number, and the reason for it. Warn if those of the `planned` puts can displace history.
 
-    A minute of a large load can exceed the default quota. A full store gets one put, whose error is the verdict.
+    A minute of a large load can exceed the default quota. A full store gets one put, whose error fails the test.
     """
     target = target_of(settings)
     async with aclosing(Observer(target, {})) as observer:
         await observer.refresh()
         spares_keys = not may_evict and await might_evict_keys(target, observer)
         if spares_keys and EVICTING_SHARE * observer.limit_bytes - observer.size_bytes < UNREPORTED_BYTES_MAX:
-            await asyncio.sleep(SIZE_DELAY_S)  # A test that has just ended might have spent the same room.
+            await asyncio.sleep(SIZE_DELAY_S)  # A test that has just ended might have used the same space.
             await observer.refresh()
     if observer.retained_revisions:
         click.echo(revisions_warning(observer.retained_revisions), err=True)

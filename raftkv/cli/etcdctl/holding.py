@@ -1,4 +1,9 @@
-"""The steps of `raftkv lock` and `raftkv elect` once they are the owner: reading their key, and running a command."""
+"""The steps of `raftkv lock` and `raftkv elect` once they are the owner: reading their key, and running a command.
+
+A *guard* is a helper process that ends the command before the lock expires, even if this process dies
+(`raftkv.system.guard`). An `Ending` describes how the command has ended. The *notice* is the time from its SIGTERM to
+the expiry.
+"""
 
 from __future__ import annotations
 
@@ -22,12 +27,13 @@ if TYPE_CHECKING:
     from raftkv.system.guard.wrapper import Ending, Guard
 
 KILLED = 255
+"""Exit code if a signal has ended the command."""
 NOTICE_SHARE = 1 / 4
 """The command gets SIGTERM when this share of the TTL is left."""
 KILL_MARGIN_S = 0.25
 """It gets SIGKILL when this time is left, which covers the guard's polling and the work of the kernel."""
 RENEWALS_PER_TTL = 12
-"""With these, the command outlasts a silence of two thirds of the TTL in spite of the notice, like any other holder."""
+"""With these, the command outlasts an outage of two thirds of the TTL in spite of the notice, like any other holder."""
 
 
 class CommandFailed(Failure):

@@ -1,4 +1,8 @@
-"""`raftkv lock`: holds a lock while a command runs, or until a signal arrives."""
+"""`raftkv lock`: holds a lock while a command runs, or until a signal arrives.
+
+A *guard* is a helper process that ends the command before the lock expires, even if this process dies
+(`raftkv.system.guard`).
+"""
 
 from __future__ import annotations
 
@@ -95,7 +99,8 @@ def lock(settings: Settings, arguments: tuple[str, ...], ttl: int, service: bool
                 answer = read_own_key(client, held.key, ttl)
                 if not answer.kvs:
                     raise Failure("lock lost on init")
-                answer.kvs[0].ClearField("value")  # Scripts expect etcdctl's empty line, not the holder's signature.
+                # Scripts expect etcdctl's empty line, not a description of the holder.
+                answer.kvs[0].ClearField("value")
                 show(answer)
                 held.lost.wait()
         except Interrupted:

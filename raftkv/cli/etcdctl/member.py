@@ -115,7 +115,7 @@ def member_list(settings: Settings, consistency: str) -> None:
 
 
 def _tell_next_change(settings: Settings, caller: Caller) -> None:
-    """Print a note if a change of the voters is pending. It goes to stderr, so that stdout matches etcdctl."""
+    """Print a note on stderr if an automatic promotion or replacement of a voter is pending. stdout matches etcdctl."""
     from raftkv.cli.diagnosis.reports import Reports
     from raftkv.diagnosis.doctor.spares import next_change
 
@@ -171,8 +171,8 @@ def warn_of_plain_urls(urls: Sequence[str], members: Sequence[rpc_pb2.Member]) -
 
 
 def remind_of_zone(settings: Settings, name: str) -> None:
-    """In a cluster with zones, say that the printed settings lack one. Only the operator knows where the host is."""
-    with suppress(RequestError):  # etcd has no reports, and the member was added in any case.
+    """If the members have availability zones, say that the printed settings lack one. Only the operator knows it."""
+    with suppress(RequestError):  # etcd lacks this RPC, and the member was added in any case.
         report = call(settings, paths.NODE_REPORT)
         if report.settings.zone or any(link.zone for link in report.links):
             click.echo(

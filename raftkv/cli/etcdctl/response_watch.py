@@ -1,4 +1,8 @@
-"""The watch behind `raftkv watch`: one of the Python client that yields whole responses, as etcdctl prints them."""
+"""The watch behind `raftkv watch`: one of the Python client that yields whole responses, as etcdctl prints them.
+
+A `WatchCursor` tracks the position of a watch, and turns responses into batches of events. `SeenHistory` has the
+highest revisions that the client has seen, by which it notices a restore (`raftkv.net.timelines`).
+"""
 
 from __future__ import annotations
 
@@ -56,7 +60,7 @@ class _ResponseCursor(WatchCursor):
 
 
 def _as_cancellation(response: WatchResponse, error: RequestError) -> WatchResponse:
-    """The client itself ends a watch that a server accepts, if the store has gone back before its position."""
+    """The client itself ends a watch that a server accepts, if a restore has lost revisions that it has seen."""
     if not response.canceled:
         response.canceled = True
         response.cancel_reason = error.message.removeprefix(f"{COMPACTED}: ")

@@ -110,7 +110,7 @@ def described(name: str, permissions: Iterable[Permission]) -> str:
     permissions = list(permissions)
     everything = ["\t[, <open ended>"] if name == "root" and not permissions else []
     lines = [f"Role {name}"]
-    for title, kinds in (("KV Read:", (0, 2)), ("KV Write:", (1, 2))):
+    for title, kinds in (("KV Read:", (0, 2)), ("KV Write:", (1, 2))):  # Indexes in `KINDS`.
         lines += [title, *everything, *_ranges(one for one in permissions if one.permType in kinds)]
     return "".join(f"{line}\n" for line in lines)
 

@@ -4,7 +4,9 @@
               ▲                 │          │
               └─────────────────┴── lost ◄─┘
 
-Each round has a lease of its own, which is revoked only after all processes of the command have ended.
+Each round has a lease of its own, which is revoked only after all processes of the command have ended. A *standby*
+waits for the lock. A *guard* is a helper process that ends the command before the lease expires (`raftkv.system.guard`),
+and an `Ending` describes how the command has ended.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ LEFTOVERS = " the processes that the command left behind; it must stay in the fo
 
 
 class Service:
-    """One host's part in a service."""
+    """One host's part in a service. With `is_mixed`, the signal to stop first goes only to the command's process."""
 
     def __init__(self, client: Client, name: str, command: Sequence[str], ttl: int, *, is_mixed: bool) -> None:
         self._client = client
@@ -114,7 +116,7 @@ class Service:
                     sender.runner,
                     self._ttl,
                     timeout=sender.timeout,
-                    goes_with_client=True,
+                    goes_with_client=True,  # Closing the client revokes the lease.
                     renewals_per_ttl=RENEWALS_PER_TTL,
                 )
                 held = self._client.lock(os.fsencode(self._name), lease=lease)

@@ -1,6 +1,9 @@
 """`raftkv snapshot save|status|restore`: creates, checks and restores snapshot files.
 
 `status` and `restore` read both raftkv's format (`raftkv.state.machine.export`) and etcd's.
+
+After a restore, the revision *jumps* ahead, as with etcd's `--bump-revision`. `Fencing` has the options for that
+(`raftkv.state.machine.jumps`). `Skips` are the log entries of `--skip-entry`, which are treated as empty.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Compares the rows of a file with the keys of a cluster, and prints the differences."""
+"""Compares the rows of a file with the keys of a cluster, and prints the differences.
+
+*Work* is the keys of queued jobs and schedules, and a *setting* is any other key (`raftkv.cli.keys.work`). A `Move`
+decides which work is imported. A `Spool` is a sorted temporary file, and `Stored` reads the cluster. A *renewed* lease
+is one that a process keeps alive, as for a lock.
+"""
 
 from __future__ import annotations
 
@@ -150,6 +155,7 @@ def _has_expiry(item: KeyValue, expiry: Expiry, stored: Stored) -> bool:
     """Return whether the key's lease has had this TTL left at some time, so that a repeated import writes nothing."""
     if not item.lease:
         return False
+    # Keys share leases, so a lease can be shorter than the requested TTL by the fraction `EARLY`.
     return stored.remaining_s(item) - TTL_SLACK_S <= expiry[0] <= stored.granted_s(item) / (1 - EARLY)
 
 

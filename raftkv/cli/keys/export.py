@@ -1,4 +1,9 @@
-"""`raftkv export` prints the keys of one revision as JSON Lines."""
+"""`raftkv export` prints the keys of one revision as JSON Lines.
+
+A key of a *renewed* lease lives as long as a process, like a lock (`raftkv.cli.keys.stored`). A full store may delete
+an *evictable* key. *Work* is the keys of queued jobs and schedules, which a `Recognizer` finds
+(`raftkv.cli.keys.work`).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""`raftkv import` loads a file or a folder into the store."""
+"""`raftkv import` loads a file or a folder into the store.
+
+The docstring of `raftkv.cli.keys` shows the steps: rows, changes, and the temporary files (*spools*) between them.
+*Work* is the keys of queued jobs and schedules, and a *setting* is any other key (`raftkv.cli.keys.work`). A `Move`
+decides which work is imported (`raftkv.cli.keys.moving`).
+"""
 
 from __future__ import annotations
 
@@ -208,6 +213,7 @@ def _warning_of(writer: Writer) -> str:
 
 
 def _was_alone(writer: Writer) -> bool:
+    """Return whether no other client has written between the import's transactions."""
     return max(writer.revisions) - min(writer.revisions) < len(writer.revisions)
 
 

@@ -8,6 +8,8 @@ The transactions of `raftkv.client.scheduling.job_store` are recognized by the o
 | a job is created, and then a failed one with its ID is deleted | it was retried |
 | each other job is deleted right before or after a worker's claim | they are finished. A follow-up job comes first |
 | any other deletion | somebody has deleted jobs, perhaps the whole queue |
+
+That module also defines a job's KEY, ID, notes and claim. An *area* is a folder of a queue's keys, such as `failed`.
 """
 
 from __future__ import annotations
@@ -50,7 +52,7 @@ def is_job_itself(key: bytes, work: Work) -> bool:
 def steps_of(caller: Caller, queue: bytes) -> Iterator[Step]:
     """Yield the steps since the last compaction. `queue` is its prefix, with the slash."""
     paused: set[bytes] = set()
-    changes = changes_of_range(caller, queue + b"failed/", queue + b"taken0")
+    changes = changes_of_range(caller, queue + b"failed/", queue + b"taken0")  # Up to the end of `taken/`.
     for revision, together in groupby(changes, key=attrgetter("mod_revision")):
         yield from _steps_at(revision, queue, together, paused)
 

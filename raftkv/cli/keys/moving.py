@@ -1,5 +1,7 @@
 """Decides which jobs and schedules of a file an import writes: only those that move to another store.
 
+*Work* is the keys of queued jobs and schedules, and a *setting* is any other key (`raftkv.cli.keys.work`).
+
 An export does not say whether its jobs have been done since. A job that the store lacks might be new to it, or finished.
 The store's keys and history tell these apart:
 
@@ -39,7 +41,7 @@ from raftkv.state.replicated_limits import JUMP_BASE
 
 @dataclass(slots=True)
 class _Past:
-    """What a store has, and has had, of the work in a file.
+    """The present and the past of a file's work in a store.
 
     Attributes:
         present: the work that it has now.
@@ -62,7 +64,7 @@ class Move:
     Attributes:
         lacking: the keys that the store lacks, each with its job or schedule.
         unchanged_count: number of the keys that the store has with the same value.
-        doubtful_count: number of the keys left out whose work might be undone. --with-jobs would write them.
+        doubtful_count: number of the keys left out whose work might not have run yet. --with-jobs would write them.
     """
 
     def __init__(self) -> None:
@@ -195,7 +197,7 @@ def _is_empty(settings: Settings, caller: Caller, readable_key: bytes, *, never_
 
 
 def _has_whole_history(caller: Caller, readable_key: bytes) -> bool:
-    """A store that has jumped lacks the history of its source, or that which a restore has lost."""
+    """A revision from `JUMP_BASE` on shows a migration or a restore, after which some history is missing."""
     try:
         return bool(caller.call(paths.RANGE, key=readable_key, revision=1).header.revision < JUMP_BASE)
     except Compacted:

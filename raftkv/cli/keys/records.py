@@ -4,7 +4,9 @@
 {"key": "app/logo", "value_base64": "iVBORw==", "ttl": 280}
 {"key": "mails/jobs/0123456789abcdef=7", "value": "hello", "from_namespace": "shop/"}
 
-Only jobs and schedules name their namespace.
+Only the keys of queued jobs and schedules name their namespace: the prefix that the exporting client has put before all
+keys. A full store may delete a key that is `evictable`. `raftkv.cli.keys.documents` defines the tree of a parsed file
+(`Node`, `Table`, `Bare`), and `raftkv.cli.keys.rows` the `Row` that each key becomes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Keeps a revert from putting back jobs and schedules that would run a second time."""
+"""Keeps a revert from putting back jobs and schedules that would run a second time.
+
+Their keys are called *work* (`raftkv.cli.keys.work`). A `Step` is one write of the revert. `Move` finds out from the
+history what has happened to the work (`raftkv.cli.keys.moving`).
+"""
 
 from __future__ import annotations
 
@@ -59,7 +63,7 @@ class RevertedWork:
         return done, move.lacking.keys() - done - self._in_history(revision)
 
     def _in_history(self, revision: int) -> set[bytes]:
-        """Return the keys that the cluster's own history has at `revision`. An archive can be of another timeline."""
+        """Return the keys that the cluster's own history has at `revision`. A backup can have another history."""
         found = keys_in(lambda request: self._caller.call(paths.RANGE, request), self._prefix, revision)
         try:
             return {kv.key for kv in found if self._mod_revisions.get(kv.key) == kv.mod_revision}

@@ -1,4 +1,7 @@
-"""Opens the file or folder of an import, and finds its format."""
+"""Opens the file or folder of an import, and finds its format.
+
+Each key of the input becomes a `Row` (`raftkv.cli.keys.rows`).
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,8 @@ _PARSERS: Final = {"yaml": documents.yaml_document, "toml": documents.toml_docum
 class Source:
     """The rows of a file. `has_whole_keys` is True for the dump of a store, and False for names below a prefix.
 
-    `namespaces` has those from which its jobs and schedules were exported. It is filled while the rows are read.
+    `namespaces` has the key prefixes of the clients that exported its queued jobs and schedules. It is filled while the
+    rows are read.
     """
 
     rows: Iterable[Row]

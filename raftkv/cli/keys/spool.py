@@ -14,7 +14,7 @@ from typing import Any, Final, Generic, Self, TypeVar
 Item = TypeVar("Item", bound=tuple[Any, ...])
 
 RUN_BYTES: Final = 24 << 20
-"""Memory for the items that are sorted together."""
+"""Memory for the items that are sorted together, and form one *run*."""
 BLOCK_BYTES: Final = 128 << 10
 """Memory for the items that are read together. Merging needs one block of each run."""
 ITEM_BYTES: Final = 200
@@ -23,7 +23,10 @@ _key = itemgetter(0)
 
 
 class Spool(Generic[Item]):
-    """Rows or changes. Iterating returns them sorted by key, and equal keys in the order in which they were added."""
+    """An external merge sort. Iterating returns the tuples sorted by key, and equal keys in the order of their addition.
+
+    Field 0 of a tuple is its key. Field 2, and field 4 if there is one, are values, whose size counts for the memory.
+    """
 
     def __init__(self, run_bytes: int = RUN_BYTES) -> None:
         self._run_bytes = run_bytes

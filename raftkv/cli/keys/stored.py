@@ -1,4 +1,7 @@
-"""Reads the keys of a cluster together with their leases, and decides which leases count as renewed."""
+"""Reads the keys of a cluster together with their leases, and decides which leases count as renewed.
+
+A *renewed* lease is one that a process keeps alive, unlike a lease that only gives keys a TTL (`countsStops`).
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from raftkv.pb.key_queue_requests import key_of
 from raftkv.pb.rpc_pb2 import LeaseTimeToLiveRequest, LeaseTimeToLiveResponse
 
 RENEWED_TTL_MAX_S: Final = 60
-"""No server records whether a lease is renewed. Sessions usually have at most this TTL, which is the default in Go."""
+"""No server records whether a lease is renewed. etcd's sessions usually have at most this TTL, the default in Go."""
 PAGE_FIRST: Final = 16
 """Keys in the first page, before the size of the values is known."""
 LEASES_KEPT_MAX: Final = 50_000
@@ -100,7 +103,7 @@ class Stored:
         return is_lock or (remaining_s >= 0 and granted_s <= RENEWED_TTL_MAX_S and not is_ttl)
 
     def recognizer(self, revision: int = 0) -> Recognizer:
-        """Return a recognizer of work among the keys of a revision; 0: the current one."""
+        """Return a recognizer of the keys of queued jobs and schedules at a revision; 0: the current one."""
 
         def read(key: bytes) -> bytes:
             try:

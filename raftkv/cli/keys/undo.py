@@ -1,4 +1,8 @@
-"""`raftkv revert --prefix --until` undoes the changes of some revisions, such as those of an import."""
+"""`raftkv revert --prefix --until` undoes the changes of some revisions, such as those of an import.
+
+*Work* is the keys of queued jobs and schedules (`raftkv.cli.keys.work`). A *renewed* lease is one that a process keeps
+alive, as for a lock. `Stored` reads the cluster, and a `Spool` is a sorted temporary file.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
-"""Recognizes *work*: the keys of queues and schedules. Unlike a setting, work runs again if an old copy is written back.
+"""Recognizes *work*: the keys of queues and schedules. Any other key is a *setting*.
 
-Neither is registered, so the form of a key and its value decide. `ci/jobs/build` has no job's KEY, and is a setting.
-`raftkv.client.scheduling` describes the keys, in `job_store`, `every` and `registry`.
+Unlike a setting, work runs again if an old copy is written back. Queues and schedules are not registered, so the form
+of a key and its value decide. `ci/jobs/build` has no job's KEY, and is a setting.
+`raftkv.client.scheduling` describes the keys, in `job_store` (a job's KEY, ID, notes and claim), `every` and
+`registry`. An *area* is a folder of a queue's keys, such as `jobs` or `failed`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Writes changes in one transaction if the servers accept it, and otherwise in many, with several in flight."""
+"""Writes changes in one transaction if the servers accept it, and otherwise in many, with several in flight.
+
+*Work* is the keys of queued jobs and schedules, and a *setting* is any other key (`raftkv.cli.keys.work`). Keys with a
+TTL share leases, which the client caches in `sender.expiry`, or in `sender.evictable` if a full store may delete the
+keys.
+"""
 
 from __future__ import annotations
 
@@ -181,7 +186,7 @@ class Writer:
 def _bundles(changes: Spool[Change], work: Mapping[bytes, Work]) -> Iterator[Bundle]:
     """Yield the jobs in order, then the schedules, then the settings.
 
-    A worker must find a job whole. It would delete the notes and the ID of a job that does not exist yet.
+    A worker must find a job whole. It would delete the metadata keys of a job that does not exist yet.
     """
     if not work:
         yield from zip(changes)

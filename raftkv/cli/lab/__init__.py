@@ -1,1 +1,1 @@
-"""`raftkv cluster`, `demo` and `drill`: the flags and the output for `raftkv.lab`."""
+"""`raftkv cluster`, `demo` and `drill` (a failover test): the flags and the output for `raftkv.lab`."""

@@ -2,6 +2,9 @@
 
 This module only reads arguments and prints results, and ``raftkv.lab`` runs the cluster. The state of a local cluster
 is in a directory (``.raftkv/local`` by default), so commands in different shells can control the same cluster.
+
+A *zone* is an availability zone. A *spare* is a learner that replaces a lost voter by itself. A *tie-breaker* is an
+external record that lets half of the voters continue.
 """
 
 from __future__ import annotations
@@ -204,6 +207,7 @@ def up(
 
 
 def _warn_of_fatal_zones(cluster: LocalCluster) -> None:
+    """Warn if the loss of a single zone would cost the quorum."""
     voting = [cluster.zones[name] for name in cluster.voters()]
     has_tie_breaker = cluster.state.flag("--tie-breaker") is not None
     fatal = [

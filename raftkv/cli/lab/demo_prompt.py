@@ -26,8 +26,10 @@ CLUSTER_COMMANDS = ("kill", "pause", "resume", "restart", "partition", "heal", "
 FAULTS = ("kill", "pause", "partition")
 COMMANDS = {"put": put, "get": get, "del": delete} | {name: local.commands[name] for name in CLUSTER_COMMANDS}
 _OUTAGE_WATCH_S = 3.0
+"""Time after a fault for which the load is observed, before its outage is printed."""
 _TRAFFIC_PAUSE_S = 0.05
 _QUIET_S = 0.25
+"""If no write was acknowledged in this last part of that time, the outage still lasts."""
 
 
 def show_prompt(cluster: LocalCluster, traffic: Traffic) -> None:

@@ -1,4 +1,8 @@
-"""``raftkv drill``: flags, output, exit code and Ctrl-C. The drill itself is in ``raftkv.lab.drill``."""
+"""``raftkv drill``: flags, output, exit code and Ctrl-C. The drill itself is in ``raftkv.lab.drill``.
+
+A *drill* injects faults into a running cluster, and checks how it recovers. The `Target` is that cluster, and a
+`Breaker` injects and heals the faults. A *zone* is an availability zone.
+"""
 
 from __future__ import annotations
 
@@ -299,6 +303,7 @@ def _run(
     from raftkv.lab.drill.verdict import is_passed
     from raftkv.lab.drill.view import Progress, open_view, table
 
+    # The guard is a process that heals the local cluster if this one dies.
     guard = start_guard(cluster.directory) if cluster is not None else None
     trouble: RaftkvError | None = None
     signalled = threading.Event()

@@ -1,4 +1,8 @@
-"""`raftkv drill --every`: one elected process runs each drill when `raftkv.lab.drill.schedule` says it is due."""
+"""`raftkv drill --every`: one elected process runs each drill when `raftkv.lab.drill.schedule` says it is due.
+
+A *drill* is a failover test on a running cluster. It hits either the leader or whole availability zones, and each kind
+has its own schedule.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Tells the user how to reach the local cluster. It is on free ports: 2379 might belong to a node that is stopped."""
+"""Tells the user how to reach the local test cluster of `raftkv cluster`.
+
+It is on free ports, because 2379 might belong to a node that is stopped.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ DIRECTORY_VARIABLE: Final = "RAFTKV_LOCAL_DIR"
 
 
 def directions(cluster: LocalCluster) -> str:
-    """Return the address of the page at a node that runs, and the exports for etcdctl and raftkv."""
+    """Return the address of a running node's status page, and the exports for etcdctl and raftkv."""
     running = [node for name, node in cluster.state.nodes.items() if cluster.process_state(name) == "running"]
     page = [f"# live page: {node.http_url or node.client_url}/" for node in running[:1]]
     return "\n".join([*page, f"{_export(cluster, 'ETCDCTL_')} ETCDCTL_API=3", _export(cluster, "RAFTKV_")])

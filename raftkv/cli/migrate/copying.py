@@ -5,6 +5,8 @@
     all keys of the destination ─────────────┘                                                                ├─► `Replay`
     later changes of the source ─► one step for each revision ────────────────────────────────────────────────┘
 
+A *step* has the changes of one revision, which `Replay` writes as one transaction (`raftkv.cli.migrate.replay`).
+
 Both clusters are read in parallel in key order. They are equal if they have the same keys, values and leases, and if the
 revisions of the destination have the same order and are not lower. By comparing all keys, `Copy` can fill an empty
 cluster, continue after an interruption, and prove at the end that both clusters are equal.
@@ -45,7 +47,7 @@ class Order:
 
     def add(self, here: KeyValue, there: KeyValue | None) -> None:
         """Record a key of the source and its copy."""
-        is_job = counts_attempts(here)
+        is_job = counts_attempts(here)  # A queued job, whose version is its number of attempts plus one.
         if is_job:
             self._jobs.append((here.mod_revision, here.create_revision))
         if there is None or there.create_revision < here.create_revision or (is_job and there.version != here.version):

@@ -2,6 +2,8 @@
 
 No watch reports renewals, so both clusters are polled. A copy is renewed only while its original has more time left. It
 therefore expires by itself when the holder or the source has died, even if both clusters are the same one.
+
+A lease with `countsStops` only gives keys a TTL, and has never been renewed.
 """
 
 from __future__ import annotations

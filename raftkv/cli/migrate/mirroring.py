@@ -17,7 +17,7 @@ from raftkv.errors import DeadlineExceeded
 from raftkv.pb.key_queue_requests import name_of
 
 QUIET_S: Final = 1.0
-"""Without changes, the mirror looks for lost leases at this interval."""
+"""Without changes, the mirror checks for leases that have expired too early at this interval."""
 
 
 class Mirror:
@@ -81,5 +81,7 @@ class Mirror:
 
 
 def _is_created_again(item: KeyValue) -> bool:
-    """A mirror is in use, so a restart deletes only the keys whose create revision or version has a meaning."""
+    """Return whether a key is deleted and created again when the mirror restarts. Clients use the destination, so this
+    is limited to keys whose create revision or version has a meaning: those of locks and elections, and queued jobs.
+    """
     return name_of(item.key, item.lease) is not None or counts_attempts(item)

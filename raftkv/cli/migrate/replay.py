@@ -1,7 +1,8 @@
 """Writes keys to another cluster in the order of their revisions, for `raftkv migrate` and `raftkv make-mirror`.
 
-Locks, elections and semaphores sort their keys by create revision, and etcd's queues by mod revision. A job's claim has
-the same mod revision as the job. A copy cannot choose its revisions, but it can keep their order:
+Locks, elections and semaphores sort their keys by create revision, and etcd's queues by mod revision. In raftkv's job
+queues, a job and the key of the worker that has claimed it have the same mod revision. A copy cannot choose its
+revisions, but it can keep their order:
 
     source        a created ── b created ── c, d created ── a changed
                       7            9             40             41
@@ -54,7 +55,7 @@ class Change(NamedTuple):
 
 Step = Sequence[Change]
 _Row = tuple[bytes, int, bytes, bool, bytes]
-"""The place in the order, the lease, the value, `is_creation`, and the key."""
+"""The sort key, the lease, the value, `is_creation`, and the key."""
 
 
 def counts_attempts(item: KeyValue) -> bool:

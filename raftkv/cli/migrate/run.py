@@ -1,6 +1,8 @@
 """One run of `raftkv migrate` with its messages.
 
 check both clusters ─► jump ─► copy all keys ─► follow changes ── Ctrl-C or --once ──► compare all keys ─► users, leases
+
+In the *jump*, the destination raises its revision far above that of the source (`raftkv.state.machine.jumps`).
 """
 
 from __future__ import annotations
@@ -172,7 +174,7 @@ class Migration:
     async def _jump(self, source: AsyncClient, destination: AsyncClient) -> int:
         """Make the destination skip the revisions of the source, and return its new revision.
 
-        Tokens then only rise, and a client that continues a watch of the source gets "compacted".
+        Fencing tokens then only rise, and a client that continues a watch of the source gets "compacted".
         """
         theirs, ours = await revision_of(source), await revision_of(destination)
         try:

@@ -132,6 +132,7 @@ SECTIONS = {
 """The sections of --help that follow the general options."""
 SECTION_OPTIONS = [option for options in SECTIONS.values() for option in options]
 UNSET = {one.key: one.unset for one in (*GENERAL, *CLIENT_TLS, *PEER_TLS) if one.unset is not None}
+"""By flag: a pattern of the values that count as if the flag were not set."""
 
 
 class EtcdOption(click.Option):
@@ -147,7 +148,7 @@ ETCD_OPTIONS = tuple(map(EtcdOption, etcd_flags.FLAGS))
 
 @dataclass(frozen=True, slots=True)
 class ParsedFlag:
-    """Where each flag was set, and warnings about the flags.
+    """The source of each flag, and warnings about the flags.
 
     Attributes:
         notes: warnings to log as soon as logging is set up.
@@ -236,7 +237,9 @@ def serve(ctx: click.Context, /, **flags: Any) -> None:
                 "--client-cert-file, --client-key-file have no effect here: a node needs no certificate to connect to its own client port"
             )
         with end_logged_in_files(config), free_ports_chosen(config) as chosen:
+            # Record the operator's flags for a first start, before a join replaces them.
             reachable = with_founding_flags(with_reachable_host(chosen), join=flags["join"])
+            # If root runs the node, the files in the data directory keep their owner.
             with owner_kept(config.data_dir, like=config.data_dir / LOCK_FILE):
                 run_loop(run(reachable, join=flags["join"], is_url_chosen=chooses_peer_url(config)))
     except ConfigError as error:  # The error might concern a file that a flag names, and not the flag itself.

@@ -6,7 +6,8 @@
     etcd.conf.yml, alone ┘
 
 The command line takes precedence over `$RAFTKV_*`, and `$RAFTKV_*` over `$ETCD_*`. As in etcd, a node with a
-configuration file ignores all three, and logs what it has ignored. It does not start if it would ignore a protection.
+configuration file ignores all three, and logs what it has ignored. It does not start if it would ignore a *protection*:
+a security setting, such as a TLS flag (`raftkv.cli.serve.protection`).
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ _OTHERS = re.compile(
 )
 """Matches variables that begin with `RAFTKV_` or `ETCD_` but are not flags, and so cause no warning. They come from
 Kubernetes (for a service named etcd or raftkv), `raftkv lock`, `raftkv watch`, `raftkv cluster` and `raftkv.member`.
-The text of a secret has no flag, because other users can read the arguments of a process.
+The text of the cluster's shared secret has no flag, because other users can read the arguments of a process.
 """
 
 SECTIONS = {"client-transport-security": "client-", "peer-transport-security": "peer-"}

@@ -3,7 +3,8 @@
     python -m raftkv.cli.serve.health_check [PID]
 
 /health needs no login. The URL comes from the node's own flags, which are read from /proc, so the check needs no
-settings. If the port has TLS, the check uses the node's secret, or shows its certificate without verifying it.
+settings. If the port has TLS, the check derives a certificate from the cluster's secret (`raftkv.net.secret`). Without
+a secret, it presents the node's certificate, and does not verify the server.
 """
 
 from __future__ import annotations

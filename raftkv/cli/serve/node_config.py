@@ -1,4 +1,7 @@
-"""Creates the configuration of a node from the flags of `raftkv serve`."""
+"""Creates the configuration of a node from the flags of `raftkv serve`.
+
+The *secret* is the text from which the members derive their certificates (`raftkv.cli.serve.secret_settings`).
+"""
 
 from __future__ import annotations
 
@@ -54,7 +57,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
         ConfigError: a value is wrong; the message names the flag and the allowed values.
         DataDirError: --data-dir is not set, and only etcd's default directory exists.
     """
-    Skips.parse(flags["skip_entry"])
+    Skips.parse(flags["skip_entry"])  # Only checks the value.
     _refuse_secrets(flags)
     flags = flags | _fitting_times(flags, given)
     secret = secret_of(flags, given)
@@ -68,7 +71,7 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
     data_dir = Path(flags["data_dir"] or f"{flags['name']}.raftkv")
     if not flags["data_dir"]:
         refuse_start_beside_etcd(flags["name"])
-    recall_addresses(data_dir)
+    recall_addresses(data_dir)  # The DNS results of the last run.
     fields = _fields(NODE_FLAGS, flags)
     is_peer_port_free = any(map(has_port_0, fields["listen_peer_urls"]))
     initial_cluster = _initial_cluster(flags, is_peer_port_free=is_peer_port_free)
@@ -107,9 +110,9 @@ def config_from(flags: dict[str, Any], *, given: Collection[str]) -> ServerConfi
 
 
 def _unchosen_urls(config: ServerConfig, join: str, given: Collection[str]) -> frozenset[str]:
-    """Return the listen flags whose URLs prove no wish for an open port."""
+    """Return the listen flags whose URLs do not count as the operator's consent to an unprotected port."""
     names = frozenset({"listen_client_urls", "listen_client_http_urls", "listen_peer_urls"})
-    if "insecure" in given:  # The shipped files set it to false, because their URLs look like typed ones.
+    if "insecure" in given:  # raftkv's sample settings set it to false, because their URLs look like a choice.
         return names
     if not join:
         return frozenset()
@@ -150,7 +153,7 @@ def _fields(rows: Iterable[ServeFlag], flags: dict[str, Any]) -> dict[str, Any]:
 def _parsed(row: ServeFlag, value: Any) -> Any:
     if row.value == "URLS":
         urls = dict.fromkeys(parse_urls(value, flag=row.name, allows_port_0=True) if value else ())
-        # Nobody can connect to port 0. Launchers advertise it if they do not care what is advertised.
+        # Nobody can connect to port 0. Programs that start a node advertise it if the URL does not matter.
         return tuple(url for url in urls if row.name.startswith("--listen-") or not has_port_0(url))
     if row.value == "FILE":
         refuse_key_as_path(value, row.name)

@@ -1,4 +1,4 @@
-"""Stops the start of a node if a setting asks for protection that the node would not give.
+"""Stops the start of a node if a setting asks for protection, such as TLS, that the node would not give.
 
 etcd only warns in these cases, or says nothing, and then serves anybody.
 """
@@ -37,12 +37,13 @@ TYPO_SIMILARITY: Final = 0.9
 
 
 def check_tls(config: ServerConfig) -> None:
-    """Raise a ConfigError if no URL uses the TLS flags. An http:// URL beside an https:// one lets clients move."""
+    """Raise a ConfigError if no URL uses the TLS flags. An http:// URL beside an https:// one lets clients migrate."""
     tls, urls = config.tls, config.listen_client_urls + config.listen_client_http_urls
     is_only_for_monitors = any(map(is_tls, config.listen_metrics_urls)) and not tls.wants_client_certificates
     if not is_only_for_monitors:
         _check_port(tls, urls, "--listen-client-urls")
     _check_port(config.peer_tls, config.listen_peer_urls, "--listen-peer-urls")
+    # The tie-breaker is an external record that lets half of the voters continue.
     if is_plain(config.tie_breaker) and (config.tie_breaker_trusted_ca_file or config.tie_breaker_cert_file):
         raise ConfigError("--tie-breaker: has http://, so its certificates would not be used; allowed: https://")
 
