@@ -1,4 +1,4 @@
-"""Lets the callers of the backup follow the members; see `discovery.py`."""
+"""Keeps the endpoints of `raftkv backup` up to date with the cluster's member list, by the rules of `discovery.py`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ ANSWER_S: Final = 2.0
 
 
 class CallerDiscovery(Discovery):
-    """The learned endpoints that all callers of a command share. A thread reads the list until the process ends.
+    """The endpoints from the member list, shared by all `Caller`s of a command. A thread keeps reading that list.
 
     Args:
         given: the user's endpoints, as `parse_endpoints` returns them.
@@ -54,7 +54,7 @@ class CallerDiscovery(Discovery):
             self._is_due.set()
 
     def refusal(self, address: str, channel: Channel, timeout_s: float) -> str:
-        """Ask a new server for its cluster if it `needs_proof`. Returns why it must not be used; empty if it may."""
+        """Check a new server's cluster ID, if its address needs that. Returns why it must not be used, or ""."""
         if not self.needs_proof(address):
             return ""
         try:
@@ -86,13 +86,14 @@ class CallerDiscovery(Discovery):
 
 
 def _cluster_at(channel: Channel, deadline: float) -> int:
-    """Ask a server for its cluster, without a password or a token."""
+    """Ask a server for its cluster ID, without a password or a token."""
     try:
         answer = channel.ask(paths.IDENTIFY, b"", timeout_s=deadline - time.monotonic())
         return rpc_pb2.StatusResponse.FromString(answer).header.cluster_id
     except CallEnded as ended:
         if ended.end.code is Code.DEADLINE_EXCEEDED or not channel.is_open:
             raise
+    # etcd lacks `Identify`, but sends its cluster ID in the response to any watch request.
     call = channel.begin(paths.WATCH)
     try:
         call.send(ANY_WATCH)

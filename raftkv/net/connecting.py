@@ -33,7 +33,10 @@ def is_remote_address(host: str) -> bool:
 
 
 async def resolved(host: str, port: int, patience_s: float | None = None) -> Addresses:
-    """Like `lookup.known_addresses`, on the event loop. The caller sets the time limit."""
+    """Like `lookup.known_addresses`, on the event loop. The caller sets the time limit.
+
+    If the lookup takes longer than `lookup_wait_s`, the addresses from an earlier one are returned.
+    """
     if is_ip_address(host):
         return addresses_of(host, port)
     name = name_of(host)

@@ -1,9 +1,10 @@
 """Decides which endpoints a client learns from its cluster's member list, without I/O.
 
 The Python client (`client/transport/member_follower.py`) and long commands (`caller_discovery.py`) read the list. A
-learned address can get a new owner, and no user has vouched for it. So on each connection, its server must name the own
-cluster before it gets a password, a token or a request. Another cluster there never counts as a restore. The same holds
-for a given endpoint whose member was removed, because the client outlives it.
+learned address can get a new owner, and no user has chosen it. So on each connection, its server must report the
+client's cluster ID before it gets a password, a token or a request. Another cluster there is never accepted as a
+restore of the client's cluster (see `same_cluster.py`). The same holds for a given endpoint whose member was removed,
+because the client outlives it.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ REFRESH_S: Final = 5.0
 LEARNED_MAX: Final = 64
 """Further endpoints are ignored."""
 ANY_WATCH: Final = rpc_pb2.WatchRequest(create_request={"key": b"\0"}).SerializeToString()
-"""etcd names its cluster without a login only in the response to a watch, even if it denies that."""
+"""Without a login, etcd sends its cluster ID only in the response to a watch, even if it denies the watch."""
 
 
 class Discovery:
@@ -39,7 +40,7 @@ class Discovery:
         self._unproven: frozenset[str] = frozenset()
 
     def needs_proof(self, endpoint: str) -> bool:
-        """Return whether a server there must name the own cluster first: it was ever learned, or its member is gone."""
+        """Return whether the cluster ID there must be checked: the endpoint was ever learned, or its member is gone."""
         return endpoint in self._unproven
 
     def request(self) -> rpc_pb2.MemberListRequest:
@@ -47,7 +48,7 @@ class Discovery:
         return rpc_pb2.MemberListRequest(linearizable=bool(self._ever_listed))
 
     def update(self, members: Sequence[rpc_pb2.Member], given: Sequence[str]) -> bool:
-        """Replace the learned endpoints by those in a list of the own cluster. Returns whether they have changed."""
+        """Replace the learned endpoints by those in the cluster's member list. Returns whether they have changed."""
         learned = further_endpoints(members, given)
         given_members = {one for member in members for one in _parsed(member.clientURLs) if one in given}
         self._ever_listed.update(learned, given_members)
@@ -75,7 +76,7 @@ def further_endpoints(members: Iterable[rpc_pb2.Member], given: Sequence[str]) -
 
 
 def refusal_at_learned(cluster_id: int, own_id: int) -> str:
-    """Return why a server at a learned endpoint is not used; empty if it is. `cluster_id` is 0 if it has named none."""
+    """Return why a server at a learned endpoint is not used; empty if it is. `cluster_id` is 0 if it has sent none."""
     if not cluster_id:
         return "it does not name its cluster"
     return "" if cluster_id == own_id else OTHER_CLUSTER.format(cluster_id, own_id)

@@ -49,7 +49,7 @@ class Stagger(NamedTuple):
 
     Attributes:
         dial_s: the head start of a dial.
-        request_s: the head start of a request. It begins anew when data arrives, because a copy would share the link.
+        request_s: the head start of a request. It begins anew when data arrives: a duplicate would share the link.
         dials_max: dials in one attempt.
     """
 
@@ -248,7 +248,7 @@ class EndpointRace(Generic[Channel]):
             self._connected.append(attempt)
             attempt.channel = step.channel
             return False
-        if step.dial_number > 1:  # A slow server might only have no room for another connection.
+        if step.dial_number > 1:  # A slow server might only be unable to accept another connection.
             return False
         self._dialing.remove(attempt)
         attempt.error = error

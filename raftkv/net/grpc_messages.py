@@ -28,7 +28,7 @@ TRAILERS_OK: Final = encode([(b"grpc-status", b"0")])
 OUTCOME_KEY: Final = b"raftkv-outcome"
 """Name of the trailer with the outcome of a failed write, which is `not-applied` or `unknown`."""
 ADVICE_KEY: Final = b"raftkv-advice"
-"""Name of the trailer with `RequestError.advice`."""
+"""Name of the trailer with `RequestError.advice`: the cause of an error and its remedy."""
 
 _GRPC_TYPE = re.compile(rb"application/grpc(?:[+;]|$)", re.IGNORECASE)
 _STATUS = re.compile(rb"[0-9]{1,9}")

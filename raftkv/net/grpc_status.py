@@ -155,7 +155,7 @@ def end_by_reset(code: int) -> End:
 
 
 def is_renewal_cut_by_proxy(path: str, end: End) -> bool:
-    """Return whether etcd's gRPC proxy has cancelled a renewal, as it does when the client's side of the call ends.
+    """Return whether etcd's gRPC proxy has cancelled a lease renewal, as it does when the client's side ends.
 
     The client must then leave its side open until the answer. Doing so always would cost every server more.
 

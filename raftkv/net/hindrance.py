@@ -10,7 +10,7 @@ from raftkv.errors import NOT_CAUGHT_UP, USER_NAME_EMPTY, Code, DeadlineExceeded
 
 
 class Hindrance(IntEnum):
-    """Members exchange these numbers in their reports, so they must not change."""
+    """Why a server gave no response. Members exchange these numbers in diagnostic reports, so they must not change."""
 
     UNKNOWN = 0
     SILENCE = 1
@@ -23,9 +23,11 @@ class Hindrance(IntEnum):
     HUNG_UP = 5
     """The connection is closed at once, by a server with other TLS settings, or by a proxy without its server."""
     ONLY_PLAIN = 6
-    """The server was not asked, because it would get the login unencrypted."""
+    """The server was not asked, because it would get the credentials unencrypted."""
     LOGIN = 7
+    """The server requires authentication, or denies the permission."""
     NOT_CAUGHT_UP = 8
+    """The member has not caught up with its cluster."""
     REJECTED = 9
     """Both nodes run, but one does not accept the other as a member of its cluster."""
     OLD_RELEASE = 10
@@ -37,7 +39,7 @@ class Hindrance(IntEnum):
 
 
 class Hindered(Exception):
-    """An error that carries its kind."""
+    """An error that carries its `FailureKind`, in the attribute `hindrance`."""
 
     hindrance = Hindrance.UNKNOWN
 

@@ -4,6 +4,8 @@
     # endpoints: https://10.0.0.1:2379,https://10.0.0.2:2379
     the login's certificate, the member CA, and the login's key, in PEM
 
+The member CA signs the certificates of servers. `secret_certificates.py` derives it from the cluster's secret.
+
 PEM parsers skip the comments, so other programs can use the file, too. Go needs the certificate before the CA.
 The functions here expect the result of `clean_pem`.
 """

@@ -1,4 +1,4 @@
-"""Looks up host names, and remembers the answers, because a name server can fail together with a zone.
+"""Looks up host names, and remembers the answers, because a name server can fail together with a data centre.
 
     new connection ─► lookup ─answers in time──────────► its addresses, which are remembered
                          ├────is silent, or fails──────► the remembered addresses; without any, wait or fail
@@ -8,8 +8,9 @@ Members and clients look up names only here. `getaddrinfo` has no timeout, so it
 lookup continues when its caller gives up, and the next caller waits for the same one. Its result stays valid for as long
 as it took: a slow name server is asked less often, and the answers of a fast one are never outdated.
 
-With a slow name server, a name that has just moved leads to its previous address. A member can then bind that address, a
-copy of its disk can stop as a clone, and a new client in a running process can reach the previous cluster.
+With a slow name server, a name that has just moved leads to its previous address. A member can then bind that address,
+a node on a copy of its disk can stop as a duplicate of that member (a *clone*, see `raftkv.transport.clones`), and a
+new client in a running process can reach the previous cluster.
 
 The state belongs to the process. It has no lock, which a fork or a signal handler could leave locked: if two threads
 begin the same lookup, both run.
@@ -47,7 +48,7 @@ SILENT_S: Final = 1.0
 clones by the address, and because an election needs no new connection.
 """
 REFRESH_S: Final = 10.0
-"""Interval at which the names in use are looked up without a new connection. A host can move long before the fire."""
+"""Interval at which the names in use are looked up without a new connection. A host can move long before an outage."""
 IN_USE_S: Final = 60.0
 """A name counts as in use for this long after the start of its last lookup."""
 FIRST_ANSWER_S: Final = 20.0
@@ -116,7 +117,7 @@ class Name:
         return call.future
 
     def wait_s(self, patience_s: float | None = None) -> float:
-        """Return how much longer to wait for the lookup. The patience counts from its start, so callers share it."""
+        """Return how much longer to wait for the lookup. The time counts from its start, so callers share it."""
         if self.is_unanswered:
             patience_s = PATIENCE_MIN_S
         elif patience_s is None:
@@ -240,12 +241,12 @@ def known_addresses(
 
 
 def addresses_at_start(host: str, port: int) -> Addresses:
-    """Like `known_addresses`, for a starting member that looks for its own address, and does not ask again."""
+    """Like `known_addresses`, for a starting member that resolves its own URL, and does not ask again."""
     return known_addresses(host, port, patience_s=SILENT_S)
 
 
 def can_move(host: str) -> bool:
-    """Return whether a host is a name that a name server resolves."""
+    """Return whether a name server resolves this host, so that its address can change."""
     return host not in ("", "localhost") and not is_ip_address(host)
 
 

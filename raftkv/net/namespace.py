@@ -27,7 +27,7 @@ from raftkv.pb import paths, rpc_pb2, store_pb2
 from raftkv.pb.key_ranges import WHOLE_END, prefix_end
 
 NAMESPACE_BYTES_MAX: Final = 256
-"""The client measures a batch before the translation, so its keys must not grow without bound."""
+"""The client measures a batch of requests before the translation, so its keys must not grow without bound."""
 _MALFORMED: Final = b"\xff"
 """Sent instead of a request that protobuf cannot parse, such as a txn with 50 levels. The server rejects both alike."""
 
@@ -81,7 +81,10 @@ def namespace_of(given: object, name: str = "namespace") -> Namespace | None:
 
 
 def possible_namespaces(name: bytes) -> list[bytes]:
-    """Return the prefixes from which a client might have created a lock or schedule: none, and each of its folders."""
+    """Return the prefixes from which a client might have created a lock or a periodic job's schedule.
+
+    These are the empty prefix, and the name up to each of its slashes.
+    """
     return [b"", *(name[: at + 1] for at, byte in enumerate(name[:NAMESPACE_BYTES_MAX]) if byte == ord("/"))]
 
 
@@ -143,6 +146,7 @@ def _add_to_watch(prefix: bytes, request: rpc_pb2.WatchRequest) -> None:
 
 
 def _add_to_numbered(prefix: bytes, request: store_pb2.NumberedRequest) -> None:
+    """A NumberedRequest wraps one encoded batch on the stream of the RPC `Batches`; see store.proto."""
     request.batch = _with_prefix(prefix, request.batch, store_pb2.BatchRequest, _add_to_batch)
 
 
@@ -188,6 +192,7 @@ def _remove_from_txn(prefix: bytes, response: rpc_pb2.TxnResponse) -> None:
 
 
 def _remove_from_claim(prefix: bytes, response: store_pb2.ClaimResponse) -> None:
+    """A claim takes jobs from a job queue. Each has a key for its value, and one for notes about earlier attempts."""
     for job in response.jobs:
         _remove_from_fields(prefix, job, "job", "notes")
 

@@ -1,7 +1,8 @@
 """Sends requests to S3 with botocore, which finds the server and the credentials as the AWS command line does.
 
 Importing botocore and loading its description of S3 are slow, so this module is imported on first use. Each user
-chooses its own `Limits`: a tie-breaker needs a quick answer, and a backup needs any answer.
+chooses its own `Limits`: a tie-breaker (a record outside the cluster that lets half of the voters continue) needs a
+quick answer, and a backup needs any answer.
 """
 
 from __future__ import annotations

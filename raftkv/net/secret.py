@@ -2,8 +2,9 @@
 
     raftkv-secret-1-  base32 of:  fingerprint of its predecessor (9 bytes) | random (32 bytes) | CRC-32 of both (4 bytes)
 
-A file has one such line, and two during a rotation. The older one vouches for the newer one for ever, so they must never
-be confused. A line therefore names its predecessor; a creation time would depend on clocks.
+All members share the secret. A file has one such line, and two during a rotation. The CA of the older one signs that of
+the newer one, without an expiry, so they must never be confused. A line therefore names its predecessor; a creation
+time would depend on clocks.
 
 No error of this module quotes a secret.
 """
@@ -26,7 +27,7 @@ from raftkv.net.pem import clean_pem
 PREFIX: Final = "raftkv-secret-1-"
 VARIABLE: Final = "RAFTKV_SECRET"
 ROOT: Final = "root"
-"""The user of members and of commands with the secret."""
+"""The user as which members, and commands with the secret, are authenticated."""
 FILE_BYTES_MAX: Final = 64 * 1024
 _FINGERPRINT_BYTES: Final = 9
 """With this size, the text needs no padding."""

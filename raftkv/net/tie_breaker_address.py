@@ -1,4 +1,7 @@
-"""Parses the value of `--tie-breaker`, which is the address of the tie-breaker record."""
+"""Parses the value of `--tie-breaker`, which is the address of the tie-breaker record.
+
+That record is stored outside the cluster, and lets half of two or four voters continue; see `raftkv.raft.tie_breaker`.
+"""
 
 from __future__ import annotations
 

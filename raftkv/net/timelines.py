@@ -1,19 +1,22 @@
-"""Tells a client whether history that it has seen is gone, after a restore, a force or a start from a copy. No I/O.
+"""Tells a client whether history that it has seen is gone. No I/O.
 
-Each of these begins a new *timeline*, and the store records the *branch*: the last revision that it shares with the old one.
+A restore, `--force-new-cluster` and a start from a copied data directory each begin a new *timeline*, and the store
+records the *branch*: the last revision that it shares with the old one.
 
     timeline A   ──────────────● 100 ─ ─ ─ ─ ─ 400      lost
     timeline B                 └────────────────────── 900
 
-A client that has seen revision 400 of A is told. One that has seen only 100 continues. Restarts, elections and rebuilt
-members begin no timeline. The ID of a timeline is that of its cluster, except after a force or a copy. A backup archive numbers
-its timelines by itself, because a gap in its log also begins one.
+A client that has seen revision 400 of A is told. One that has seen only 100 continues. Restarts, elections and members
+that fetch lost data from their peers begin no timeline. The ID of a timeline is that of its cluster, except after
+`--force-new-cluster` or a copied directory. A backup archive numbers its timelines by itself, because a gap in its log
+also begins one.
 
 The store itself refuses lost revisions, and ends leases (`raftkv.state.machine.jumps`). This check of watches covers
 what it cannot see:
 
 - A restore with `--keep-revision` that has lost writes nevertheless.
-- A cluster that was created again with the same flags. It has the same ID, but another founder (`raftkv.lineage`).
+- A cluster that was created again with the same flags. It has the same ID, but another *founder*: the random mark of
+  its first leader (`raftkv.lineage`).
 - A restored etcd, or a disk that was rolled back, as long as it is behind the client. On the same timeline, the server
   might only lag, so a linearizable read decides.
 
@@ -107,13 +110,13 @@ class SeenHistory:
         self.timeline = timeline or self.timeline
 
     def note_header(self, header: rpc_pb2.ResponseHeader) -> None:
-        """Record a response outside a batch, if it names its timeline."""
+        """Record a response that is not part of a batch of requests, if it names its timeline."""
         if branches := _branches_in(header).branches:
             self.note(branches[-1].timeline, header.revision)
             self.ancestors.add(branches[-1].parent)
 
     def report_loss(self, timeline: int, founder: int, why: str) -> None:
-        """`founder` is that of today's store. It tells apart the clusters that were created with the same flags."""
+        """`founder` is that of the current store. It tells apart the clusters that were created with the same flags."""
         if (timeline, founder) not in self._reported:
             self._reported.add((timeline, founder))
             self._on_loss(why)

@@ -17,7 +17,7 @@ from raftkv.net.http2.hpack import Fields
 
 HEADS_KEPT: Final = 4
 TEMPLATES_KEPT: Final = 8
-"""A connection keeps so many repeated heads and templates. One more empties their cache."""
+"""A connection caches so many heads (checked header sections) and templates (`_Template`). One more clears them."""
 
 _IN_REQUESTS: Final = frozenset((b":method", b":scheme", b":authority", b":path"))
 _IN_RESPONSES: Final = frozenset((b":status",))
@@ -103,7 +103,7 @@ class RequestHeads:
 
 
 class _Template:
-    """A head that has passed the full check."""
+    """A head that has passed the full check. In similar ones, only the fields that differ need a check."""
 
     __slots__ = ("_head", "_plain_names")
 
@@ -112,7 +112,7 @@ class _Template:
         self._plain_names = {name for name, _ in head.fields if name not in _INTERPRETED}
 
     def varied(self, fields: Fields) -> RequestHead | None:
-        """Return the head for equally many fields, or None if they need the full check, which words all errors."""
+        """Return the head for equally many fields, or None if they need the full check, which reports all errors."""
         head = self._head
         earlier = head.fields
         changed = []

@@ -19,7 +19,7 @@ class Stream:
         number: the stream's identifier.
         window_change: difference between the peer's current flow-control window for this stream and the initial window,
             in bytes.
-        unsent: data that waits until the peer and the socket have room, or None if no data waits.
+        unsent: data that waits until flow control and the socket allow it, or None if no data waits.
         content_due: remaining size of the received body according to its content-length, or None if unknown.
         has_response_headers: whether the final headers of the response have arrived, on the client's side.
         is_ended_by_peer: whether the peer has finished sending.

@@ -3,8 +3,8 @@
 It sends one after each response, unless the last one is unanswered. With small responses, that nearly doubles the packets
 of a connection. A late reply makes it ask less often.
 
-Its flow-control window grows through these PINGs, so those of a transfer are answered at once. So are all other PINGs,
-because a client might have a short timeout for them.
+Its flow-control window grows through these PINGs, so those during a large transfer are answered at once. So are all
+other PINGs, because a client might have a short timeout for them.
 
 Source: internal/transport/bdp_estimator.go of grpc-go.
 """

@@ -62,12 +62,12 @@ class Call(Protocol):
         """The client's headers, with names in lower case. Values are bytes if the name ends in `-bin`."""
 
     async def write(self, response: Response, *, stalled_s: float | None = None) -> None:
-        """Send one serialized response of a stream. Returns when the client has room for the next response.
+        """Send one serialized response of a stream. Returns when flow control allows the next response.
 
         The parts of a list are removed from it as they are sent, so that their memory is freed.
 
         Raises:
-            TimeoutError: the client has read nothing for `stalled_s` seconds, or for less while memory is short.
+            TimeoutError: the client has read nothing for `stalled_s` seconds, or for less if the node lacks memory.
         """
 
     def write_now(self, response: bytes, *, is_alone: bool = False) -> bool:

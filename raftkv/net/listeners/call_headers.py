@@ -22,6 +22,7 @@ class CallHeaders:
 
     Attributes:
         rpc: the called method, or None if the call is rejected with the error in `refusal`.
+        admit: the method's overload check; see `Rpc`.
         takes_stream: whether the method takes a stream of requests.
         timeout_position: of the field from which `timeout_s` comes, or -1.
         metadata_starts: for each field, where its entries begin in `metadata`; then the end of the last one's.
@@ -72,7 +73,7 @@ class CallHeaders:
     def varied(self, earlier: Fields, fields: Fields, changed: Sequence[int]) -> CallHeaders | None:
         """Return the headers for `fields`, which differ at the `changed` positions from this call's `earlier` ones.
 
-        Returns None if the call needs `parse`, which also words all refusals.
+        Returns None if the call needs `parse`, which also creates all errors.
         """
         if self.rpc is None:
             return None

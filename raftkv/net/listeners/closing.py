@@ -1,4 +1,4 @@
-"""Closes connections: one with TLS as quickly as one without, and one that is not read together with its data.
+"""Closes connections: one with TLS as quickly as one without, and an unread one without leaving data in the kernel.
 
 With TLS, asyncio waits up to half a minute for the client to close its side of the TLS session, which gRPC clients do
 not do. RFC 8446 §6.1 does not require either side to wait for the other. The server only needs to know that the client

@@ -3,7 +3,8 @@
     during the handshake   socket ─► `_Gate` ─► pacer ─► the event loop's TLS
     afterwards             socket ─────────────────────► the event loop's TLS ─► the protocol
 
-Only data that has arrived waits for the pacer. A silent or slow client therefore holds no place that another one needs.
+This *pacer* limits the time for handshakes in one iteration of the event loop. Only data that has arrived waits for it,
+so a silent or slow client delays no other one.
 
 The pacer measures each step, so the gate must run it. The only way to pass data to uvloop's TLS is `get_buffer`, which
 uvloop keeps for its own tests. Run tests/net/listeners and tests/tls with a new version before pyproject.toml allows it.
@@ -74,7 +75,7 @@ class _Gate(asyncio.Protocol):
         self.is_lost = False
 
     def step_in(self) -> None:
-        """Take the place between the socket and the protocol that `start_tls` has set."""
+        """Insert this object between the socket and the protocol that `start_tls` has set."""
         if self._transport.is_closing():
             return
         self._tls = cast(asyncio.BufferedProtocol, self._transport.get_protocol())

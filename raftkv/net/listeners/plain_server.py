@@ -1,7 +1,7 @@
 """Accepts the connections of clients on one TCP socket without TLS.
 
 With uvloop, `loop.create_server` accepts only one connection in each iteration of the event loop. On a busy member, that is
-about a hundred a second, so a probe would wait for many seconds behind a burst of other clients.
+about a hundred a second, so a health check would wait for many seconds behind a burst of other clients.
 """
 
 from __future__ import annotations

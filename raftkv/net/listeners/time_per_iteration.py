@@ -23,8 +23,8 @@ INFLATED_BYTE_S: Final = 2e-8
 class TimePerIteration:
     """Runs steps in the order of their arrival, for about `ITERATION_S` in each iteration of the event loop.
 
-    Large steps wait behind the others, so that a renewal does not wait for thousands of new streams. One of them runs
-    in every iteration.
+    Large steps wait behind the others, so that a lease renewal does not wait for thousands of new streams. One of them
+    runs in every iteration.
 
     Attributes:
         is_behind: whether a new step would have to wait for a later iteration.

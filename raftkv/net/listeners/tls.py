@@ -39,7 +39,8 @@ class _Contexts:
 
 class Tls:
     """TLS for all client ports of a node, or for all peer ports. After a change of the certificate files, new
-    connections use the new files, and existing connections continue. While the files hang, their last content is used.
+    connections use the new files, and existing connections continue. While their file system hangs, their last
+    content is used.
 
     Attributes:
         context: TLS context for `TlsServer`, which always uses the newest certificates.
@@ -49,7 +50,7 @@ class Tls:
     """
 
     def __init__(self, config: TlsConfig, pair: ServerPair | None = None) -> None:
-        """`pair` is None if the certificates are derived from a secret."""
+        """`pair` has the files of the certificate and key; None if `raftkv.net.secret_certificates` derives them."""
         self._config = config
         self._pair = pair
         self.applies_to = config.applies_to
@@ -71,7 +72,7 @@ class Tls:
         connection: ssl.SSLObject | None = transport.get_extra_info("ssl_object")
         if connection is not None:
             return self._clients.identify(connection)
-        root_socket = self._config.root_socket
+        root_socket = self._config.root_socket  # A Unix socket whose callers are authenticated as root.
         is_root = root_socket and transport.get_extra_info("sockname") == root_socket
         return Identity(common_name=ROOT, is_from_secret=True) if is_root else None
 

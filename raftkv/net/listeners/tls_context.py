@@ -77,7 +77,8 @@ def make_client_context(config: TlsConfig, pair: ServerPair) -> ssl.SSLContext:
     if config.has_pair or config.trusted_ca_file:
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         context.hostname_checks_common_name = False  # The common name of a client's certificate can be any text.
-        context.check_hostname = config.derived is None  # The secret's CA signs only members, which can move.
+        # A CA that is derived from the cluster's shared secret signs only members, whose addresses can change.
+        context.check_hostname = config.derived is None
         _load_authorities(context, config)
     else:  # Self-signed certificates do not prove a member's identity.
         context.check_hostname = False
