@@ -6,4 +6,4 @@ from raftkv.errors import RaftkvError
 
 
 class LabError(RaftkvError):
-    """The lab cannot do what was requested. Lines from a log can follow the first line of the message."""
+    """A test tool cannot do what was requested. Lines from a log can follow the first line of the message."""

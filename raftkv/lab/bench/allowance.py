@@ -1,11 +1,11 @@
-"""Decides how much a run may write. Its history stays in the database until somebody else compacts it.
+"""Decides how much a benchmark may write. Its history stays in the database until somebody else compacts it.
 
 Servers report their size up to a second late, which is enough to fill a small quota. A run therefore gets a *budget* in
 advance, and pays a high estimate for each write. It also stops if the reported size reaches a *ceiling*, because an
 application can write at the same time.
 
-A busy store stays at 93 to 95 % of its limit, or at 75 to 80 % with evictable keys. A run there *displaces* the oldest
-history, which needs the user's own budget, and consent.
+A busy store stays at 93 to 95 % of its limit, or at 75 to 80 % with *evictable* keys, which it may delete early. A run
+there *displaces* the oldest history: it makes the store compact it. That needs the user's own budget, and consent.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ FULL_SHARE: Final = 0.7
 COMPACTING_SHARE: Final = 0.94
 """Without evictable keys, it drops history only above this share."""
 HALVING_SHARE: Final = 0.1
-"""`--limit-history` without a retention can halve the history at any size from 11 % on; see `server/space/plan.py`."""
+"""`--limit-history` without an auto-compaction retention can halve the history from 11 % on (`server/space/plan.py`)."""
 URGENT_SHARE: Final = 0.99
 """Above this share, raftkv can drop half of its history, and not only the oldest."""
 DISPLACING_SHARE: Final = 0.97
 """The ceiling of a run that displaces history. It leaves room for the writes that are not reported yet."""
 EVICTING_SHARE: Final = 0.79
-"""The same beside evictable keys. From 80 % on, they give way if there is little history, which no client can count."""
+"""The same beside evictable keys. From 80 % on, they are evicted if history is scarce, which no client can count."""
 SIZE_DELAY_S: Final = 1.5
 """Time after which the reported size includes a write."""
 UNREPORTED_BYTES_MAX: Final = 256 << 20

@@ -1,4 +1,4 @@
-"""Decides whether the figures of a run mislead, for example because they describe the generator, and not the store."""
+"""Decides whether a benchmark's figures mislead, for example because they describe the load generator, not the store."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ class Strain:
         cores: used by all processes, on average.
         host_cores: those that the generator may use.
         host_idle_cores: on average; None if unknown.
-        lag_s: see `Lap.longest_lag_s`.
-        behind_s: see `Generator.behind_s`.
+        lag_s: the longest delay of a call that the generator itself has caused.
+        behind_s: how long the next call had been due when the load stopped.
     """
 
     busy_share: float

@@ -24,10 +24,10 @@ class WrongAnswer(Exception):
 
 @dataclass(slots=True)
 class Lap:
-    """The calls that ended during a part of a run.
+    """The calls that ended during one *lap*, a reporting interval of a run.
 
     Attributes:
-        tallies: by kind of call.
+        tallies: counts and latencies by kind of call.
         longest_gap_s: the longest time without a successful call.
         longest_lag_s: how late a call began at most, although a caller was free. This delay is the generator's own.
     """
@@ -58,8 +58,8 @@ class Generator:
         rate: calls per second of all callers together; 0: full speed.
         phase: from 0 to 1, so that several generators take turns.
         counts_from_due: if False, latency counts from the time at which a call begins.
-        lanes: callers and calls are dealt to this many lanes in turn. With one for each endpoint, the callers of fast
-            endpoints cannot take the calls of a slow one.
+        lanes: callers and calls are assigned round-robin to this many groups. With one for each endpoint, the callers
+            of fast endpoints cannot take the calls of a slow one.
     """
 
     def __init__(

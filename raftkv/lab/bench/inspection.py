@@ -1,4 +1,9 @@
-"""Looks at a store before a run, without writing: who uses it, and how much the run may write."""
+"""Inspects a store before a benchmark, without writing: whether an application uses it, and how much a run may write.
+
+`allowance.py` explains a run's *budget* and *ceiling*, and when it *displaces* or *halves* the history of revisions.
+`Observer.histories` explains "kept", "limited" and "short". *Evictable* keys are those that a full store may delete
+early.
+"""
 
 from __future__ import annotations
 

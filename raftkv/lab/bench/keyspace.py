@@ -1,4 +1,4 @@
-"""The keys of one run: their names and values, and how they are written, found and removed."""
+"""The keys of one benchmark run: their names and values, and how they are written, found and removed."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from raftkv.lab.bench.workloads import scramble
 from raftkv.pb.key_ranges import prefix_end
 
 ROOT: Final = b"raftkv-bench/"
-"""Each run has a folder of its own below this prefix."""
+"""Each run has a prefix of its own below this one."""
 _RUN_DIGITS: Final = 12
 _NAME_DIGITS: Final = 16
 KEY_BYTES: Final = len(ROOT) + _RUN_DIGITS + len("/") + _NAME_DIGITS
@@ -91,7 +91,7 @@ async def prefixes_of_runs(kv: AsyncClient) -> list[bytes]:
 
 
 async def might_have_other_keys(whole_store: AsyncClient, root: bytes) -> bool:
-    """Return False only if all keys are below `root`. The client must have no namespace."""
+    """Return False only if all keys are below `root`. The client must have no namespace (key prefix)."""
     try:
         return bool(await _first_key(whole_store, None, root) or await _first_key(whole_store, prefix_end(root), None))
     except PermissionDenied:

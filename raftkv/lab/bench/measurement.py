@@ -1,4 +1,9 @@
-"""One run: it writes the keys, lets the workers call, and adds up their figures."""
+"""One benchmark run: it writes the keys, lets the workers call, and adds up their figures.
+
+Each worker process gets its `Share` of the load. It reports after each *lap*, an interval of `LAP_S`, and at last sends
+its totals as an `Ending`. The *timeline* has the figures over time. `allowance.py` explains the *budget* and the
+*ceiling*, which limit how much the run writes.
+"""
 
 from __future__ import annotations
 

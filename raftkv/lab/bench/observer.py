@@ -1,4 +1,4 @@
-"""Follows the servers during a run: their versions, their leader, and the size and limit of their databases."""
+"""Polls the servers during a benchmark: their versions, their leader, and the size and limit of their databases."""
 
 from __future__ import annotations
 
@@ -125,7 +125,11 @@ class Observer:
 
     @property
     def histories(self) -> set[str]:
-        """How the history makes room, for all endpoints that have answered. etcd and 0.9 report an empty string."""
+        """The compaction policies of all endpoints that have answered. etcd and raftkv 0.9 report an empty string.
+
+        With "kept", a server does not compact to gain space. With "limited", it compacts when it is almost full. With
+        "short", it also halves its history as the database grows. See `History` in `raftkv.server.space.plan`.
+        """
         return {probe.status.raftkvHistory for probe in self._probes if probe.status.version}
 
     @property

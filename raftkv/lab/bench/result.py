@@ -1,4 +1,4 @@
-"""The result of a run. Its fields are those of `raftkv bench -w json`."""
+"""The result of a benchmark run. Its fields are those of `raftkv bench -w json`."""
 
 from __future__ import annotations
 
@@ -92,10 +92,11 @@ class Result:
 
     Attributes:
         version: that of the command.
-        batched: whether calls really went in batches. etcd has none.
+        batched: whether several calls really shared one request. etcd does not support that.
         stopped_early: the reason; empty after the whole duration.
         calls: by kind, and under `ALL`.
         errors: the number of calls for each error.
+        timeline: the figures over time.
         members: of the cluster, including learners; 0 in older results.
         calls_by_endpoint: without calls that began while there was no connection; empty in older results.
     """

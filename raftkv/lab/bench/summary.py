@@ -1,4 +1,4 @@
-"""The words and the table that the terminal and the HTML page share."""
+"""The texts and the table of a benchmark's result, which the terminal and the HTML page share."""
 
 from __future__ import annotations
 

@@ -104,7 +104,7 @@ class Timeline:
         return self.periods[-1].end_s if self.periods else 0.0
 
     def extend(self, end_s: float, tally: Tally) -> None:
-        """Add the calls up to `end_s`. They join the last period if that is incomplete, or they would make a sliver."""
+        """Add the calls up to `end_s`. They join the last period if that is incomplete, or their time is too short."""
         if self.periods and end_s < max(self.periods[-1].start_s + self._period_s, self.end_s) + self._sliver_s:
             self.periods[-1].end_s = max(end_s, self.end_s)
             self.periods[-1].tally.merge(tally)

@@ -18,7 +18,7 @@ from raftkv.net.namespace import Namespace
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The arguments of all clients of a run. `timeout_s` applies to each call."""
+    """The arguments of all clients of a run. `timeout_s` applies to each call, and `namespace` prefixes each key."""
 
     endpoints: tuple[str, ...]
     timeout_s: float

@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class Traffic:
-    """The calls of process number `process`, whose writes may cost `budget_bytes`.
+    """The calls of process number `process`, whose writes may take `budget_bytes` of database space, by `costs`.
 
     All processes share the keys below the index `plan.keys`. Higher indexes stand for this process's own inserts.
     """
@@ -117,7 +117,7 @@ class Traffic:
         self._note_revision(index, stored.revision)
 
     def _send(self, kv: AsyncClient, operation: Operation[T]) -> Awaitable[T]:
-        operation.alone = not self._plan.batch
+        operation.alone = not self._plan.batch  # If so, it is a unary call, and shares no request with others.
         return kv.sender.send(operation, None)
 
     def _draw_shared(self) -> int:

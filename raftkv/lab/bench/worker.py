@@ -1,8 +1,8 @@
 """A process that generates a share of the load, and its parent's handle of it.
 
 The parent writes a `Share` to its stdin, waits until it is ready, and starts it with one more byte. The worker then
-writes a `Reading` to its stdout for each lap. It stops early when its stdin is closed. That also happens if the parent
-is killed, so no worker is left behind.
+writes a `Reading` to its stdout for each *lap*, an interval of `LAP_S`. It stops early when its stdin is closed. That
+also happens if the parent is killed, so no worker is left behind.
 """
 
 from __future__ import annotations
@@ -58,6 +58,9 @@ class Ending:
     Attributes:
         busy_share: of the time of the load, in which it did not wait for answers or timers.
         cores: used during the load, on average.
+        routes: the number of calls by their intended and their actual endpoint.
+        behind_s: how long the next call had been due when the load stopped.
+        is_out_of_space: whether its writes have used up `Share.budget_bytes`, its part of the database's free space.
     """
 
     busy_share: float

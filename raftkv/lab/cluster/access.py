@@ -53,7 +53,7 @@ class CertificateFiles:
 
     @property
     def secret(self) -> Path:
-        """The file exists only if the cluster has a secret."""
+        """The shared secret from which the nodes derive their certificates. The file exists only if they use one."""
         return self.directory / "cluster.secret"
 
     def make_secret(self) -> None:

@@ -6,11 +6,11 @@
     ├─ n1.raftkv/, n1.log   data and log of node n1; the same for each other node
     ├─ proxy.log            log of the proxy between the nodes, if there is one
     ├─ certificates/        only with TLS
-    └─ tie-breaker/         only with a tie-breaker: its record
+    └─ tie-breaker/         only with a tie-breaker: the record that lets half of the voters continue
 
 Any process can use the cluster, because every operation locks the cluster and reads its state file. A LocalCluster
 object keeps in memory only what belongs to its own process: reserved ports (``ports.py``), child processes, and the
-reaper of a temporary cluster.
+*reaper* of a temporary cluster, a process that cleans up if this one dies.
 
 The methods of a LocalCluster block, so an asyncio program must call them in a thread.
 """
@@ -50,7 +50,7 @@ READY_DEADLINE_S = 120.0
 """A node usually starts in one or two seconds, but can take a minute on an overloaded host."""
 LEADER_DEADLINE_S = 30.0
 _RAISE_S = 10.0
-"""A cluster that cannot raise its version, as with a full disk, counts as started after this time."""
+"""A cluster that cannot raise its cluster version, as with a full disk, counts as started after this time."""
 _STOP_GRACE_S = 30.0
 _SIGNAL_DEADLINE_S = 10.0
 """Maximum time, in seconds, until a signal such as SIGSTOP has taken effect."""
@@ -108,12 +108,12 @@ class LocalCluster:
         Args:
             directory: the cluster's directory, which is created if needed.
             nodes: number of nodes, from 1 to ``NODES_MAX``.
-            zones: the zones to which the nodes are dealt in turn. A name can be repeated; an empty one means no zone.
+            zones: failure domains, assigned to the nodes round-robin. A name can be repeated; an empty one means none.
             proxy: put a proxy between the nodes, so that links can be cut. The server must support ``--peer-dial``.
             gateway: serve JSON, health checks and metrics on a separate port of each node.
             tls: serve clients with TLS, and create the certificates for nodes and clients. Clients must use a
                 certificate.
-            secret: close the cluster with a secret instead. The certificate for clients then logs in as root.
+            secret: derive all certificates from a shared secret instead. That for clients then logs in as root.
             tie_breaker: address of the tie-breaker record, which lets half of the nodes continue; empty: use a
                 subdirectory of the cluster's directory; None: use no tie-breaker.
             command: command that starts a server, to which etcd's flags are added.
@@ -357,7 +357,7 @@ class LocalCluster:
             for node in nodes:
                 self._reap(node)
             absent = [node for node in nodes if not node.alive]
-            self._launcher.hold(state)
+            self._launcher.hold(state)  # Reserves the ports.
             self._launcher.start_proxy(state)
             for node in absent:
                 for port in node.ports:

@@ -104,7 +104,10 @@ def is_raising_version(endpoints: Mapping[str, str], *, tls: ClientTls | None, d
 
 
 def has_chosen_voters(endpoints: Mapping[str, str], *, tls: ClientTls | None) -> bool:
-    """Return whether the cluster keeps a number of voters, plans no change of them, and all nodes know them."""
+    """Return whether the cluster keeps a number of voters, plans no change of them, and all nodes know them.
+
+    With `--voters`, the leader promotes and demotes members by itself, and reports its plan in the field `spares`.
+    """
     reports = call_all(endpoints, paths.NODE_REPORT, report_pb2.NodeRequest(), tls=tls, timeout_s=1.0).values()
     if any(isinstance(one, str) or one.outgoing_voters for one in reports):
         return False

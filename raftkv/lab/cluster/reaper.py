@@ -1,7 +1,7 @@
 """Child processes that clean up after their parent has died for any reason, even by SIGKILL.
 
 The standard input of a cleanup process is a pipe from its parent. If the pipe closes before a byte arrives, the parent
-has died. The guard of a drill (`raftkv.lab.drill.guard`) is such a process, and so is the reaper:
+has died. `raftkv.lab.drill.guard` is such a process, and so is the *reaper* of a local cluster:
 
     python -m raftkv.lab.cluster.reaper TOKEN DIRECTORY keep|remove
 

@@ -1,4 +1,8 @@
-"""A second site for a local cluster: a backup process with its standby, which can take over."""
+"""A second site for a local cluster: a continuous backup that can replace the cluster after a disaster.
+
+The backup process copies every write to an *archive*, and applies it to a database of its own, the *standby*. A
+*take-over* starts a new cluster from that. See `raftkv.backup`.
+"""
 
 from __future__ import annotations
 
@@ -42,9 +46,10 @@ class SecondSite:
         self.archive = archive or str(self.directory / "archive")
         self._members = list(cluster.endpoints.values())
         kept = environment_without_settings()
-        self._environment = kept | {TOKEN_VARIABLE: cluster.state.token}  # The cluster's reaper ends these processes.
+        self._environment = kept | {TOKEN_VARIABLE: cluster.state.token}  # By it, `reaper.py` finds these processes.
         self._certificates, self._tls = cluster.certificates, cluster.tls
         self._holders = hold_ports(2)
+        """Sockets that reserve the client port and the peer port of the new cluster."""
         self.endpoint = f"{'https' if self._tls else 'http'}://127.0.0.1:{port_of(self._holders[0])}"
         self._processes: list[ProcessRef] = []
         self.backup: ProcessRef | None = None

@@ -28,7 +28,7 @@ FORMAT = 1
 STATE_FILE = "cluster.json"
 LOCK_FILE = "cluster.lock"
 OWN_DIRECTORIES = ("certificates", "tie-breaker")
-"""Subdirectories that belong to the cluster, and are deleted with it."""
+"""Subdirectories that belong to the cluster, and are deleted with it. `local.py` describes them."""
 TOKEN_VARIABLE = LOCAL_CLUSTER_VARIABLE
 
 
@@ -44,7 +44,7 @@ class NodeState:
         http_port: port for JSON, health checks and metrics; None if there is none.
         tls: whether the node serves clients with TLS.
         command: command that starts this node, if it differs from the cluster's command.
-        zone: the node's --zone; empty if it has none.
+        zone: the node's failure domain (--zone); empty if it has none.
     """
 
     name: str

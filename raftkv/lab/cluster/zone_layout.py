@@ -1,4 +1,4 @@
-"""Deals the nodes of a local cluster to zones, and finds the nodes of a zone."""
+"""Assigns the nodes of a local cluster to zones (failure domains), and finds the nodes of a zone."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from raftkv.raft.zones import canonical_zone, named_zones
 
 
 def dealt(zones: Sequence[str], nodes: int) -> list[str]:
-    """Return the zone of each node, in turn. Raises LabError if a zone would get no node."""
+    """Return the zone of each node, round-robin. Raises LabError if a zone would get no node."""
     if len(zones) > nodes:
         raise LabError(f"{len(zones)} zones need at least {len(zones)} nodes, not {nodes}")
     return list(islice(cycle(zones or [""]), nodes))

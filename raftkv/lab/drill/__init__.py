@@ -1,10 +1,10 @@
-"""Drills: break a live cluster on purpose, measure what clients observe, and judge whether it kept its guarantees.
+"""Drills: break a live cluster on purpose, measure what clients observe, and check whether it kept its guarantees.
 
     options ─► target.py   a healthy raftkv cluster of three or more, without keys under the drill's prefix?
                   │
                lock.py     one drill at a time
                   │ each round
-               zone_check.py  can the others continue without the zone?
+               zone_check.py  can the others continue without the zone (failure domain)?
                canary.py   clients that record every operation ──┐
                lasting.py  a lease, and a watch that resumes ────┤
                faults.py   break the leader or a zone, and heal ─┼─► measuring.py ─► verdict.py ─► table, JSON

@@ -1,9 +1,9 @@
-"""The test clients of a drill, which continuously read and write a few keys, and record every operation.
+"""The test clients of a failure drill, which continuously read and write a few keys, and record every operation.
 
 Each client has one write and one read in progress. The clients connect to different nodes first, and share their keys,
 so that the linearizability check can detect stale reads. A key is replaced after ``OPERATIONS_PER_KEY`` operations,
-because longer histories take longer to check. As the format of histories requires, every value is unique, and a client
-takes a new ID after a write with an unknown outcome.
+because longer histories take longer to check. As `raftkv.lab.linearizability.history` requires, every value is unique,
+and a client takes a new ID after a write with an unknown outcome.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Implements `raftkv demo`, which kills the leader of three nodes under load, and checks that no write is lost.
 
 A ``View`` shows the progress, and ``Traffic`` records the writes. The demo leaves no processes and no files behind. If
-the demo is killed with SIGKILL, the cluster's reaper process cleans up.
+the demo is killed with SIGKILL, a helper process cleans up (`raftkv.lab.cluster.reaper`).
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def run(
     fire: bool = False,
 ) -> int:
     """Run the demo, and then call ``prompt`` if it is given. Without a prompt, the demo prints plain lines.
-    With ``fire``, a second act destroys the cluster, so there must be no prompt.
+    With ``fire``, it then destroys the cluster and recovers from a backup (``fire.py``), so there must be no prompt.
 
     Returns:
         The exit status, which is 0 if no acknowledged write was lost and all nodes have the same data, and otherwise 1.

@@ -1,5 +1,8 @@
 """Injects faults into the leader or into all members of a zone, and heals them.
 
+A *drill* is a failure test of a live cluster, and a *zone* is a failure domain. Half of two or four voters can continue
+if they win the *tie-breaker*, a record outside the cluster. A *pair* is a cluster with two voters.
+
 In a local cluster, most faults come from outside the node. On other hosts, the node's drill service injects them. All
 functions block, so the drill calls them in a thread.
 """

@@ -1,4 +1,7 @@
-"""The second act of `raftkv demo`: all nodes and their disks are destroyed, and a second site takes over."""
+"""The second part of `raftkv demo`: all nodes and their disks are destroyed, as in a fire, and a backup takes over.
+
+The backup runs at a *second site*, where it keeps a database current, the *standby* (`raftkv.lab.cluster.second_site`).
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ WRITING_S: Final = 2.5
 
 
 def burn(cluster: LocalCluster, traffic: Traffic, say: Callable[[str], None]) -> bool:
-    """Run the act. Returns whether the second site has every write from before the moment that it has announced."""
+    """Run this part. Returns whether the second site has every write from before the time that it has announced."""
     with SecondSite(cluster) as site:
         say("a second site starts [bold]raftkv backup run[/], which copies every write and restores it to a standby")
         site.start_backup()

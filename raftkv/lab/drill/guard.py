@@ -1,4 +1,4 @@
-"""Heals a local cluster if the drill's process dies: resumes paused nodes, heals links, and starts dead nodes.
+"""Heals a local cluster if the process of a failure drill dies: resumes paused nodes, heals links, starts dead nodes.
 
 The guard is started as ``python -m raftkv.lab.drill.guard DIRECTORY``.
 """

@@ -1,4 +1,8 @@
-"""Saves the result of a drill in the cluster, for the doctor, the page, alerts and schedules."""
+"""Saves the result of a failure drill in the cluster.
+
+The diagnostic command `raftkv doctor`, the nodes' web page, alerts and scheduled drills read it. There are two *kinds*
+of drills, whose results are kept apart: those that hit the leader, and those that hit *zones* (failure domains).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The test clients of a drill that depend on a lasting state: a lease, and a watch that must resume."""
+"""The test clients of a failure drill that depend on a lasting state: a lease, and a watch that must resume."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PAUSE_S = 0.02
 
 
 class LeaseHolder:
-    """A client that keeps a key alive with a lease, as a registration or a lock does."""
+    """A client that keeps a key alive with a lease, as a service registration or a lock does."""
 
     def __init__(self, endpoints: Iterable[str], prefix: str, tls: ClientTls | None) -> None:
         self._client = client_of(endpoints, tls)

@@ -67,7 +67,7 @@ class LeaderTracker:
                             channel = await Channel.connect(endpoint, tls)
                     message = await channel.ask(paths.STATUS, b"", DEADLINE_S, metadata=metadata())
                 except (NotConnected, CallEnded, TimeoutError):
-                    # A node that does not answer is ignored, because only the drill's test clients measure outages.
+                    # A node that does not answer is ignored, because only the clients of `canary.py` measure outages.
                     continue
                 self._note(name, rpc_pb2.StatusResponse.FromString(message))
         finally:

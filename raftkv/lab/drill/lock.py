@@ -1,4 +1,4 @@
-"""Allows only one drill at a time, with a key that the running drill rewrites every two seconds.
+"""Allows only one failure drill at a time, with a key that the running drill rewrites every two seconds.
 
 This needs no lease, and compares no clocks. If the key stays unchanged for longer than any outage that a drill can
 cause, the holder has died, and a new drill takes over the lock by compare-and-swap.

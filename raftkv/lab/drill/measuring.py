@@ -1,4 +1,4 @@
-"""Pure functions that compute outages, and the data for the chart of a drill round."""
+"""Pure functions that compute outages, and the data for the chart of one round of a failure drill."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The options of a drill."""
+"""The options of a drill, which injects faults into a live cluster and measures the outages."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ ZONE_FAULTS: dict[str, str] = {
     "hang": "the zone's processes are paused with their sockets open",
     "partition": "the zone's members are cut off from all peers, but not from clients",
 }
-"""The faults that can hit a whole zone. None touches a disk, so none can destroy several copies of a write."""
+"""The faults that can hit a whole zone (failure domain). None touches a disk, so none can destroy copies of a write."""
 
 DEFAULT_PREFIX = "raftkv-drill/"
 IDLE, HALF = "idle", "half"

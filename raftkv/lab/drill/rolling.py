@@ -3,6 +3,9 @@
 An upgrade restarts each node with another server command. The leader comes last, so that leadership moves only once.
 The next node is stopped only when the restarted node follows the leader, and has applied all entries that the others
 had applied when it restarted. No request may fail, even with the default timeout of raftkv's client.
+
+The `Canary` clients record their operations for the linearizability check. `DrillLock` excludes failure drills (`raftkv
+drill`) meanwhile.
 """
 
 from __future__ import annotations

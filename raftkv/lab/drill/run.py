@@ -1,7 +1,11 @@
 """Runs a drill: checks and locks the cluster, injects and heals a fault in each round, and always cleans up.
 
-At the fault, the watch resumes at another member from the oldest kept revision. In a pair, the member that is cut off
-must not write the tie-breaker's record, so a local cluster pauses it.
+A *drill* is a failure test of a live cluster. A fault hits the leader, or a *zone* (failure domain). The `Breaker`
+injects it, while the `Canary` clients record their operations.
+
+At the fault, a watch resumes at another member from the oldest kept revision. With two voters, the member that is cut
+off must not write the *tie-breaker*, the record outside the cluster that lets half of the voters continue. A local
+cluster therefore pauses it.
 """
 
 from __future__ import annotations
@@ -151,7 +155,7 @@ class Drill:
         )
 
     async def _until_clear(self, obstacle_in: Callable[[Cluster], Obstacle | None], failure: str) -> Cluster:
-        """Return the first state without an obstacle. Raises DrillError with `failure` if one outlasts its patience."""
+        """Return the first state without an obstacle. Raises DrillError with `failure` if one lasts too long."""
         began, patience_s = time.monotonic(), 0.0
         while True:
             cluster = await in_thread(require_state, self._target)
@@ -251,7 +255,7 @@ class Drill:
     async def _zone_round(self, found: Round) -> None:
         before = await self._until_safe([found.zone])
         await self._round(found, members_in(before, found.zone))
-        # A tie-break or a short --replace-after has taken the zone's votes. The round ends when they are back.
+        # The tie-breaker or a short --replace-after has demoted the zone's voters. The round ends when they are back.
         await self._until_clear(
             partial(obstacle_to, zones=self._options.zones, voters_min=len(before.membership.voters)),
             "the cluster has not regained its redundancy",

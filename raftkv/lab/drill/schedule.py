@@ -1,4 +1,4 @@
-"""Computes when the next drill is due: a given interval after the last drill, but only within a weekly time window.
+"""Computes when the next failure drill is due: an interval after the last one, but only within a weekly time window.
 
 Examples of windows are `Sat,Sun 02:00-04:00` and, for every night, `22:00-01:00`.
 """

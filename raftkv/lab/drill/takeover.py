@@ -1,4 +1,4 @@
-"""Finds out whether the other members served during a fault.
+"""Finds out whether the other members served during a fault that a failure test has injected.
 
 A short outage does not prove this. On other hosts, a hang ends by itself, and a service manager restarts a killed node.
 """

@@ -1,4 +1,8 @@
-"""Describes the cluster on which a drill runs, and checks whether the cluster is healthy enough for a drill."""
+"""Describes the cluster on which a drill (a failure test) runs, and checks whether it is healthy enough for one.
+
+It uses the members' reports and the rules of the diagnostic command `raftkv doctor` (`raftkv.diagnosis.doctor`). A
+*tie-breaker* is a record outside the cluster that lets half of the voters continue. A *zone* is a failure domain.
+"""
 
 from __future__ import annotations
 

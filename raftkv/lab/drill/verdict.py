@@ -1,4 +1,4 @@
-"""Contains the measurements of a drill round, and the rules that decide whether the round has passed."""
+"""The measurements of one round of a failure drill, and the rules that decide whether the round has passed."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Round:
     """One round of a drill: a fault and its measurements.
 
     Attributes:
-        zone: the zone that the fault hits; empty if it hits the leader.
+        zone: the failure domain that the fault hits; empty if it hits the leader.
         did: description of the injected fault.
         leader_before, leader_after: names of the leaders before the fault and after the recovery.
         terms: number by which the Raft term has increased.
@@ -49,6 +49,7 @@ class Round:
         linearizable: result of the linearizability check; empty before it has run.
         explanation: why the history is not linearizable.
         hashes: hash of each node's data at the same revision.
+        bins, bin_s: the operations in each interval of `bin_s` seconds, for the charts.
         problems: reasons why the round failed; empty if it passed.
     """
 

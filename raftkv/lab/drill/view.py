@@ -1,4 +1,4 @@
-"""Shows the progress of the demo or of a drill, and the table with a drill's results.
+"""Shows the progress of the demo or of a failure drill, and the table with a drill's results.
 
 Each step is printed on a line of its own. On a terminal, the current state is updated in place below these lines.
 """

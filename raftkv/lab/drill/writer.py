@@ -1,4 +1,4 @@
-"""The writer behind the demo, the background load of drills, and the benchmarks of outages."""
+"""The writer behind the demo, the background load of failure drills, and the benchmarks of outages."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ class Writer:
 
 
 def background_load(client: AsyncClient, prefix: str) -> Writer:
-    """Return a writer of random keys under a prefix, for load that is not part of a history."""
+    """Return a writer of random keys under a prefix, for load that no linearizability check covers."""
 
     async def put(_number: int) -> str | None:
         try:

@@ -1,4 +1,9 @@
-"""Decides from the members' reports whether a drill may hit a zone, so that it never causes an outage itself."""
+"""Decides from the members' reports whether a drill may hit a zone, so that it never causes an outage itself.
+
+A *drill* is a failure test of a live cluster, and a *zone* is a failure domain. The *tie-breaker* is a record outside
+the cluster that lets half of the voters continue, led by one of `Cluster.successors`. The rules are those of the
+diagnostic command `raftkv doctor`.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +31,7 @@ LINK_SILENT_S = 1.5
 
 @dataclass(frozen=True, slots=True)
 class Obstacle:
-    """Why a zone must not be hit now, and how long it is worth waiting for that to end."""
+    """Why a zone must not be hit now, and how long it is worth waiting for that to end (`patience_s`)."""
 
     why: str
     patience_s: float

@@ -3,6 +3,8 @@
 First, find the shortest prefix of the history that has no valid order. It ends with the first response that contradicts
 the earlier operations. Then remove reads, and writes whose values were never read, as long as the remaining operations
 still have no valid order.
+
+`model.py` explains *required* and *blind* operations, and their commands and observations.
 """
 
 from __future__ import annotations

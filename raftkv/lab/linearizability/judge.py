@@ -3,6 +3,8 @@
 The history is split into groups of keys. All keys that a range or a transaction uses are in the same group. Each group
 is searched separately, because a history is linearizable if the history of each group is linearizable. The verdict is
 UNDECIDED if the search runs out of time or memory. An undecided verdict counts as a failure.
+
+`model.py` explains *required* and *blind* operations, and their commands and observations.
 """
 
 from __future__ import annotations

@@ -64,6 +64,8 @@ def check_revisions(
 
 
 class _Oracle:
+    """Reconstructs which write has created each revision (*places* it), and checks the responses against that."""
+
     def __init__(self, normals: Sequence[Normal], refused: Sequence[Normal]) -> None:
         self._normals = normals
         self._told = [normal for normal in normals if normal.observation is not None and _revision(normal) is not None]

@@ -1,6 +1,8 @@
 """Searches for an order in which the operations on a few keys could have been executed one at a time. The algorithm is
 that of Wing and Gong.
 
+An operation is *required* if its client has received a response, so every valid order contains it.
+
 In a valid order, operation A comes before operation B if A returned before B was called. The search therefore places
 operation B only after all operations that returned before B was called. The search tries each possible next operation,
 and goes back one step if no operation fits after it. Two rules keep the search short.
