@@ -1,4 +1,7 @@
-"""Encodes frequent requests by hand, and wraps serialized requests as commands without parsing them."""
+"""Encodes frequent requests by hand, and wraps serialized requests as commands without parsing them.
+
+A `BatchRequest` (store.proto) carries several requests of raftkv's client, each in a `Command`.
+"""
 
 from __future__ import annotations
 
@@ -35,8 +38,10 @@ def _request_head(operation: str, request_bytes: int) -> bytes:
 
 
 def sequence_field(sequence: int) -> bytes:
+    """Encode the number of a write, by which servers recognize a retry."""
     return tags.COMMAND_SEQUENCE + rare_varint(sequence)
 
 
 def settled_below_field(sequence: int) -> bytes:
+    """Encode the promise that the client will retry no write with a lower number."""
     return tags.COMMAND_SETTLED_BELOW + rare_varint(sequence)

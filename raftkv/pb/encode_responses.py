@@ -2,6 +2,9 @@
 
 Protobuf merges concatenated messages, so a response can be assembled from such parts. A *head* consists of the tags and
 lengths before a value, which the caller appends.
+
+The messages that etcd lacks are in store.proto. A `BatchResponse` answers several requests of raftkv's client, and
+travels in a `NumberedResponse`. A `SessionRecord` keeps the responses to a client's writes, for its retries.
 """
 
 from __future__ import annotations

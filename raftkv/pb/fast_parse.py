@@ -1,4 +1,8 @@
-"""Recognizes frequent messages without parsing them, such as a get of one key, and a put of a key and a value."""
+"""Recognizes frequent messages without parsing them, such as a get of one key, and a put of a key and a value.
+
+A *batch* has several commands: from a client in a `BatchRequest`, and in a log entry in a `CommandBatch`. See
+store.proto, also for the commands that take a lock or claim jobs of a queue.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lists one level of keys, like the files and folders of a directory, for `raftkv ls` and the live page. No I/O.
+"""Lists one level of keys, like the files and folders of a directory, for `raftkv ls` and the web page. No I/O.
 
     listing = Listing(b"app/")
     while (request := listing.next_request()) is not None:

@@ -1,6 +1,9 @@
 """The parts of a job queue that the store knows. Each follows the queue's name and a slash, and is followed by the KEY
 of a job. `raftkv.client.scheduling.job_store` describes all keys. The names of queues and schedules are recognized
 here, too.
+
+A *schedule* is the stored state of a periodic job. A job's *notes* record its earlier attempts. A queue's *backlog*
+consists of its unfinished jobs. A *namespace* is a prefix that a client puts before all its keys.
 """
 
 from __future__ import annotations

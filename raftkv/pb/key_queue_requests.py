@@ -5,10 +5,11 @@
     NAME/694d81417acd475a   lease 694d81417acd475a                   22   waits until 21 is deleted
     NAME/notes              no lease                                 20   not a contender
 
-Each contender of a queue has a key that is named after its lease and attached to it. The owner of the lock, or the leader
-of the election, is the contender whose key has the lowest create revision. Each waiting contender watches only the key of the
-contender before it. The deletion of a key therefore wakes only one waiting contender, not all. The create revision of the
-owner's key is the *fencing token*: it increases from owner to owner.
+Each *contender* (a client that holds or waits for the lock) has a key that is named after its lease and attached to it.
+The owner of the lock, or the leader of the election, is the contender whose key has the lowest create revision. Each
+waiting contender watches only the key of the contender before it. The deletion of a key therefore wakes only one
+waiting contender, not all. The create revision of the owner's key is the *fencing token*: it increases from owner to
+owner.
 
 A contender becomes the owner only when `owner` returns its key. Finding no earlier key is not enough, because the contender's
 own key might have been deleted, too. A key that was detached from its lease loses its place in the queue. It must be
@@ -40,6 +41,7 @@ not a contender.
 _LEASE_ID = re.compile(rb"-?[0-9a-f]{1,16}")
 LEASE_NAME_BYTES_MAX: Final = 17
 SIGNATURE_BEGINNING: Final = b'{"process":"'
+"""The start of the JSON value in which raftkv's client describes the process that contends."""
 SHARED_MARK: Final = ',"shared":true'
 _SHARED_END: Final = f"{SHARED_MARK}}}".encode()
 

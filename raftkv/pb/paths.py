@@ -61,6 +61,7 @@ LEADER = "/v3electionpb.Election/Leader"
 OBSERVE = "/v3electionpb.Election/Observe"
 RESIGN = "/v3electionpb.Election/Resign"
 
+# raftkv's own services. Their files in proto/raftkv/pb/ describe them.
 BATCHES = "/raftkv.store.Store/Batches"
 WAIT_FOR_JOBS = "/raftkv.store.Store/WaitForJobs"
 WAIT_FOR_TURN = "/raftkv.store.Store/WaitForTurn"

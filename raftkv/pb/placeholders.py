@@ -1,6 +1,7 @@
 """Encodes the data that replaces a skipped log entry: one field, with the checksum of the original.
 
-No message uses the field's number, so every release parses a placeholder as a batch without commands.
+An operator skips an entry with `--skip-entry` (`raftkv.state.machine.skipping`). No message uses the field's number, so
+every release parses a placeholder as an entry without commands.
 """
 
 from __future__ import annotations

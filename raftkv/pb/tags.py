@@ -56,6 +56,7 @@ WATCH_EVENTS: Final = tag_of(rpc_pb2.WatchResponse, "events")
 EVENT_KV: Final = tag_of(mvcc_pb2.Event, "kv")
 EVENT_PREVIOUS: Final = tag_of(mvcc_pb2.Event, "prev_kv")
 
+# raftkv's own messages, for batches of requests and their retries. store.proto describes the fields.
 BATCH_COMMANDS: Final = tag_of(store_pb2.BatchRequest, "commands")
 COMMAND_AUTH: Final = tag_of(store_pb2.Command, "auth")
 COMMAND_SEQUENCE: Final = tag_of(store_pb2.Command, "sequence")

@@ -1,10 +1,10 @@
-"""The decoded form of a transaction, which serves its validation, its weight, its permissions and its execution.
+"""The decoded form of a transaction, for its validation, its cost estimate, its permissions and its execution.
 
 Protobuf creates a Python object whenever a field is read, which takes longer than most checks do. A member therefore
 reads a TxnRequest once when it arrives, and once when it is applied.
 
-All shapes share this form, because a fast path for one would leave the others slow. The limits of work decide results,
-so every release must count alike (`tests/versions/test_same_results.py`).
+All kinds of transactions share this form, because a fast path for one would leave the others slow. The limits on a
+transaction's work decide results, so every release must count alike (`tests/versions/test_same_results.py`).
 """
 
 from __future__ import annotations

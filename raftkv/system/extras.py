@@ -1,4 +1,4 @@
-"""Functions that tell how to install raftkv's extras, and check whether the packages of a server are installed."""
+"""Functions that tell how to install raftkv's pip extras, and check whether the packages of a server are installed."""
 
 from __future__ import annotations
 

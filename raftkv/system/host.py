@@ -1,6 +1,7 @@
 """The host of this node: its ID, the disk of the data directory, and the limits and usage of this process.
 
-Members that share a host or a disk compute the same ID for it, so `raftkv doctor` can tell which can fail together.
+Members that share a host or a disk compute the same ID for it, so the diagnostic command `raftkv doctor` can tell which
+can fail together.
 """
 
 from __future__ import annotations

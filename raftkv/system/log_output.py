@@ -73,6 +73,7 @@ class LogOutput(io.TextIOBase):
 
     @property
     def trouble(self) -> str:
+        """Why the output cannot be written at present; empty if it can."""
         return trouble_of(self._writing_since, self._error)
 
     def write(self, text: str) -> int:
@@ -175,7 +176,7 @@ def trouble_of(writing_since: float | None, last_error: str) -> str:
 
 
 def write_some(descriptor: int, data: bytes) -> int:
-    """Like `os.write`, but it always waits for room."""
+    """Like `os.write`, but it always blocks until some data is written."""
     while True:
         with suppress(BlockingIOError):  # Another process can make a shared pipe non-blocking.
             return os.write(descriptor, data)

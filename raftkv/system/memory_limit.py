@@ -1,4 +1,4 @@
-"""The memory that this process may use, and the size of the index of keys that fits into it.
+"""The memory that this process may use, and the size of the store's in-memory index of keys that fits into it.
 
 A process belongs to one cgroup of each hierarchy, and the limits of all ancestors apply, too. A container sees only a
 part of a hierarchy. Swap does not count, because a node that swaps cannot serve.
@@ -23,7 +23,7 @@ RESERVE_SHARE_MAX: Final = 0.7
 INDEX_COPIES: Final = 2
 """LMDB keeps a copy of each page that a transaction has changed."""
 WARN_AT: Final = 0.7
-"""Fraction of `index_bytes_max` at which a node and `raftkv doctor` warn."""
+"""Fraction of `index_bytes_max` at which a node and the diagnostic command `raftkv doctor` warn."""
 
 
 def index_bytes_max(memory_bytes: int) -> int:

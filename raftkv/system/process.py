@@ -15,7 +15,7 @@ from pathlib import Path
 _PROC = Path("/proc")
 _POLL_S = 0.01
 LOCAL_CLUSTER_VARIABLE = "LAB_CLUSTER_TOKEN"
-"""The environment variable that contains a local cluster's token in each of its processes."""
+"""The environment variable with the random token that marks all processes of a test cluster (`raftkv.lab.cluster`)."""
 _SETTINGS = ("RAFTKV_", "ETCD_", "ETCDCTL_", "ALLOW_NONE_AUTHENTICATION")
 """Prefixes of the variables that configure a node or a command. The last one is from Bitnami's image of etcd."""
 

@@ -4,8 +4,9 @@
     await refresh([lists])                      # before each use; on a thread: lists.refresh()
     lists.value
 
-A refresh waits for a check that begins after it, so a change applies to the next use. Refreshes that wait together share
-one check. If that takes longer than `ANSWER_S`, the last value is used, and no caller waits until the files respond again.
+A refresh waits for a check that begins after it, so a change applies to the next use. Refreshes that wait together
+share one check. If that takes longer than `ANSWER_S`, the last value is used, and no caller waits until the files
+respond again. Until then, the files are *silent*.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from weakref import ref
 
 T = TypeVar("T")
 Stamps = tuple[tuple[int, ...], ...]
+"""The inode, size and times of each file, which reveal a change."""
 Contents = dict[Path, bytes | str]
 """The content of each file, or the reason why it cannot be read."""
 

@@ -1,4 +1,7 @@
-"""The messages between a wrapper and its guard, and the clock of their deadlines."""
+"""The messages between a wrapper and its guard, and the clock of their deadlines.
+
+The *wrapper* renews a lease. Its child, the *guard*, runs a command and ends it with that lease; see `__init__.py`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The processes of a guarded command: which of them get a signal, and when all have ended."""
+"""The processes of a guarded command: which of them get a signal, and when all have ended.
+
+The *wrapper* renews a lease. Its child, the *guard*, runs the command and ends it with that lease; see `__init__.py`.
+The command runs in one of two modes: as a *script*, or as a long-running *service*.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ from raftkv.system.guard.orphans import end_group_with_parent, end_with_parent
 from raftkv.system.process import ProcessRef, families_of, signal_all
 
 LEFTOVERS_S = 0.5
-"""Time between SIGTERM and SIGKILL for processes that a service leaves behind. Its successor waits meanwhile."""
+"""Time between SIGTERM and SIGKILL for processes that a service leaves behind. The next lock holder waits."""
 HELPERS_S = 0.2
 """After a service has succeeded, helpers such as `tee` have this long to end before they count as left behind."""
 _ENDING_A_SCRIPT = (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
@@ -25,7 +29,8 @@ class Command:
 
     A script stays in the wrapper's process group, so that Ctrl-C reaches it, and it can ask for passwords on the
     terminal. Its daemons may outlive it. A service gets a session of its own, and has ended only when all descendants
-    of the guard have. If it `is_mixed`, only its first process is told to stop, and the others when that has ended.
+    of the guard have. If it `is_mixed`, as with systemd's KillMode=mixed, only its first process is told to stop, and
+    the others when that has ended.
 
     Attributes:
         status: exit status of the first process, which is negative after a signal; None while it runs.

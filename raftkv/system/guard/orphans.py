@@ -57,6 +57,6 @@ def _drop_inherited_handler() -> None:
 
 
 def _prctl(option: int, value: object) -> None:
-    # An emulator or a sandbox can refuse the call. The guard then works as it does on other systems.
+    # An emulator or a sandbox can refuse the call. This package then works as it does on other systems.
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(option, value, *map(ctypes.c_ulong, (0, 0, 0)))

@@ -1,4 +1,8 @@
-"""The guard's process: starts one command, passes signals on to it, and ends it at the wrapper's deadline."""
+"""The guard's process: starts one command, passes signals on to it, and ends it at the wrapper's deadline.
+
+The *wrapper* is its parent, which renews a lease; see `__init__.py`. `Command` explains the modes *script*, *service*
+and *mixed*.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The wrapper's side of a guard: starts it, moves its deadline, and steps in if it fails."""
+"""The wrapper's side of a guard: starts it, moves its deadline, and steps in if it fails.
+
+The *wrapper* is the process that renews a lease. Its child, the *guard*, runs a command and ends it with that lease;
+see `__init__.py`. `command.py` explains the modes *script*, *service* and *mixed*.
+"""
 
 from __future__ import annotations
 
