@@ -27,7 +27,7 @@ class Store:
 
     Attributes:
         prefix: the beginning of all keys of the adapter.
-        evicts: the option `evict`; None if it is not set.
+        evicts: the option `evict`: whether a full store may delete the keys early; None if it is not set.
     """
 
     def __init__(self, options: Mapping[str, Any], *, prefix: str, others: Sequence[str] = ()) -> None:
@@ -73,10 +73,15 @@ class Store:
         return self._client
 
     def with_lease(self, ttl: int, write: Callable[[int], T], *, is_evictable: bool, keys: int = 1) -> T:
-        """Call `write` with a shared lease for this many keys, and again if that lease no longer exists."""
+        """Call `write` with a lease for this many keys, and again if that lease no longer exists.
+
+        Keys with similar TTLs share a lease (`raftkv.client.ttl_leases`). If it `is_evictable`, a full store may delete
+        its keys early.
+        """
         sender = self.kv.sender
         leases, end = sender.evictable if is_evictable else sender.expiry, time.monotonic() + sender.timeout
         while True:
+            # Use a cached lease, or block for a new one. The coroutines of a blocking client never suspend.
             lease = (leases.at_hand(ttl) if keys == 1 else 0) or finished(
                 sender.run(lambda _: leases.take(ttl, keys=keys, timeout=sender.timeout))
             )

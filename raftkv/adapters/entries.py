@@ -41,6 +41,7 @@ class Entry:
     def ttl(self) -> int | None:
         """The TTL for the entry's key."""
         left_s = max(0.0, self.expires_at - time.time())
+        # Allow for the fraction of its TTL by which a key can expire early.
         return None if left_s > TTL_MAX_S else math.ceil(left_s / (1 - EARLY)) + 1
 
 
@@ -62,8 +63,8 @@ def update(
 ) -> Entry | None:
     """Replace the entry of a key atomically, and return the new entry.
 
-    `change` gets the key, and returns the new entry or None to write nothing; see `counters.Change`. Without `lease`,
-    the key gets the entry's TTL.
+    `change` gets the key, and returns the new entry or None to write nothing; see `raftkv.client.counters`.
+    Without `lease`, the key gets the entry's TTL.
     """
     new: Entry | None = None
 
@@ -106,6 +107,7 @@ def add(
 
 
 # No public method of the client makes these two calls, so `raftkv.otel` traces them here.
+# The coroutines of a blocking client's `sender` never suspend, so they run without an event loop.
 
 
 def _change(kv: Client, key: str, change: Change, lease: int) -> None:

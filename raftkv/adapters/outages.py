@@ -70,7 +70,10 @@ lock while it is held.
 
 
 def fails_fast(method: F) -> F:
-    """Make a method of an adapter, whose `Store` is `_store`, raise `Unserved` at once during a known outage."""
+    """Make a method of an adapter, whose `Store` is `_store`, fail at once during a known outage.
+
+    It then raises `Unserved`, without sending a request.
+    """
 
     @wraps(method)
     def call(adapter: Any, *args: Any, **kwargs: Any) -> Any:

@@ -81,7 +81,9 @@ class RaftkvStorage(Storage, MovingWindowSupport, SlidingWindowCounterSupport):
             if old is not None and amount == 1:
                 return None  # Another process has just begun the window.
             count = amount + (0 if item is None or old is None else _count_in(item))
-            version = 1 if item is None else item.version + bool(item.mod_revision)  # See `counters.Change`.
+            # The key's version after this write. A `mod_revision` of 0 marks an earlier change in the same
+            # transaction, which has that version already.
+            version = 1 if item is None else item.version + bool(item.mod_revision)
             return Entry(b"%d" % (count - version), time.time() + expiry if old is None else old.expires_at)
 
         while True:

@@ -1,7 +1,8 @@
 """The span and the measurement of one call.
 
-A call makes itself current in a context variable. Each `Operation` that is created meanwhile refers to it, also on the
-client's thread, which gets a copy of the caller's context. Attempts are therefore found whichever batch carries them.
+A call makes itself current in a context variable. Each `Operation` (the client's object for one request) that is
+created meanwhile refers to it, also on the client's thread, which gets a copy of the caller's context. Attempts are
+therefore found whichever batch of requests carries them.
 
 No text of an exception is recorded, because it can quote a key or a value.
 """
@@ -29,7 +30,7 @@ Function = Callable[..., Any]
 Attributes = dict[str, str | int]
 
 BUCKETS_S: Final = (0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 10)
-"""Those of the conventions."""
+"""The histogram buckets of OpenTelemetry's semantic conventions."""
 RETRY_EVENTS_MAX: Final = 16
 """Later retries of a call are only counted."""
 _SUPPRESSED: Final = "suppress_instrumentation"
@@ -108,6 +109,7 @@ class Call:
         self._traced = traced
         self._labels: Attributes = {"db.system.name": "raftkv", "db.operation.name": name}
         self._access: Access | None = None
+        """The client's connection settings. Its `channels` are set if the program supplies grpcio channels."""
         self._address = ""
         self._retry_count = 0
         self._retries: list[tuple[int, str, str]] = []

@@ -2,6 +2,9 @@
 
 Most are public. A private one is listed where all ways of making a call pass through it, such as `acquire` and `with`.
 The client also uses leases and locks for itself, and the asyncio classes inside the blocking ones. Those get no name.
+
+A *contender* holds or waits for a lock, a semaphore or an election. A *schedule* runs a periodic job. The `Engine`
+sends requests from the event loop, and the `DirectLine` sends a single blocking call on the caller's thread.
 """
 
 from __future__ import annotations
@@ -51,6 +54,7 @@ def wrap_all(telemetry: Telemetry, undo: ExitStack) -> None:
     def wrap(owner: object, name: str, wrapped: Callable[[Function], Function]) -> None:
         stored, function = vars(owner)[name], getattr(owner, name)
         undo.callback(setattr, owner, name, stored)
+        # An `__exit__` that is protected against interrupts keeps that protection; see `raftkv.client.threads.blocks`.
         setattr(owner, name, wrapped(function) if stored is function else guarded(wrapped(function)))
 
     for owner, name, traced in (*_of_clients(), *_of_coordination(), *_of_queues()):
@@ -137,11 +141,13 @@ def _first_argument(_: object, args: tuple[Any, ...], kwargs: Mapping[str, Any])
 
 def _name_for_lease(name: str, lease: Lease | AsyncLease) -> str | None:
     inner = lease._inner if isinstance(lease, Lease) else lease
+    # A lease that is revoked when the client closes is one that the client has created for itself.
     return None if inner._goes_with_client or _is_inner(lease) else name
 
 
 def _name_for_member(name: str, member: Contender[Any] | AsyncContender) -> str | None:
     inner = member._inner if isinstance(member, Contender) else member
+    # A schedule passes such a lease of the client's own to its contender.
     is_of_a_schedule = inner._lends is not None and inner._lends._goes_with_client
     if is_of_a_schedule or _is_inner(member):
         return None
@@ -151,7 +157,7 @@ def _name_for_member(name: str, member: Contender[Any] | AsyncContender) -> str 
 
 
 def _is_inner(subject: object) -> bool:
-    """Whether this is the asyncio object inside a blocking one, which has the span."""
+    """Whether this is the asyncio object inside a blocking one, which has the span. It then runs on a `Runner`."""
     return isinstance(subject, AsyncLease | AsyncContender) and isinstance(subject._home, Runner)
 
 

@@ -1,4 +1,8 @@
-"""The spans of jobs and scheduled runs. They are current while the program works, so its calls appear below them."""
+"""The spans of jobs and scheduled runs. They are current while the program works, so its calls appear below them.
+
+A job comes from a job queue, and its `_claim` has the state of this worker's attempt. A *run* is one call of a periodic
+job. See `raftkv.client.scheduling`.
+"""
 
 from __future__ import annotations
 
@@ -147,7 +151,7 @@ def ending_job(function: Function, telemetry: Telemetry, *, error_type: str = ""
 
 
 def running_schedule(function: Function, telemetry: Telemetry) -> Function:
-    """Wrap the method that calls a periodic job. Each run is a trace of its own, whoever has created the schedule."""
+    """Wrap the method that calls a periodic job. Each run is a trace of its own, without a parent."""
 
     @contextmanager
     def block(schedule: PeriodicJob, state: RunState, *_: object) -> Iterator[None]:

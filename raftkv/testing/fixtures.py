@@ -7,7 +7,7 @@
 | `raftkv_node` | session | a cluster of one node |
 | `raftkv_client` | test | a client of `raftkv_node`, with an empty store |
 | `raftkv_async_client` | test | an asyncio client of `raftkv_node`, with an empty store |
-| `raftkv_namespace` | test | the namespace of these two clients: None, unless `conftest.py` overrides this fixture |
+| `raftkv_namespace` | test | the key prefix of these two clients: None, unless `conftest.py` overrides this fixture |
 | `raftkv_cluster` | test | a cluster of three nodes, for tests that cause failures |
 
 `raftkv_async_client` needs pytest-asyncio, or anyio's plugin.

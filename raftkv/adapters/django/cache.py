@@ -1,4 +1,8 @@
-"""A backend for Django's cache. Values are pickled, as in Django's own backends."""
+"""A backend for Django's cache. Values are pickled, as in Django's own backends.
+
+An *evictable* entry may be deleted early when the store is full (`raftkv.pb.evictable`). During an outage of the store,
+methods with `fails_fast` raise at once.
+"""
 
 from __future__ import annotations
 
@@ -182,8 +186,8 @@ class RaftkvCache(BaseCache):
         *,
         replaces: bool = True,
     ) -> object:
-        """Call `write` with a lease that outlasts the entries, and return its result. If they find no room and may be
-        dropped, delete those that they would replace, and return None.
+        """Call `write` with a lease that outlasts the entries, and return its result. If the store is full and they
+        may be dropped, delete those that they would replace, and return None.
 
         `entry` returns the entry of the first key. `touch` learns its data only during the write.
         """

@@ -30,7 +30,7 @@ class TaskThreads:
     def __init__(self, backend: RaftkvBackend, names: Sequence[str]) -> None:
         self._backend = backend
         self._calls: SimpleQueue[Callable[[], None]] = SimpleQueue()
-        """At most two for each thread, and one for each abandoned task."""
+        """At most two for each thread, and one for each abandoned task, whose worker has died in the last attempt."""
         self._queues = [backend.queue(name, on_abandoned=self._report_soon) for name in names]
         self._working: set[threading.Thread] = set()
         self._hung: set[threading.Thread] = set()

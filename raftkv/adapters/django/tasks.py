@@ -1,7 +1,9 @@
 """A backend for `django.tasks`, or before Django 6 for its backport django-tasks.
 
     PREFIX/queues/NAME/…    a job queue for each of Django's queues. The value of a job is the `Record` of a new task
-    PREFIX/results/ID       the `Record` of a task that a worker has begun, with a TTL. It is evictable
+    PREFIX/results/ID       the `Record` of a task that a worker has begun, with a TTL
+
+These records are *evictable*: a full store may delete them early. `raftkv.client.scheduling` implements the queues.
 
 The job decides whether a task is ready, running or failed, because the queue also changes it without this backend: when
 a worker dies, or an operator retries or deletes the job. The ID of a task begins with the name of its queue.
@@ -259,7 +261,7 @@ class RaftkvBackend(BaseTaskBackend):
         is_final = job.is_last_attempt or not self.options.get("retry", False)
         record.add_error(type(error), "".join(format_exception(error)))
         record.status, record.finished_at = ("FAILED", _now()) if is_final else ("READY", None)
-        # The claim might have expired in an outage. The key of the job changes when another worker takes it.
+        # This worker's lease on the job might have expired in an outage. The job's key changes when another takes it.
         self._save(job, record, KeyReference(job.item.key).mod_revision == job.item.mod_revision)
         job.fail(error, retry=not is_final, timeout=FOR_EVER_S)
         if is_final:
@@ -274,13 +276,15 @@ class RaftkvBackend(BaseTaskBackend):
     def _save(self, job: Job, record: Record, is_ours: Condition) -> None:
         def commit(put: TxnOperation) -> None:
             txn = self._store.kv.txn().when(is_ours).then(put)
-            txn.request.usesReserve = True
+            txn.request.usesReserve = True  # A full store still accepts it, because it helps to empty a queue.
             if not txn.commit().succeeded:
                 raise LeaseLost(f"{job!r} no longer belongs to this worker")
 
         self._patiently(lambda: self._write(job.id, record, commit), job)
 
     def _patiently(self, request: Callable[[], T], subject: object) -> T:
+        """Repeat a request until the store answers. No event loop is needed, because the coroutine never suspends."""
+
         async def send() -> T:
             return request()
 
